@@ -1,4 +1,4 @@
-//! What the command line asks for.
+//! Command-line arguments.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -7,7 +7,6 @@ use crate::life::{Kind, Life};
 use crate::mutant::{self, Chosen};
 use crate::work::Scenario;
 
-/// How to call it.
 pub(crate) const USAGE: &str = "\
 cargo sim SEED                  lives one node and one store, twice each, and compares
 cargo sim --seeds A..B          many seeds, after those of seeds.txt; compares one in eight
@@ -25,72 +24,68 @@ cargo sim --work NAME [SEED]    does fixed work on a node, to count its instruct
 Mutants need a build with them:
 cargo run --profile sim --package sim --features mutants -- --mutant all";
 
-/// What to do.
+/// The task that the command line selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Tell how to call it.
     Help,
-    /// Live one seed.
+    /// Runs one seed.
     One {
-        /// The lives of that seed.
+        /// One run for each selected kind.
         lives: Vec<Life>,
-        /// Whether to print what happened.
+        /// Whether to print the history of each run.
         history: bool,
-        /// Whether to print what the product logs.
+        /// Whether to print the broker's log.
         log: bool,
     },
-    /// Live many seeds in several processes.
+    /// Runs many seeds in several worker processes.
     Campaign {
-        /// The seeds and their sharing.
         lot: Lot,
-        /// How many processes.
+        /// The number of worker processes.
         jobs: usize,
     },
-    /// Be one of the processes of a campaign.
+    /// Acts as one worker process of a campaign.
     Share {
-        /// The seeds and their sharing.
         lot: Lot,
         share: (u64, u64),
     },
-    /// Look whether broken rules are noticed.
+    /// Checks that each mutant is caught.
     Mutants {
-        /// Which rules.
         mutants: Vec<Chosen>,
-        /// Where the seeds end that each may take.
+        /// The runs in which each mutant must be caught.
         lot: Lot,
-        /// How many processes.
+        /// The number of worker processes.
         jobs: usize,
     },
-    /// Do fixed work on a node.
-    Work { scenario: Scenario, seed: u64 },
-    /// Live with a broken rule until it is noticed.
+    /// Runs a fixed workload on a node.
+    Work {
+        scenario: Scenario,
+        seed: u64,
+    },
+    /// Acts as the worker process that runs with one mutant until it is caught.
     Hunt {
-        /// The rule.
         mutant: Chosen,
-        /// The seeds.
         lot: Lot,
     },
 }
 
-/// Many lives.
+/// A range of seeds and the kinds of run to execute for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lot {
     pub(crate) seeds: Range<u64>,
-    /// The kinds of life for each.
     pub(crate) kinds: Vec<Kind>,
-    /// The processor time of all shares together, after which a campaign leaves out the remaining seeds.
+    /// The CPU time budget of all workers together. Once it is spent, a campaign skips the
+    /// remaining seeds.
     pub(crate) cpu_seconds: Option<u64>,
 }
 
 impl Lot {
-    /// Returns the lives seed by seed.
+    /// Returns the runs, ordered by seed.
     pub(crate) fn lives(&self) -> impl Iterator<Item = Life> {
         let seeds = self.seeds.clone();
         seeds.flat_map(|seed| self.kinds.iter().map(move |&kind| Life { kind, seed }))
     }
 }
 
-/// The command line makes no sense.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Misuse {
     #[error("{0} is not an argument")]
@@ -103,7 +98,7 @@ pub(crate) enum Misuse {
     Nothing,
 }
 
-/// How many seeds a mutant may take if nobody says.
+/// The seeds in which a mutant must be caught, unless `--seeds` is given.
 const MUTANT_SEEDS: Range<u64> = 0..1_000;
 
 #[derive(Debug, Default)]
@@ -127,7 +122,6 @@ enum Flag {
     Hunt,
 }
 
-/// Reads the arguments behind the program's name.
 pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, Misuse> {
     let mut given = Given::default();
     let mut arguments = arguments;
@@ -229,7 +223,7 @@ fn range(text: &str) -> Option<Range<u64>> {
     (!range.is_empty()).then_some(range)
 }
 
-/// `1/4` is the second of four shares.
+/// Parses `INDEX/COUNT`. For example, `1/4` is the second of four shares.
 fn share(text: &str) -> Option<(u64, u64)> {
     let (index, count) = text.split_once('/')?;
     let (index, count) = (index.parse().ok()?, count.parse().ok()?);

@@ -1,12 +1,12 @@
-//! Many lives, shared among processes, and their sum.
+//! Distributes many runs over worker processes and sums up their results.
 //!
-//! A worker writes lines to standard output, which its parent reads to the end:
+//! Each worker reports to its parent on standard output:
 //!
 //! ```text
-//!   begin node 17           before each life: the last one names what killed the worker
-//!   lived 1200 3 410 9022   virtual ms, failures, batches acknowledged, records read
-//!   failed                  violations follow, one a line behind `| `
-//!   end                     the worker is through
+//!   begin node 17           before each run, so the last one identifies a run that killed the worker
+//!   done 1200 3 410 9022    virtual ms, failures, batches acknowledged, records read
+//!   failed                  followed by the violations, one per line, prefixed with `| `
+//!   end                     the worker has finished
 //! ```
 
 use std::io::{self, Write as _};
@@ -21,18 +21,17 @@ use crate::mutant::{self, Chosen};
 use crate::outcome::{Tally, Telling};
 use crate::seeds;
 
-/// What came of many lives.
+/// The combined result of many runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sum {
-    /// How many there were.
     pub(crate) lives: u64,
-    /// What was done in all of them.
     pub(crate) tally: Tally,
-    /// Those that broke a promise, and which.
+    /// The name and the violations of each failed run.
     pub(crate) failed: Vec<(String, Vec<String>)>,
 }
 
-/// Returns the lives of one share. Seeds are dealt, not lives: those of one kind take longer than those of the other.
+/// Returns the runs of one worker, starting with its regression seeds. Work is split by seed rather
+/// than by run, because some kinds of run take much longer than others.
 fn dealt(
     lot: &Lot,
     (index, count): (u64, u64),
@@ -48,12 +47,13 @@ fn dealt(
         .chain(fresh)
 }
 
-/// Not the wall clock: a campaign at a low priority must not get shorter because the machine is busy.
+/// Returns the CPU time of this process. Wall-clock time would shorten a low-priority campaign on a
+/// busy machine.
 fn cpu_seconds() -> u64 {
     clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs()
 }
 
-/// Lives one share of a lot, and tells its parent.
+/// Executes one worker's share of the runs and reports to the parent.
 pub(crate) fn live_share(lot: &Lot, share: (u64, u64)) -> io::Result<()> {
     for life in dealt(lot, share, cpu_seconds) {
         tell(&format!("begin {life}"))?;
@@ -77,7 +77,7 @@ pub(crate) fn live_share(lot: &Lot, share: (u64, u64)) -> io::Result<()> {
     tell("end")
 }
 
-/// Lives with a broken rule until a checker notices, and tells its parent.
+/// Runs with a mutant enabled until a checker catches it, and reports to the parent.
 pub(crate) fn hunt(mutant: Chosen, lot: &Lot) -> io::Result<()> {
     let live = |life: Life, is_broken| {
         let has_mutants = mutant::choose(mutant, is_broken);
@@ -92,7 +92,7 @@ pub(crate) fn hunt(mutant: Chosen, lot: &Lot) -> io::Result<()> {
         tell(&format!("begin {life}"))?;
         let violations = live(life, true);
         tell("lived 0 0 0 0")?;
-        // A seed that fails anyway says nothing about the mutant.
+        // A seed that also fails without the mutant does not count as catching it.
         if let Some(violation) = violations.first()
             && live(life, false).is_empty()
         {
@@ -110,13 +110,13 @@ fn tell(line: &str) -> io::Result<()> {
     output.flush()
 }
 
-/// Has a lot lived by several processes.
+/// Executes the runs in `jobs` worker processes.
 pub(crate) fn share_out(lot: &Lot, jobs: usize) -> io::Result<Sum> {
     let mut workers = Vec::new();
     for index in 0..jobs {
         workers.push(worker(lot, &["--share", &format!("{index}/{jobs}")])?);
     }
-    // All are read at the same time: one whose pipe is full would stand still.
+    // Read all pipes concurrently, because a worker blocks when its pipe is full.
     std::thread::scope(|scope| {
         let read = |worker| scope.spawn(|| worker_output(worker));
         let readers: Vec<_> = workers.into_iter().map(read).collect();
@@ -128,7 +128,7 @@ pub(crate) fn share_out(lot: &Lot, jobs: usize) -> io::Result<Sum> {
     })
 }
 
-/// Has every rule broken by a process of its own, `jobs` at a time; returns what each came to.
+/// Tests each mutant in its own process, `jobs` at a time.
 pub(crate) fn hunt_all(
     mutants: &[Chosen],
     lot: &Lot,
@@ -147,7 +147,7 @@ pub(crate) fn hunt_all(
     Ok(sums)
 }
 
-/// Starts this program again for a part of the work.
+/// Starts this executable again as a worker.
 fn worker(lot: &Lot, extra: &[&str]) -> io::Result<Child> {
     let seeds = format!("{}..{}", lot.seeds.start, lot.seeds.end);
     let kinds = lot.kinds.iter().map(|kind| format!("--{kind}"));
@@ -168,7 +168,7 @@ fn worker_output(worker: Child) -> io::Result<String> {
 }
 
 impl Sum {
-    /// Adds what a worker told.
+    /// Adds the results in a worker's output.
     fn take(&mut self, told: &str) {
         let mut life = String::new();
         let mut is_through = false;
@@ -198,7 +198,7 @@ impl Sum {
 }
 
 impl Tally {
-    /// Adds a worker's numbers.
+    /// Adds the numbers of a worker's `done` line.
     fn add(&mut self, numbers: &str) {
         let fields = [
             &mut self.virtual_ms,
@@ -212,7 +212,7 @@ impl Tally {
     }
 }
 
-/// Returns how many there are in a second, to one decimal place.
+/// Formats a rate per second with one decimal place.
 pub(crate) fn rate(count: u64, taken: Duration) -> String {
     let tenths = u128::from(count) * 10_000 / taken.as_millis().max(1);
     format!("{}.{}", tenths / 10, tenths % 10)

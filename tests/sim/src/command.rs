@@ -1,4 +1,4 @@
-//! The command: from arguments to an exit code.
+//! The `sim` command: executes the selected task, prints a report and returns an exit code.
 
 use std::io;
 use std::process::ExitCode;
@@ -11,14 +11,14 @@ use crate::mutant::{self, Chosen};
 use crate::outcome::Telling;
 use crate::work::Scenario;
 
-/// Everything held.
+/// No guarantee was violated.
 const HELD: u8 = 0;
-/// A promise was broken, or a mutant went unnoticed.
+/// A guarantee was violated, or a mutant was not caught.
 const BROKEN: u8 = 1;
-/// The command could not be carried out.
+/// The command could not be executed. clap uses the same code for invalid arguments.
 const MISUSED: u8 = 2;
 
-/// Does what the arguments ask for; the code is 0 if every promise was kept.
+/// Runs the command line. The exit code is 0 if no guarantee was violated.
 pub fn run() -> ExitCode {
     let code = match arguments::parse(std::env::args().skip(1)) {
         Ok(task) => carry_out(task).unwrap_or_else(|error| {
@@ -153,7 +153,7 @@ fn try_mutants(mutants: &[Chosen], lot: &Lot, jobs: usize) -> io::Result<u8> {
     Ok(if caught == sums.len() { HELD } else { BROKEN })
 }
 
-/// Measures how long something takes, for the report alone.
+/// Measures wall-clock time, which is used only in the report.
 #[expect(
     clippy::disallowed_methods,
     reason = "lives know virtual time alone; how many there are in a second is told to people"

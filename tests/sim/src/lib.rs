@@ -1,17 +1,17 @@
-//! The simulator: whole lives of a node, each from one seed, and what must hold of them.
+//! A deterministic simulator that runs the broker under injected faults and checks its guarantees.
+//! A seed determines the entire run.
 //!
-//! A life of kind *node* runs the real broker on the simulated machine of `runtime`, with clients
-//! that speak the real protocol over simulated TCP, through crashes, power failures, slow and failing
-//! disks, broken connections and restarts with other shard counts. What the clients saw is a history,
-//! and checkers look at it. A life of kind *storage* drives a shard's store without a broker, with
-//! truncations, which a single node never does.
+//! A *node* run starts the real broker on the simulated machine of `runtime`. Clients use the Kafka
+//! protocol over simulated TCP while the broker goes through crashes, power failures, slow or
+//! failing disks, connection resets and restarts with different shard counts. Checkers then verify
+//! the history that the clients recorded. *Cluster* and *operations* runs do the same with several
+//! nodes. A *storage* run drives the stores without a broker, which also covers truncation.
 //!
 //! ```text
-//!   command ─► campaign (many seeds, many processes) ─► life ─► history ─► checkers ─► outcome
+//!   command ─► campaign (many seeds, many processes) ─► run ─► history ─► checkers ─► outcome
 //! ```
 //!
-//! Not here: the simulated machine itself (`engine/runtime/src/sim`), and rules of the product.
-//! docs/TESTING.md says how to use it.
+//! The simulated machine itself is in `engine/runtime/src/sim`. See docs/TESTING.md for usage.
 
 mod arguments;
 mod campaign;

@@ -1,4 +1,4 @@
-//! One life, whatever its kind, and what came of it, panics included.
+//! Executes one run of any kind, catches its panics, and checks that it is reproducible.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -13,12 +13,12 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// What lives.
+/// The system that a run simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// A whole node with clients.
+    /// A single node with clients.
     Node,
-    /// The store of one shard.
+    /// The stores of a node, without a broker.
     Storage,
     /// Several nodes with clients.
     Cluster,
@@ -27,10 +27,9 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Every kind.
     pub(crate) const ALL: [Self; 4] = [Self::Node, Self::Storage, Self::Cluster, Self::Operations];
 
-    /// What is lived if nobody says: a life of a cluster takes as long as many others.
+    /// The default kinds. Clusters are left out because their runs take much longer.
     pub(crate) const USUAL: [Self; 2] = [Self::Node, Self::Storage];
 }
 
@@ -56,12 +55,10 @@ impl FromStr for Kind {
     }
 }
 
-/// A life that can be lived again.
+/// Identifies a reproducible run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Life {
-    /// What lives.
     pub(crate) kind: Kind,
-    /// From what everything follows.
     pub(crate) seed: u64,
 }
 
@@ -72,7 +69,7 @@ impl fmt::Display for Life {
 }
 
 impl Life {
-    /// Lives it. A panic of the product, a broken invariant, is a violation like any other.
+    /// Executes the run. A panic in the broker, such as a failed assertion, counts as a violation.
     pub(crate) fn live(self, telling: Telling) -> Outcome {
         let lived = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
             Kind::Node => node::live(self.seed, telling),
@@ -90,15 +87,16 @@ impl Life {
         })
     }
 
-    /// Lives it twice: the second life must be the first one again.
+    /// Executes the run twice and checks that both outcomes are identical.
     pub(crate) fn live_twice(self, telling: Telling) -> Outcome {
         self.repeat(self.live(telling))
     }
 
-    /// Lives it as one of many: again only if it failed, or if its seed is one of the eighth that is compared.
+    /// Executes the run, and repeats it only if it failed or if it is among the one in eight seeds
+    /// that are checked for determinism.
     pub(crate) fn live_among_many(self) -> Outcome {
         let outcome = self.live(Telling::Outcome);
-        // Neighbours, because a worker gets every second seed or fewer.
+        // Select blocks of consecutive seeds, so that every worker gets some of them.
         let is_compared = (self.seed / 16).is_multiple_of(8);
         if is_compared || !outcome.violations.is_empty() {
             self.repeat(outcome)
@@ -120,7 +118,7 @@ impl Life {
     }
 }
 
-/// Keeps the message of a panic for the outcome, in place of printing it.
+/// Installs a panic hook that saves the message for the outcome instead of printing it.
 pub(crate) fn keep_panics() {
     panic::set_hook(Box::new(|info| {
         PANIC.set(Some(info.to_string().replace('\n', " ")));

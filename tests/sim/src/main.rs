@@ -1,4 +1,4 @@
-//! `cargo sim`: see `docs/TESTING.md`, or `cargo sim --help`.
+//! Entry point of `cargo sim`. See `docs/TESTING.md` or `cargo sim --help`.
 
 use std::process::ExitCode;
 

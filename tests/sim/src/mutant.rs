@@ -1,4 +1,5 @@
-//! Rules of the product that are broken on purpose: a simulator that does not notice is too weak.
+//! Mutants: deliberate bugs in the broker that the simulator must catch to prove that it is
+//! sensitive enough.
 
 use broker::mutants::Mutant as Broker;
 use controller::mutants::Mutant as Controller;
@@ -9,11 +10,11 @@ use storage::mutants::Mutant as Storage;
 
 use crate::life::Kind;
 
-/// A rule to be broken.
+/// A mutant of any crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Chosen {
     Storage(Storage),
-    /// Of the coordinator of consumer groups.
+    /// A mutant of the group coordinator.
     Group(Group),
     Replica(Replica),
     Controller(Controller),
@@ -21,8 +22,8 @@ pub(crate) enum Chosen {
     Broker(Broker),
 }
 
-/// Every rule that lives of a node or of stores can notice, by name. Rules of the coordinator that are
-/// not here need more time than such a life has, or clients that it lacks; its own simulation breaks all.
+/// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
+/// longer runs or other clients, and are covered by the coordinator's own simulation.
 const OF_NODES: &[(&str, Chosen)] = &[
     (
         "acknowledge-before-sync",
@@ -106,7 +107,7 @@ const OF_NODES: &[(&str, Chosen)] = &[
     ),
 ];
 
-/// Rules that only a cluster can notice.
+/// The mutants that only cluster runs catch.
 const OF_CLUSTERS: &[(&str, Chosen)] = &[
     (
         "power-failure-ignored",
@@ -118,7 +119,7 @@ const OF_CLUSTERS: &[(&str, Chosen)] = &[
     ),
 ];
 
-/// Rules that only a cluster with several topics and with operators can notice.
+/// The mutants that only operations runs catch.
 const OF_OPERATIONS: &[(&str, Chosen)] = &[
     (
         "restored-disk-trusted",
@@ -199,20 +200,20 @@ fn all() -> impl Iterator<Item = &'static (&'static str, Chosen)> {
     OF_NODES.iter().chain(OF_CLUSTERS).chain(OF_OPERATIONS)
 }
 
-/// Returns the name of a rule on the command line.
+/// Returns a mutant's name on the command line.
 pub(crate) fn name(mutant: Chosen) -> &'static str {
     let found = all().find(|(_, it)| *it == mutant);
     found.map_or("a rule without a name", |(name, _)| name)
 }
 
-/// Finds rules by name; `all` is every one.
+/// Looks up a mutant by name. `all` selects every mutant.
 pub(crate) fn named(text: &str) -> Option<Vec<Chosen>> {
     let found = all().filter(|(name, _)| text == "all" || text == *name);
     let found: Vec<Chosen> = found.map(|(_, mutant)| *mutant).collect();
     (!found.is_empty()).then_some(found)
 }
 
-/// Returns the only kinds of life that can notice; `None` if the usual ones do.
+/// Returns the kinds of run that can catch a mutant, or `None` if the default kinds can.
 pub(crate) fn kinds(mutant: Chosen) -> Option<Vec<Kind>> {
     let tables = [
         (OF_CLUSTERS, Kind::Cluster),
@@ -222,7 +223,7 @@ pub(crate) fn kinds(mutant: Chosen) -> Option<Vec<Kind>> {
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
-/// Breaks a rule from now on, or keeps it again; returns whether this build can.
+/// Enables or disables a mutant. Returns whether this build supports mutants.
 #[cfg(feature = "mutants")]
 pub(crate) fn choose(mutant: Chosen, is_on: bool) -> bool {
     match mutant {
@@ -236,7 +237,7 @@ pub(crate) fn choose(mutant: Chosen, is_on: bool) -> bool {
     true
 }
 
-/// Breaks a rule from now on, or keeps it again; returns whether this build can.
+/// Returns `false`, because this build has no mutants.
 #[cfg(not(feature = "mutants"))]
 pub(crate) fn choose(_: Chosen, _: bool) -> bool {
     false

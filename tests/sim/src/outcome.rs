@@ -1,4 +1,4 @@
-//! What came of one life.
+//! The result of a run.
 
 use std::fmt;
 
@@ -7,32 +7,28 @@ use types::Monotonic;
 use crate::checkers::{self, Violation};
 use crate::history::{Event, History};
 
-/// What came of one life.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// The broken promises.
     pub(crate) violations: Vec<Violation>,
-    /// The hash over every step of the machine: equal for equal lives.
+    /// The hash of every step of the simulation. It is equal for identical runs.
     pub(crate) hash: u64,
-    /// How much was done.
     pub(crate) tally: Tally,
 }
 
-/// How much was done in a life.
+/// Statistics on the work done in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
-    /// The virtual time it took, in milliseconds.
     pub(crate) virtual_ms: u64,
-    /// Power failures and kills.
+    /// The number of power failures and kills.
     pub(crate) failures: u64,
-    /// Batches that were acknowledged.
+    /// The number of acknowledged batches.
     pub(crate) acknowledged: u64,
-    /// Records that were read.
+    /// The number of records read.
     pub(crate) read: u64,
 }
 
 impl Outcome {
-    /// Lets the checkers look at the history of a life.
+    /// Runs the checkers on a history and counts its events.
     pub(crate) fn judge(history: &History, hash: u64, end: Monotonic) -> Self {
         let mut tally = Tally {
             virtual_ms: u64::try_from(end.since_start().as_millis()).unwrap_or(u64::MAX),
@@ -78,11 +74,11 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// How much a life tells.
+/// The amount of output that a run prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Telling {
-    /// What came of it.
+    /// Only the outcome.
     Outcome,
-    /// Everything that happened, on standard output.
+    /// Every event, on standard output.
     History,
 }

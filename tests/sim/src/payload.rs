@@ -1,21 +1,19 @@
-//! What a record of a workload holds: who it is, and bytes that follow from that.
+//! Self-describing record values.
 //!
 //! ```text
-//!   value = stream u32, number u32, size u32, filler: bytes drawn from the two numbers
+//!   value = stream u32, number u32, size u32, filler derived from the stream and the number
 //! ```
 //!
-//! So a record that is read back tells which one it is, and everything else about it can be computed
-//! again: its size, its bytes, its key. A fingerprint stands for all of that in the history.
+//! A record that is read back therefore identifies itself. The history stores only a fingerprint of
+//! its contents.
 
 use crate::history::{Fingerprint, RecordId, StreamId};
 use crate::rng::mix;
 
-/// The bytes in front of the filler.
+/// The size of the fields before the filler.
 pub(crate) const VALUE_SIZE_MIN: usize = 12;
 
-/// Makes the value of a record.
-///
-/// *Panics*: for a size below [`VALUE_SIZE_MIN`].
+/// Builds a record's value. Panics if `size` is below [`VALUE_SIZE_MIN`].
 pub(crate) fn value(record: RecordId, size: usize) -> Vec<u8> {
     assert!(size >= VALUE_SIZE_MIN, "a value names its record");
     let size_field = u32::try_from(size).expect("records are small");
@@ -32,7 +30,7 @@ pub(crate) fn value(record: RecordId, size: usize) -> Vec<u8> {
     value
 }
 
-/// Returns which record a value says it is; `None` if it says nothing.
+/// Returns the record ID in a value, or `None` if the value is too short.
 pub(crate) fn identify(value: &[u8]) -> Option<RecordId> {
     let (stream, rest) = value.split_first_chunk()?;
     let (number, rest) = rest.split_first_chunk()?;
@@ -43,7 +41,7 @@ pub(crate) fn identify(value: &[u8]) -> Option<RecordId> {
     })
 }
 
-/// Returns a number that stands for a record's key, value and time; `None` and empty differ.
+/// Hashes a record's key, value and timestamp. A null field hashes differently from an empty one.
 pub(crate) fn fingerprint(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: i64) -> Fingerprint {
     let mut hash = mix(timestamp.cast_unsigned());
     for field in [key, value] {
@@ -55,7 +53,7 @@ pub(crate) fn fingerprint(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: i
         let (words, rest) = bytes.as_chunks();
         let words = words.iter().map(|&word| u64::from_le_bytes(word));
         for word in words.chain(rest.iter().map(|&byte| byte.into())) {
-            // Each step can be undone, so a change of one word always shows.
+            // Each step is invertible, so changing a single word always changes the hash.
             hash = (hash ^ word)
                 .wrapping_mul(0x9E37_79B9_7F4A_7C15)
                 .rotate_left(29);

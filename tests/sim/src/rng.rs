@@ -4,7 +4,7 @@
 //! decides the same things whatever happens around it, so a small change of the system leaves most
 //! of a life as it was.
 
-/// A seeded generator (splitmix64); equal seeds give equal sequences on every machine.
+/// A SplitMix64 generator. Equal seeds give equal sequences on every machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
     state: u64,
@@ -15,7 +15,7 @@ impl Rng {
         Self { state: mix(seed) }
     }
 
-    /// Makes a generator for somebody else, whose draws do not move this one's further.
+    /// Derives an independent generator, whose draws do not advance this one.
     pub(crate) fn fork(&mut self) -> Self {
         Self::new(self.next_u64())
     }
@@ -25,7 +25,7 @@ impl Rng {
         mix(self.state)
     }
 
-    /// Draws a number in `[least, most]`.
+    /// Returns a number in `[least, most]`.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
         assert!(least <= most, "there is a number to draw");
         let span = u128::from(most - least) + 1;
@@ -33,25 +33,24 @@ impl Rng {
         least + u64::try_from(drawn).expect("the drawn number is below the span")
     }
 
-    /// Draws an index of a list of `count` items.
+    /// Returns an index below `count`.
     pub(crate) fn index(&mut self, count: usize) -> usize {
         assert!(count > 0, "there is an item to draw");
         let most = u64::try_from(count - 1).expect("memory is addressed with 64 bits");
         usize::try_from(self.between(0, most)).expect("an index is below the count")
     }
 
-    /// Says yes `percent` times in a hundred.
+    /// Returns `true` with a probability of `percent` in 100.
     pub(crate) fn percent(&mut self, percent: u64) -> bool {
         self.between(1, 100) <= percent
     }
 
-    /// Draws one of some values.
     pub(crate) fn pick<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.index(values.len())]
     }
 }
 
-/// Scrambles 64 bits: the output function of splitmix64.
+/// The SplitMix64 output function, which spreads its input over all 64 bits.
 pub(crate) fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,12 +1,11 @@
-//! The lives that failed once: `seeds.txt`, which every campaign lives first.
+//! Regression seeds.
 
 use crate::life::Life;
 
 const SEEDS: &str = include_str!("../seeds.txt");
 
-/// Returns the lives of the file.
-///
-/// *Panics*: if a line is not `kind seed`, with an optional comment behind `#`.
+/// Returns the runs in `seeds.txt`, which every campaign executes first. Panics unless each line is
+/// `kind seed`, with an optional `#` comment.
 pub(crate) fn failed_once() -> Vec<Life> {
     SEEDS.lines().filter_map(parse).collect()
 }

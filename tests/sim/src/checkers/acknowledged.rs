@@ -1,20 +1,20 @@
-//! What was acknowledged is there at the end, at its offset, with its bytes.
+//! Checks that the final audit finds every acknowledged record, unchanged and at its offset.
 //!
-//! What lies below the log's start was deleted: whether it might be is for `log_start`. A topic of
-//! durability `os` promises nothing across a power failure.
+//! Records below the log start offset count as deleted; the `log_start` checker verifies that their
+//! deletion was requested. A topic with `durability=os` guarantees nothing across a power failure.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Durability, Event, Fault, Fingerprint, History, LogName, RecordId, Seen};
 
-/// What the audit found of one log.
+/// The contents of one log according to the audit.
 #[derive(Debug, Default)]
 struct Found {
     log_start: i64,
     records: BTreeMap<i64, Seen>,
 }
 
-/// A batch whose acknowledgement binds.
+/// An acknowledged batch that must survive.
 struct Promise<'a> {
     log: LogName,
     first: RecordId,
@@ -35,7 +35,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// Collects the last full reading of every log.
+/// Collects the contents of every log from the last audit.
 fn audit(history: &History) -> BTreeMap<LogName, Found> {
     let mut logs: BTreeMap<LogName, Found> = BTreeMap::new();
     for (_, event) in history.events() {
@@ -100,7 +100,7 @@ fn promises(history: &History) -> Vec<Promise<'_>> {
             }
             Event::Failed(Fault::PowerFailure) => {
                 promises.retain(|promise| !is_weak(promise.log));
-                // An acknowledgement may be read after the failure that made it void.
+                // A client may receive an acknowledgement after the power failure that voided it.
                 batches.retain(|(stream, _), _| !is_weak(streams[stream].0));
             }
             _ => {}
@@ -109,7 +109,7 @@ fn promises(history: &History) -> Vec<Promise<'_>> {
     promises
 }
 
-/// Names the first record of a batch that is not where it was promised to be.
+/// Describes the first record of a batch that is missing or different at its acknowledged offset.
 fn broken(promise: &Promise<'_>, found: &Found) -> Option<String> {
     let Promise { log, first, .. } = promise;
     for (fingerprint, (number, offset)) in promise

@@ -1,4 +1,4 @@
-//! Every read of an offset returns the same record, before and after a crash.
+//! Checks that every read of an offset returns the same record, even across crashes.
 
 use std::collections::BTreeMap;
 

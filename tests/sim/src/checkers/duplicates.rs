@@ -1,4 +1,4 @@
-//! A record of an idempotent producer is in its log once.
+//! Checks that no record of an idempotent producer appears twice in its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

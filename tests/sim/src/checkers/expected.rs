@@ -1,4 +1,4 @@
-//! Nothing happened that no fault explains.
+//! Reports every event that no injected fault explains.
 
 use crate::history::{Event, History};
 

@@ -1,4 +1,4 @@
-//! Offsets follow each other without gaps: within every read, and over the whole of each audit.
+//! Checks that offsets are contiguous, both within each read and across each audit.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use crate::history::{Event, History, LogName, Seen};
 
 pub(super) fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
-    // Of each log under audit: where the audit stands, and where the log ends.
+    // For each log in the current audit, the next offset to read and the high watermark.
     let mut audited: Option<BTreeMap<LogName, (i64, i64)>> = None;
     for (_, event) in history.events() {
         match event {
@@ -46,7 +46,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// Names the first gap within one read.
+/// Describes the first gap within one read.
 fn gap(log: LogName, from: i64, high_watermark: i64, records: &[Seen]) -> Option<String> {
     let (first, last) = (records.first()?.offset, records.last()?.offset);
     if !(first..=last).contains(&from) {

@@ -1,5 +1,4 @@
-//! The generations of a group go upwards, whatever happens to the node, from the first whose parts
-//! were given out.
+//! Checks that a group's generation never falls below one whose assignment was distributed.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +23,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 "{group} is in generation {generation} after {least}"
             ));
         }
-        // One that was joined and not shared out may be forgotten in a crash.
+        // A crash may lose a generation that was joined but not yet synced.
         if matches!(event, GroupEvent::Synced { .. }) {
             promised.raise(now, generation);
         }

@@ -1,4 +1,4 @@
-//! What is read was sent to that log before, byte for byte.
+//! Checks that every record that is read was sent to that log earlier, byte for byte.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! A log's start moves forth alone, no further than somebody asked, and an acknowledged deletion
-//! stays.
+//! Checks that the log start offset only advances, never passes the requested offset, and survives
+//! once its deletion is acknowledged.
 //!
-//! A start that was only seen, its deletion not acknowledged, may fall back when the process ends the
-//! hard way.
+//! A log start offset that was observed but not acknowledged may go back after an unclean shutdown.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +10,12 @@ use crate::history::{Event, History, LogName, Mark};
 
 #[derive(Debug, Default)]
 struct Start {
-    /// What later answers may not fall below.
+    /// The acknowledged log start offset, a lower bound for all later responses.
     promised: Rising,
-    /// What this process told: later answers of it may not fall below.
+    /// The log start offset that the current process has reported, a lower bound for its later
+    /// responses.
     told: Rising,
-    /// The furthest that was asked for.
+    /// The highest offset in any DeleteRecords request.
     asked: i64,
 }
 

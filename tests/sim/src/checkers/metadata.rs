@@ -1,4 +1,5 @@
-//! Topics, partitions and configs stay as they were acknowledged, until something else is asked for.
+//! Checks that topics, partition counts and configs keep their acknowledged state until another
+//! change is requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +7,23 @@ use types::TopicId;
 
 use crate::history::{Event, History, Mark};
 
-/// What is known of one topic.
+/// The requested and acknowledged changes of one topic.
 #[derive(Debug, Default)]
 struct Topic {
     created: Option<Mark>,
     deletion_asked: bool,
     deleted: Option<Mark>,
-    /// Acknowledged partition counts, in order, and the largest that was asked for.
+    /// The acknowledged partition counts, in order.
     partitions: Vec<(Mark, i32)>,
     partitions_asked: i32,
     configs: BTreeMap<&'static str, Config>,
 }
 
-/// The values of one config, in the order in which they were set by its one owner.
+/// The values of one config in the order in which they were set. Only the topic's owner sets them.
 #[derive(Debug, Default)]
 struct Config {
     acknowledged: Vec<(Mark, String)>,
-    /// Every value that was asked for.
+    /// Every requested value, whether or not it was acknowledged.
     asked: Vec<(Mark, String)>,
 }
 
@@ -52,7 +53,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// Takes note of what was asked for and acknowledged.
+/// Records a requested or acknowledged change.
 fn learn(topics: &mut BTreeMap<TopicId, Topic>, now: Mark, event: &Event) {
     match event {
         Event::TopicCreated {
@@ -132,10 +133,10 @@ fn judge_topics(
 }
 
 impl Config {
-    /// The value is the last one that was acknowledged, or one that was asked for since.
+    /// Checks that `value` is the last acknowledged value or one that was requested since.
     fn judge(&self, asked: Mark, value: Option<&str>) -> Option<String> {
         let (at, settled) = self.acknowledged.iter().rfind(|(at, _)| *at < asked)?;
-        // The change that was acknowledged was asked for before; what came later may count too.
+        // Any change requested after that acknowledgement may have taken effect as well.
         let later = self.asked.iter().filter(|(when, _)| when > at);
         let mut allowed = later.map(|(_, value)| value).chain([settled]);
         (!allowed.any(|allowed| Some(allowed.as_str()) == value))

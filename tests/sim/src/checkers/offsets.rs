@@ -1,18 +1,18 @@
-//! What a group committed is there, until a later commit takes its place.
+//! Checks that a committed offset stays until a later commit replaces it.
 
 use std::collections::BTreeMap;
 
 use crate::history::{CommitNumber, FoundOffset, GroupEvent, GroupNumber, History, Mark};
 
-/// A partition, as a group reads it.
+/// A group and a partition of its topic.
 type Place = (GroupNumber, i32);
 
-/// One offset that was sent.
+/// One offset in an OffsetCommit request.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
     offset: i64,
     sent: Mark,
-    /// When it was known first to have been carried out.
+    /// The first point at which the commit was known to have taken effect.
     known: Option<Mark>,
 }
 
@@ -26,7 +26,8 @@ impl Commits {
         }
     }
 
-    /// Returns what is wrong with an answer to a question that was asked at a time.
+    /// Describes what is wrong with the response to an OffsetFetch sent at `requested_at`, if
+    /// anything.
     fn fault(&self, asked: Mark, found: Option<FoundOffset>) -> Option<String> {
         let mut known = self
             .0
@@ -40,7 +41,7 @@ impl Commits {
         let Some(commit) = commit.filter(|commit| commit.offset == found.offset) else {
             return Some(format!("has {found:?}, which nobody committed"));
         };
-        // One whose outcome is not known may have been carried out at any time.
+        // A commit with an unknown outcome may have taken effect at any time.
         let end = commit.known?;
         let (later, _) = known.find(|(_, it)| end < it.sent)?;
         Some(format!("has {found:?}, which was there before {later:?}"))
@@ -97,7 +98,8 @@ mod tests {
         }
     }
 
-    /// Two commits, of which the second may be without answer, and a look at what is there.
+    /// Counts the violations after two commits and an OffsetFetch. The second commit may be
+    /// unacknowledged.
     fn faults(second_is_answered: bool, seen: Option<FoundOffset>) -> usize {
         let mut events = vec![
             group_opened(),

@@ -1,7 +1,7 @@
-//! The records of one producer are in the log in the order in which they were sent.
+//! Checks that each producer's records are in the log in the order in which they were sent.
 //!
-//! A producer that repeats what it got no answer to may have a record in the log again, behind later
-//! ones: the first place of each record counts.
+//! A retry may append a record again, after later ones, so only the first occurrence of each record
+//! counts.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
         .collect()
 }
 
-/// Names the records that are behind later ones of their stream without having been before them.
+/// Describes each record whose first occurrence follows a later record of the same stream.
 fn disordered(log: LogName, records: &BTreeMap<i64, (StreamId, u32)>) -> Vec<String> {
     let mut latest: BTreeMap<StreamId, u32> = BTreeMap::new();
     let mut first_seen: BTreeMap<(StreamId, u32), i64> = BTreeMap::new();

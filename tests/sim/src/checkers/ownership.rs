@@ -1,4 +1,5 @@
-//! In one generation of a group, a partition has one owner, and an owner one part.
+//! Checks that, within a generation, each partition has one owner and each member has one
+//! assignment.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Histories for the tests of the checkers: a sound one, and pieces to break it with.
+//! Test fixtures for the checkers: valid histories, and events with which to corrupt them.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(super) fn acknowledged(first: u32, base_offset: i64) -> Event {
     }
 }
 
-/// The record `number` of the stream at an offset.
+/// Returns record `number` of the stream, as read at `offset`.
 pub(super) fn seen(offset: i64, number: u32) -> Seen {
     Seen {
         offset,
@@ -64,7 +64,7 @@ pub(super) fn seen(offset: i64, number: u32) -> Seen {
     }
 }
 
-/// A read of everything from the first record on, asked for after `asked` events.
+/// Returns a fetch of `records` that was sent after `requested_at` events.
 pub(super) fn read(asked: usize, high_watermark: i64, records: &[Seen]) -> Event {
     let from = records.first().map_or(high_watermark, |seen| seen.offset);
     Event::Read {
@@ -110,7 +110,7 @@ pub(super) fn synced(asked: usize, generation: i32, owner: &str, partitions: &[i
     })
 }
 
-/// A commit of an offset of partition 0.
+/// Returns a commit for partition 0.
 pub(super) fn commit_sent(commit: u32, offset: i64) -> Event {
     group(GroupEvent::CommitSent {
         commit: CommitNumber(commit),
@@ -125,7 +125,7 @@ pub(super) fn commit_acknowledged(commit: u32) -> Event {
     })
 }
 
-/// A look at what is committed for partition 0, asked for after `asked` events.
+/// Returns an OffsetFetch for partition 0 that was sent after `requested_at` events.
 pub(super) fn offsets_seen(asked: usize, found: Option<FoundOffset>) -> Event {
     group(GroupEvent::OffsetsSeen {
         asked: Mark(asked),
@@ -140,7 +140,7 @@ pub(super) fn settled(took_ms: u64, allowed_ms: u64) -> Event {
     })
 }
 
-/// One stream, two batches, a crash, an audit.
+/// Returns a valid history with one stream, two batches, a power failure and an audit.
 pub(super) fn sound() -> Vec<Event> {
     vec![
         created(Durability::Group),
@@ -161,7 +161,7 @@ pub(super) fn sound() -> Vec<Event> {
     ]
 }
 
-/// A group of one member, which commits once.
+/// Returns a valid history of a group with one member, which commits once.
 pub(super) fn sound_group() -> Vec<Event> {
     vec![
         created(Durability::Group),

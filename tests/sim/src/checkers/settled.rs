@@ -1,4 +1,5 @@
-//! On a healthy node, the members of a group come to share out everything in time.
+//! Checks that on a healthy node a group finishes rebalancing in time, with every partition
+//! assigned.
 
 use crate::history::{GroupEvent, History};
 

@@ -1,4 +1,4 @@
-//! A broken promise, and the list of those who look for one.
+//! Runs all checkers on a history and collects their violations.
 
 use std::fmt;
 
@@ -8,13 +8,12 @@ use super::{
 };
 use crate::history::History;
 
-/// How many violations of one kind are told: the first ones say the most.
+/// The most violations that are reported per checker. The first ones are the most informative.
 const VIOLATIONS_MAX: usize = 5;
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
-    /// Who found it.
     pub(crate) checker: &'static str,
     pub(crate) what: String,
 }
@@ -44,7 +43,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("watermark", watermark::check),
 ];
 
-/// Lets every checker look at a history.
+/// Runs every checker on a history.
 pub(crate) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for &(checker, find) in CHECKERS {

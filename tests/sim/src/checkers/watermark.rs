@@ -1,26 +1,26 @@
-//! The high watermark never falls below what an earlier answer told, nor below what was
-//! acknowledged.
+//! Checks that the high watermark never falls below an earlier reported value or below an
+//! acknowledged record.
 //!
-//! In a cluster that holds for ListOffsets alone: a new leader says with a fetch what it knows to be committed,
-//! as Kafka's does.
+//! In a cluster this holds only for ListOffsets. As in Kafka, a new leader's Fetch responses carry
+//! the high watermark that it knows, which may be stale.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Durability, Event, History, LogName, Mark};
 
-/// A number that only rises, and what it was at any time.
+/// A running maximum that can be queried at any point in the history.
 #[derive(Debug, Default)]
 pub(super) struct Rising(Vec<(Mark, i64)>);
 
 impl Rising {
-    /// Notes a number at a time not before the last one.
+    /// Records a value. `now` must not precede that of an earlier call.
     pub(super) fn raise(&mut self, now: Mark, to: i64) {
         if self.0.last().is_none_or(|(_, highest)| *highest < to) {
             self.0.push((now, to));
         }
     }
 
-    /// Returns the highest number noted before `mark`, 0 if there is none.
+    /// Returns the highest value recorded before `mark`, or 0 if there is none.
     pub(super) fn at(&self, mark: Mark) -> i64 {
         let before = self.0.partition_point(|(at, _)| *at < mark);
         before.checked_sub(1).map_or(0, |last| self.0[last].1)
@@ -51,7 +51,8 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 base_offset,
             } => {
                 let (log, _) = streams[stream];
-                // That of `os` may be read after the power failure that made it void.
+                // With `durability=os`, an acknowledgement may arrive after the power failure that
+                // voided it.
                 if durabilities.get(&log.topic) != Some(&Durability::Os) {
                     let end = base_offset + counts[&(*stream, *first)];
                     promised.entry(log).or_default().raise(now, end);

@@ -1,69 +1,66 @@
-//! What can happen, as a client knows it.
+//! Events as clients observe them.
 
 use types::TopicId;
 
 use super::group::GroupEvent;
 use super::ids::{Fingerprint, GroupNumber, LogName, Mark, RecordId, StreamId};
 
-/// What an acknowledgement of a log promises.
+/// The failures that an acknowledged record survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It survives everything.
+    /// Any failure.
     Group,
-    /// It survives the process, but not the power.
+    /// A process crash, but not a power failure.
     Os,
 }
 
-/// What the producer of a stream is promised.
+/// The delivery guarantee of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// In order, each once.
+    /// In order and exactly once.
     Idempotent,
-    /// In order, each at least once.
+    /// In order and at least once.
     AtLeastOnce,
-    /// Nothing: nobody answers.
+    /// No guarantee, because the producer uses `acks=0`.
     Unanswered,
 }
 
-/// How a node was stopped or hurt.
+/// The cause of an unclean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The power failed.
     PowerFailure,
-    /// The process was killed.
     Kill,
-    /// The process stopped on a disk that had failed or was full.
+    /// The process shut down while its disk was failing or full.
     DirtyStop,
 }
 
-/// A record as a read returned it.
+/// A record returned by a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) offset: i64,
-    /// Which record its value says it is.
+    /// The record ID encoded in the value.
     pub(crate) record: Option<RecordId>,
-    /// What stands for its bytes.
     pub(crate) fingerprint: Fingerprint,
 }
 
-/// Something that happened.
+/// One entry of a history.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {
-    /// The life is that of a cluster.
+    /// Marks the history as that of a cluster.
     ClusterBegan,
-    /// A producer begins a stream.
+    /// A producer opened a stream.
     StreamOpened {
         stream: StreamId,
         log: LogName,
         delivery: Delivery,
     },
-    /// Records `first..` of a stream are about to be sent as one batch, for the first time.
+    /// Records `first..` of a stream are about to be sent for the first time, as one batch.
     Sent {
         stream: StreamId,
         first: u32,
         fingerprints: Vec<Fingerprint>,
     },
-    /// A batch was acknowledged, its first record at an offset.
+    /// The batch that starts with record `first` was acknowledged.
     Acknowledged {
         stream: StreamId,
         first: u32,
@@ -78,64 +75,79 @@ pub(crate) enum Event {
         high_watermark: i64,
         records: Vec<Seen>,
     },
-    /// ListOffsets told an end of a log.
+    /// ListOffsets returned the earliest and latest offsets of a log.
     Ends {
         log: LogName,
         asked: Mark,
         log_start: i64,
         high_watermark: i64,
     },
-    /// The deletion of everything below an offset is about to be asked for.
-    PrefixDeletionAsked { log: LogName, below: i64 },
-    /// The deletion was acknowledged.
-    PrefixDeleted { log: LogName, log_start: i64 },
-    /// A topic came to be.
+    /// A DeleteRecords request is about to be sent.
+    PrefixDeletionAsked {
+        log: LogName,
+        below: i64,
+    },
+    /// DeleteRecords succeeded.
+    PrefixDeleted {
+        log: LogName,
+        log_start: i64,
+    },
+    /// CreateTopics succeeded.
     TopicCreated {
         topic: TopicId,
         partitions: i32,
         durability: Durability,
     },
-    /// More partitions are about to be asked for.
-    PartitionsAsked { topic: TopicId, count: i32 },
-    /// More partitions were acknowledged.
-    PartitionsGrown { topic: TopicId, count: i32 },
-    /// The deletion of a topic is about to be asked for.
-    TopicDeletionAsked { topic: TopicId },
-    /// The deletion was acknowledged.
-    TopicDeleted { topic: TopicId },
-    /// Metadata told all topics there are, with their partition counts.
+    /// A CreatePartitions request is about to be sent.
+    PartitionsAsked {
+        topic: TopicId,
+        count: i32,
+    },
+    /// CreatePartitions succeeded.
+    PartitionsGrown {
+        topic: TopicId,
+        count: i32,
+    },
+    /// A DeleteTopics request is about to be sent.
+    TopicDeletionAsked {
+        topic: TopicId,
+    },
+    /// DeleteTopics succeeded.
+    TopicDeleted {
+        topic: TopicId,
+    },
+    /// A Metadata response listed all topics with their partition counts.
     TopicsSeen {
         asked: Mark,
         topics: Vec<(TopicId, i32)>,
     },
-    /// A config of a topic is about to be set.
+    /// An IncrementalAlterConfigs request is about to be sent.
     ConfigAsked {
         topic: TopicId,
         key: &'static str,
         value: String,
     },
-    /// The change was acknowledged.
+    /// IncrementalAlterConfigs succeeded.
     ConfigChanged {
         topic: TopicId,
         key: &'static str,
         value: String,
     },
-    /// A config of a topic was told.
+    /// DescribeConfigs returned a topic config.
     ConfigSeen {
         topic: TopicId,
         asked: Mark,
         key: &'static str,
         value: Option<String>,
     },
-    /// Something happened to a consumer group.
     Group(GroupNumber, GroupEvent),
-    /// A node was stopped the hard way.
+    /// A node shut down uncleanly.
     Failed(Fault),
-    /// What the one who drives the life did, for people who read the history.
+    /// An action of the driver. Checkers ignore it; it helps a person read the history.
     Driven(String),
-    /// From here on nobody writes, and every log is read from its start to its end.
+    /// All writes have stopped, and every log is about to be read in full.
     AuditBegan,
-    /// Something that no fault explains: an error code, an answer that cannot be read, an end that
-    /// was not reached.
+    /// Something that no injected fault explains, such as an error code, a malformed response or a
+    /// timeout.
     Unexpected(String),
 }

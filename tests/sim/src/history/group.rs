@@ -1,4 +1,4 @@
-//! What can happen to a consumer group, as its members know it.
+//! Consumer group events.
 
 use std::time::Duration;
 
@@ -6,20 +6,20 @@ use types::TopicId;
 
 use super::ids::{CommitNumber, Mark};
 
-/// An offset that the coordinator told.
+/// An offset returned by OffsetFetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FoundOffset {
     pub(crate) offset: i64,
-    /// Which commit the text beside it says it is from.
+    /// The commit number encoded in the offset's metadata.
     pub(crate) commit: Option<CommitNumber>,
 }
 
-/// Something that happened to a group.
+/// A consumer group event, as a member observes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GroupEvent {
-    /// A group that reads one topic begins.
+    /// A group that consumes one topic was opened.
     Opened { topic: TopicId },
-    /// Offsets of some partitions are about to be sent, this once.
+    /// An OffsetCommit request is about to be sent. It is never retried.
     CommitSent {
         commit: CommitNumber,
         offsets: Vec<(i32, i64)>,
@@ -29,20 +29,21 @@ pub(crate) enum GroupEvent {
         commit: CommitNumber,
         partition: i32,
     },
-    /// The coordinator told what is committed for some partitions.
+    /// OffsetFetch returned the committed offsets of some partitions.
     OffsetsSeen {
         asked: Mark,
         offsets: Vec<(i32, Option<FoundOffset>)>,
     },
-    /// A member was let into a generation.
+    /// A member joined a generation.
     Joined { asked: Mark, generation: i32 },
-    /// A member was given its part in a generation; a static member is known by its own name.
+    /// A member received its assignment. `owner` is the instance ID of a static member, and
+    /// otherwise the member ID.
     Synced {
         asked: Mark,
         generation: i32,
         owner: String,
         partitions: Vec<i32>,
     },
-    /// On a healthy node, all members were in one generation and had shared out everything.
+    /// On a healthy node, all members reached the same generation with every partition assigned.
     Settled { took: Duration, allowed: Duration },
 }

@@ -1,19 +1,18 @@
-//! The nouns of a history.
+//! Identifiers used in a history.
 
 use std::fmt;
 
 use types::TopicId;
 
-/// A point in a history: how many events had happened.
+/// A point in a history, expressed as the number of preceding events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mark(pub(crate) usize);
 
-/// One life of one partition.
+/// A partition of one incarnation of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogName {
-    /// The topic's id: another one after a topic was deleted and created again.
+    /// Changes when a topic is deleted and recreated.
     pub(crate) topic: TopicId,
-    /// The partition's number.
     pub(crate) partition: i32,
 }
 
@@ -23,16 +22,15 @@ impl fmt::Display for LogName {
     }
 }
 
-/// What one producer writes to one log, in its order.
+/// Identifies a stream: the ordered records that one producer writes to one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId(pub(crate) u32);
 
-/// One record of a stream, whichever offsets it came to have.
+/// Identifies a record independently of the offsets at which it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId {
-    /// Whose record.
     pub(crate) stream: StreamId,
-    /// Its number in the stream, counted from 0.
+    /// The record's position in the stream, starting at 0.
     pub(crate) number: u32,
 }
 
@@ -42,7 +40,7 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// One consumer group; its topic's life is the longest it is looked at.
+/// Identifies a consumer group. A group is checked only as long as its topic exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupNumber(pub(crate) u32);
 
@@ -52,10 +50,11 @@ impl fmt::Display for GroupNumber {
     }
 }
 
-/// One commit of offsets, which is sent once; told beside each offset, it says whose it is.
+/// Identifies one OffsetCommit request. It is stored in the metadata of each offset, so that a
+/// fetched offset can be traced to its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CommitNumber(pub(crate) u32);
 
-/// Stands for everything that must come back of a record.
+/// A hash of a record's key, value and timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint(pub(crate) u64);

@@ -1,7 +1,7 @@
-//! What happened in one life, as its clients saw it: the material of the checkers.
+//! The history of a run as its clients observed it, which is the input of the checkers.
 //!
-//! Events are kept in the order of virtual time. What was seen carries a [`Mark`] of when it was
-//! asked for: only what was promised before the question binds the answer.
+//! Events are ordered by virtual time. Each observation carries the [`Mark`] at which its request
+//! was sent, because a response only has to reflect what was acknowledged before then.
 
 mod event;
 mod group;

@@ -1,4 +1,4 @@
-//! The history itself.
+//! The history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +8,23 @@ use super::event::{Delivery, Durability, Event, Fault};
 use super::group::GroupEvent;
 use super::ids::{GroupNumber, LogName, Mark, StreamId};
 
-/// Everything that happened in one life, in order.
+/// All events of one run, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     events: Vec<Event>,
 }
 
 impl History {
-    /// Notes that something happened.
     pub(crate) fn push(&mut self, event: Event) {
         self.events.push(event);
     }
 
-    /// Returns now, for what is asked now.
+    /// Returns the current point in the history.
     pub(crate) fn mark(&self) -> Mark {
         Mark(self.events.len())
     }
 
-    /// Walks over the events with their places.
+    /// Iterates over the events with their marks.
     pub(crate) fn events(&self) -> impl Iterator<Item = (Mark, &Event)> {
         self.events
             .iter()
@@ -33,8 +32,8 @@ impl History {
             .map(|(index, event)| (Mark(index), event))
     }
 
-    /// Walks over the events, but for what was read of logs that a power failure may have changed since:
-    /// those of durability `os`, up to the last one.
+    /// Like [`Self::events`], but skips reads that a power failure may have invalidated: those of
+    /// topics with `durability=os` that began before the last power failure.
     pub(crate) fn lasting(&self) -> impl Iterator<Item = (Mark, &Event)> {
         let durabilities = self.durabilities();
         let is_power_failure = |event: &Event| *event == Event::Failed(Fault::PowerFailure);
@@ -48,14 +47,14 @@ impl History {
         })
     }
 
-    /// Prints every event with its place.
+    /// Prints every event with its index.
     pub(crate) fn print(&self) {
         for (Mark(place), event) in self.events() {
             println!("{place:>6} {event:?}");
         }
     }
 
-    /// Returns which log a stream goes to, and what it was promised.
+    /// Returns the log and the delivery guarantee of each stream.
     pub(crate) fn streams(&self) -> BTreeMap<StreamId, (LogName, Delivery)> {
         let opened = self.events.iter().filter_map(|event| match event {
             Event::StreamOpened {
@@ -68,7 +67,7 @@ impl History {
         opened.collect()
     }
 
-    /// Returns what an acknowledgement promises in each topic.
+    /// Returns the durability of each topic.
     pub(crate) fn durabilities(&self) -> BTreeMap<TopicId, Durability> {
         let created = self.events.iter().filter_map(|event| match event {
             Event::TopicCreated {
@@ -79,7 +78,7 @@ impl History {
         created.collect()
     }
 
-    /// Walks over what happened to groups, but for those whose topic is doomed.
+    /// Iterates over the group events, skipping groups whose topic is doomed.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (Mark, GroupNumber, &GroupEvent)> {
         let doomed = self.doomed();
         let mut forgotten = BTreeSet::new();
@@ -96,7 +95,7 @@ impl History {
         })
     }
 
-    /// Returns the topics whose deletion was asked for: nothing is promised of them any more.
+    /// Returns the topics whose deletion was requested. No guarantee applies to them any longer.
     pub(crate) fn doomed(&self) -> BTreeSet<TopicId> {
         let asked = self.events.iter().filter_map(|event| match event {
             Event::TopicDeletionAsked { topic } => Some(*topic),

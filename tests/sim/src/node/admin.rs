@@ -1,7 +1,7 @@
-//! Admin requests, each repeated until its outcome is known.
+//! An admin client that retries each request until its outcome is known.
 //!
-//! A topic has one owner, who asks for one thing at a time. After a connection was lost in the middle
-//! the broker may still be at the last request, so the owner waits before it asks again.
+//! Each topic has one owner, which sends one request at a time. After a lost connection the broker
+//! may still be executing the previous request, so the owner waits before it retries.
 
 use std::rc::Rc;
 
@@ -20,22 +20,21 @@ use super::topic::Topic;
 use crate::history::Durability;
 use crate::rng::Rng;
 
-/// How long an admin waits after a request whose outcome it does not know, in milliseconds.
+/// The range of the backoff after a request with an unknown outcome, in milliseconds.
 const UNCERTAIN_MS: (u64, u64) = (300, 400);
 
-/// An admin client.
 pub(super) struct Admin {
     pub(super) context: Rc<ClientContext>,
     pub(super) rng: Rng,
     link: Option<Link>,
 }
 
-/// What became of a request, once that is known.
+/// The final result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Settled {
-    /// The error code, 0 for success.
+    /// The error code, or 0 for success.
     pub(super) code: i16,
-    /// Whether an earlier attempt may have been carried out.
+    /// Whether an earlier attempt may have been executed.
     pub(super) repeated: bool,
 }
 
@@ -54,7 +53,7 @@ impl Admin {
         }
     }
 
-    /// Asks once; `None` if the connection was lost.
+    /// Sends a request once. Returns `None` if the connection was lost.
     async fn try_ask<C: Call>(&mut self, request: &C) -> Option<C::Response> {
         self.try_ask_at_most(request, i16::MAX).await
     }
@@ -76,17 +75,17 @@ impl Admin {
         Some(response)
     }
 
-    /// Dials anew for the next request: another broker leads.
+    /// Drops the connection, so that the next request goes to the current leader.
     pub(super) fn hang_up(&mut self) {
         self.link = None;
     }
 
-    /// Asks until there is an answer.
+    /// Retries a request until it gets a response.
     pub(super) async fn ask<C: Call>(&mut self, request: &C) -> C::Response {
         self.ask_at_most(request, i16::MAX).await
     }
 
-    /// Asks in a version up to `version_max` until there is an answer.
+    /// Like [`Self::call`], with an API version no higher than `version_max`.
     pub(super) async fn ask_at_most<C: Call>(
         &mut self,
         request: &C,
@@ -100,7 +99,8 @@ impl Admin {
         }
     }
 
-    /// Asks until the outcome is known; `code_of` finds the code of the one item.
+    /// Retries a request until its outcome is known. `code_of` extracts the error code of the
+    /// response's only item.
     async fn settle<C: Call>(
         &mut self,
         request: &C,
@@ -123,7 +123,7 @@ impl Admin {
         }
     }
 
-    /// Creates a topic that nobody else creates; `None` if that was refused without reason.
+    /// Creates a topic that only this client creates. Returns `None` after an unexpected error.
     pub(super) async fn create_topic(
         &mut self,
         topic: &str,
@@ -148,7 +148,7 @@ impl Admin {
         let first = |response: &create_topics::Response| Some(response.topics.first()?.error_code);
         let (settled, response) = self.settle(&request, first).await;
         if settled.code == 0 {
-            // Older versions do not tell the id.
+            // Older API versions do not return the topic ID.
             let id = response.topics.first().map(|topic| topic.topic_id);
             if let Some(id) = id.filter(|id| !id.is_zero()) {
                 return Some(id);
@@ -160,7 +160,7 @@ impl Admin {
         self.find_topic(topic).await
     }
 
-    /// Looks for the id of a topic that is there.
+    /// Looks up the ID of a topic that must exist.
     async fn find_topic(&mut self, topic: &str) -> Option<TopicId> {
         let topics = self.topics().await;
         let found = topics.iter().find(|it| it.name.as_deref() == Some(topic));
@@ -171,7 +171,7 @@ impl Admin {
         found.map(|topic| topic.topic_id)
     }
 
-    /// Lists all topics but the broker's own.
+    /// Lists all topics except internal ones.
     pub(super) async fn topics(&mut self) -> Vec<metadata::Topic> {
         let request = metadata::Request {
             topics: None,
@@ -183,7 +183,7 @@ impl Admin {
         topics
     }
 
-    /// Deletes a topic that is there and that nobody else deletes.
+    /// Deletes an existing topic that only this client deletes.
     pub(super) async fn delete_topic(&mut self, topic: &str) {
         let request = delete_topics::Request {
             topics: vec![delete_topics::Topic {
@@ -202,7 +202,7 @@ impl Admin {
         }
     }
 
-    /// Gives a topic more partitions; returns whether it has them.
+    /// Increases a topic's partition count. Returns whether it succeeded.
     pub(super) async fn grow(&mut self, topic: &str, count: i32) -> bool {
         let request = create_partitions::Request {
             topics: vec![create_partitions::Topic {
@@ -224,7 +224,7 @@ impl Admin {
         true
     }
 
-    /// Sets a config of a topic; returns whether it is set.
+    /// Sets a topic config. Returns whether it succeeded.
     pub(super) async fn set_config(&mut self, topic: &str, key: &str, value: &str) -> bool {
         let change = incremental_alter_configs::Change {
             name: key.to_owned(),
@@ -249,7 +249,7 @@ impl Admin {
         settled.code == 0
     }
 
-    /// Reads configs of a topic; `None` for a key that is not told.
+    /// Describes topic configs. A key that is missing from the response has the value `None`.
     pub(super) async fn configs(
         &mut self,
         topic: &str,
@@ -279,7 +279,8 @@ impl Admin {
         keys.iter().map(|key| (*key, told(key))).collect()
     }
 
-    /// Deletes everything below an offset that is not beyond the high watermark; returns the start.
+    /// Deletes the records below an offset, which must not exceed the high watermark. Returns the
+    /// new log start offset.
     pub(super) async fn delete_below(
         &mut self,
         topic: &Topic,
@@ -303,7 +304,8 @@ impl Admin {
         let (settled, response) = self
             .settle(&request, |response| Some(item(response)?.0))
             .await;
-        // What was seen of a topic of durability `os` may have been lost between two attempts.
+        // With `durability=os`, a power failure between two attempts may have lost records that
+        // were already visible.
         let may_be_lost = settled.repeated && topic.durability == Durability::Os;
         if may_be_lost && settled.is(ErrorCode::OffsetOutOfRange) {
             return None;

@@ -1,5 +1,5 @@
-//! The audit: reads every log from its start to its end, every topic, every config, and the offsets of
-//! every group.
+//! Audits of a node: the final read of all logs, topics, configs and committed offsets, and a check
+//! of the log directories.
 
 use std::rc::Rc;
 
@@ -15,13 +15,14 @@ use super::operator::{see_configs, see_topics};
 use crate::history::{Event, LogName};
 use crate::rng::Rng;
 
-/// How many answers without records in a row below the end are too many: they take 10 s at most.
+/// The most consecutive empty Fetch responses that are tolerated below the high watermark. They
+/// take at most 10 s.
 const EMPTY_MAX: u32 = 400;
 
-/// How often a new leader is asked what is committed.
+/// The most ListOffsets retries while a new leader establishes its high watermark.
 const ATTEMPTS_MAX: u32 = 500;
 
-/// Reads everything, while nobody writes.
+/// Reads all state into the history. All writers must have stopped.
 pub(super) async fn audit(context: Rc<ClientContext>, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     context.note(Event::AuditBegan);
@@ -63,7 +64,7 @@ async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
     }
 }
 
-/// Fetches once; returns where to read on.
+/// Fetches once and returns the next offset to fetch.
 async fn read_on(
     admin: &mut Admin,
     topic: &str,
@@ -101,7 +102,7 @@ async fn read_on(
         return None;
     };
     if admin.context.is_cluster() && admin.context.may_read_later(answer.error_code) {
-        // The preferred leader has taken over, or records are being repaired.
+        // The preferred leader has taken over, or a segment is being repaired.
         admin.hang_up();
         pause(&mut admin.rng, 10, 20).await;
         return Some(from);
@@ -128,7 +129,7 @@ async fn read_on(
     Some(next)
 }
 
-/// In a cluster, asks until a leader knows what is committed.
+/// Sends ListOffsets. In a cluster, retries until a leader knows its high watermark.
 async fn end_of(admin: &mut Admin, topic: &str, log: LogName, which: i64) -> Option<i64> {
     let mut answer = offset_of(admin, topic, log, which).await?;
     for _ in 0..ATTEMPTS_MAX {

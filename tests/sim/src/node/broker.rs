@@ -1,4 +1,5 @@
-//! The node under test: the real broker on a simulated machine, started, crashed and stopped.
+//! The node under test: the real broker on a simulated machine, which a run starts, crashes and
+//! stops.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -17,19 +18,19 @@ use types::ByteCount;
 use super::script::Directories;
 use crate::rng::Rng;
 
-/// Where it listens.
+/// The port for clients.
 pub(super) const PORT: u16 = 9092;
 
-/// Where it listens for the other nodes of a cluster.
+/// The port for the other nodes of a cluster.
 pub(super) const CLUSTER_PORT: u16 = 9093;
 
-/// How long a stop in order may take.
+/// The timeout for a clean shutdown.
 const STOP_MAX: Duration = Duration::from_mins(1);
 
-/// How long a start may take.
+/// The timeout for becoming ready.
 const START_MAX: Duration = Duration::from_mins(1);
 
-/// A broker that cannot do what it must.
+/// A failure to start or to shut down.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Stuck {
     #[error("the broker does not start: {0}")]
@@ -40,25 +41,24 @@ pub(super) enum Stuck {
     StopsBadly(String),
 }
 
-/// One run of the broker's process.
+/// One broker process, from start to exit.
 struct Run {
     plan: Arc<Plan>,
     ready: Arc<AtomicBool>,
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
 
-/// The node under test.
 pub(super) struct Broker<'a> {
     simulation: &'a Simulation,
     pub(super) node: NodeHandle,
     config: Arc<NodeConfig>,
-    /// The others, in a cluster.
+    /// `None` for a standalone node.
     cluster: Option<Arc<ClusterSettings>>,
     run: Run,
 }
 
 impl<'a> Broker<'a> {
-    /// Makes the node with an empty disk and starts it.
+    /// Creates the node with an empty disk and starts it.
     pub(super) fn spawn(
         simulation: &'a Simulation,
         directories: Directories,
@@ -79,7 +79,7 @@ impl<'a> Broker<'a> {
         }
     }
 
-    /// Makes the nodes of a cluster with empty disks, and starts none of them.
+    /// Creates the nodes of a cluster with empty disks, without starting them.
     pub(super) fn cluster(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Vec<Self> {
         let nodes = hosts(simulation, count);
         let voter = |(id, node): (i32, &NodeHandle)| format!("{id}@{}", node.address(CLUSTER_PORT));
@@ -100,7 +100,7 @@ impl<'a> Broker<'a> {
         members.collect()
     }
 
-    /// Makes a node of a cluster on a host, and does not start it.
+    /// Creates a cluster node on a host, without starting it.
     pub(super) fn member(simulation: &'a Simulation, node: NodeHandle, config: NodeConfig) -> Self {
         let (config, cluster) = with_cluster(config);
         Self {
@@ -121,7 +121,7 @@ impl<'a> Broker<'a> {
         Arc::clone(&self.config)
     }
 
-    /// Starts it again.
+    /// Starts a new process.
     pub(super) fn start(&mut self, shards: u16) {
         self.run = Run::new(&self.config, self.cluster.clone());
         let (plan, started) = (Arc::clone(&self.run.plan), Rc::clone(&self.run.shards));
@@ -134,7 +134,8 @@ impl<'a> Broker<'a> {
         self.simulation.restart(&self.node, main);
     }
 
-    /// Returns the shards of the latest start, in order, while it runs and is ready.
+    /// Returns the shards of the current process in order, or `None` unless it is running and
+    /// ready.
     pub(super) fn shards(&self) -> Option<Vec<Rc<Shard>>> {
         if !self.node.is_running() || !self.is_ready() {
             return None;
@@ -142,7 +143,7 @@ impl<'a> Broker<'a> {
         self.run.shards.borrow().iter().map(Weak::upgrade).collect()
     }
 
-    /// Ends its process the hard way, if it runs.
+    /// Crashes the process if it is running.
     pub(super) fn crash(&self, crash: Crash) {
         self.simulation.crash(&self.node, crash);
     }
@@ -151,7 +152,7 @@ impl<'a> Broker<'a> {
         self.run.ready.load(Ordering::Relaxed)
     }
 
-    /// Waits until it serves its partitions.
+    /// Waits until the broker serves its partitions.
     pub(super) fn wait_ready(&self) -> Result<(), Stuck> {
         let reached = self
             .simulation
@@ -167,7 +168,7 @@ impl<'a> Broker<'a> {
         self.node.signal(Signal::Terminate);
     }
 
-    /// Waits until it has stopped in order.
+    /// Waits until the broker has shut down cleanly.
     pub(super) fn wait_stopped(&self) -> Result<(), Stuck> {
         let reached = self
             .simulation
@@ -179,7 +180,7 @@ impl<'a> Broker<'a> {
         }
     }
 
-    /// Returns why the process gave up, if it did.
+    /// Returns the error with which the process failed, if any.
     pub(super) fn failure(&self) -> Option<String> {
         let failure = self.run.plan.failure.lock();
         let failure = failure.unwrap_or_else(PoisonError::into_inner);
@@ -209,7 +210,7 @@ impl Run {
             listen: vec![([0, 0, 0, 0], PORT).into()],
             admin: None,
             announce: Box::new(announce),
-            // Nobody looks at the console.
+            // The simulator does not use the console.
             serve_console: Box::new(drop),
             heartbeat: None,
             failure: Mutex::default(),
@@ -223,7 +224,8 @@ impl Run {
     }
 }
 
-/// Makes the hosts of a cluster's nodes. They exist first, because each configuration names all their addresses.
+/// Creates the hosts of a cluster. They must exist first, because each node's configuration lists
+/// all of their addresses.
 pub(super) fn hosts(simulation: &Simulation, count: i32) -> Vec<NodeHandle> {
     let idle = |_: Mesh<(), ()>| std::future::ready(());
     let spawn = |id: i32| simulation.spawn_node(&format!("broker {id}"), 1, idle);
@@ -242,13 +244,14 @@ fn with_cluster(config: NodeConfig) -> (Arc<NodeConfig>, Option<Arc<ClusterSetti
     (Arc::new(config), cluster)
 }
 
-/// Draws a configuration in which everything happens often: a small ring, little memory, few files.
+/// Draws a configuration with a small journal, little memory and few open files, so that rare
+/// events happen often.
 pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rng) -> NodeConfig {
     let directories = directories.setting();
     let settings = [
         &*directories,
         "num.partitions=2",
-        // The log of the groups is compacted several times in a life, and tombstones go at once.
+        // Compact the offsets topic several times per run, and remove tombstones immediately.
         "log.roll.ms=300",
         "log.cleaner.backoff.ms=50",
         "log.cleaner.min.cleanable.ratio=0",

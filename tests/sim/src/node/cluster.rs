@@ -1,11 +1,11 @@
-//! One life of a cluster: three or five real brokers, some of which die, and clients of one partition.
+//! A cluster run: three or five real brokers under injected faults, and clients of one partition.
 //!
 //! ```text
-//!   guide ── asks all brokers who leads ──► the address that clients dial
-//!   producers, consumers ──► the leader ──► two followers
+//!   leader tracker ── polls all brokers for the leader ──► the address that clients connect to
+//!   producers, consumers ──► the leader ──► its followers
 //! ```
 //!
-//! At the end everything heals, and the partition is audited under one leader after another.
+//! At the end all faults are lifted, and the partition is audited under two successive leaders.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,16 +33,16 @@ use crate::outcome::Outcome;
 use crate::outcome::Telling;
 use crate::rng::Rng;
 
-/// How long the nodes may take to come together for the first time.
+/// The timeout for forming the cluster.
 const START_MAX: Duration = Duration::from_mins(1);
 
-/// How long a cluster whose nodes all run may take until everything is in sync.
+/// The timeout for all replicas to rejoin the ISR once every node is running.
 const HEALING_MAX: Duration = Duration::from_secs(10);
 
-/// How long clients may take to finish what they began, and an audit.
+/// The timeout for clients to finish their pending work, and for each audit.
 const FINISH_MAX: Duration = Duration::from_mins(2);
 
-/// Why a life could not be lived to its end.
+/// The reason why a run could not be completed.
 #[derive(Debug, thiserror::Error)]
 enum Cut {
     #[error("node {0}: {1}")]
@@ -59,32 +59,32 @@ enum Cut {
     NoMove,
 }
 
-/// What happens next.
+/// A fault that the driver injects.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A process ends, and what was not synced is lost or not.
+    /// A node is killed or loses power.
     Crash { node: usize, crash: Crash },
-    /// Power fails everywhere.
+    /// All nodes lose power.
     Blackout,
-    /// The power of one node fails, and all others are killed before it has caught up.
+    /// One node loses power, and all others are killed before it has caught up.
     Strand { node: usize },
-    /// A process ends, and the next one finds its disk harmed.
+    /// A node is killed, and its disk is damaged before it restarts.
     Harm { node: usize, harm: Harm },
-    /// A node stops in order.
+    /// A node shuts down cleanly.
     Stop { node: usize },
-    /// The connections of a node break.
+    /// A node's connections are reset.
     Reset { node: usize },
-    /// Its disk or the network is in trouble for a while.
+    /// A node's disk is slow or full, or the network resets connections, for a while.
     Trouble { node: usize },
-    /// Between a node and some of the others, nothing gets through. Clients reach all of them.
+    /// A node is partitioned from some of the others. Clients can still reach every node.
     Cut { node: usize, ways: Ways },
-    /// It stands still, and goes on as if no time had passed.
+    /// A node freezes, and later resumes as if no time had passed.
     Pause { node: usize },
-    /// Its wall clock jumps.
+    /// A node's wall clock jumps.
     Jump { node: usize, by_ms: i64 },
 }
 
-/// What does not get through a cut.
+/// The direction of the traffic that a network partition blocks.
 #[derive(Clone, Copy, Debug)]
 enum Ways {
     Out,
@@ -98,19 +98,20 @@ struct Life<'a> {
     context: Rc<ClientContext>,
     view: Rc<View>,
     rng: Rng,
-    /// Whether records are acknowledged once they are written. Only one node at a time loses power then,
-    /// so the promise is the same.
+    /// Whether the topic has `durability=os`. Only one node at a time loses power in that case, so
+    /// acknowledged records must still survive.
     is_written_enough: bool,
-    /// The host of the one who looks for the leader.
+    /// The host of the client that tracks the leader.
     guide: Option<NodeHandle>,
-    /// That of the one who moves the partition, in some lives.
+    /// The host of the client that reassigns the partition, in runs that have one.
     mover: Option<NodeHandle>,
     topic: TopicId,
-    /// Whether a disk may still lose what was synced: two replicas have every record.
+    /// Whether a disk may still lose synced data. This requires two replicas of every record, and
+    /// happens once per run.
     may_harm: bool,
 }
 
-/// Lives one life.
+/// Executes a cluster run.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
@@ -186,20 +187,21 @@ impl Life<'_> {
         self.mover = Some(self.simulation.spawn_node("mover", 1, main));
     }
 
-    /// Ends the moves, and has every broker get a replica.
+    /// Stops the reassignments and restores a replica on every broker.
     fn end_moves(&mut self) -> Result<(), Cut> {
         let Some(mover) = self.mover.take() else {
             return Ok(());
         };
         self.simulation.crash(&mover, Crash::Process);
-        // What it has asked for last may still be on its way.
+        // Its last request may still be in flight.
         self.simulation.run_for(Duration::from_secs(2));
         let restore = mover::restore(Admin::new(&self.context, self.rng.fork()));
         let restored = runtime::timeout(HEALING_MAX, Box::pin(restore));
         self.simulation.block_on(restored).map_err(|_| Cut::NoMove)
     }
 
-    /// Ends everybody: what still ran would keep the whole machine in memory.
+    /// Kills every process, because one that is still running would keep the whole simulation in
+    /// memory.
     fn end(&self) {
         for node in self
             .nodes
@@ -261,8 +263,8 @@ impl Life<'_> {
         Ok(())
     }
 
-    /// Starts a group: some clients commit, of which one may wait for a coordinator that is cut off, and another
-    /// looks at what is committed.
+    /// Starts a group with three committers and one client that reads the committed offsets. With
+    /// several committers, the others continue while one waits for a partitioned coordinator.
     fn start_group(&mut self, topic: &Rc<Topic>) {
         let rng = &mut self.rng;
         let group = (self.context).open_group(|number| Group::new(number, topic, rng));
@@ -289,7 +291,7 @@ impl Life<'_> {
 
     fn draw(&mut self) -> Step {
         let node = match self.view.leader.get() {
-            // Nothing is as interesting as the leader.
+            // Favor the leader, whose faults are the most revealing.
             Some(leader) if self.rng.percent(50) => leader,
             _ => self.rng.index(self.nodes.len()),
         };
@@ -386,7 +388,7 @@ impl Life<'_> {
     }
 
     fn harm(&mut self, node: usize, harm: Harm) -> Result<(), Cut> {
-        // Until its first node is ready, a new cluster has one voter.
+        // A new cluster has a single voter until its first node is ready.
         let ready = self.nodes[node].wait_ready();
         ready.map_err(|stuck| Cut::Stuck(node, stuck))?;
         self.context.note(Event::Failed(Fault::Kill));
@@ -406,7 +408,7 @@ impl Life<'_> {
         Ok(())
     }
 
-    /// Gives a node a bad disk, or all of them a bad network, for a while.
+    /// Injects a disk fault on one node, or a network fault on all nodes, for a while.
     fn trouble(&mut self, node: usize) {
         let trouble = match self.rng.between(1, 3) {
             1 => Trouble::SlowDisk,
@@ -421,14 +423,15 @@ impl Life<'_> {
         self.simulation.set_network(NetworkPlan::default());
         self.nodes[node].node.set_disk(DiskPlan::default());
         if matches!(trouble, Trouble::FullDisk { .. }) && !self.nodes[node].is_ready() {
-            // A start gives up if its recovery finds no room, and the operator tries again.
+            // Startup fails if recovery runs out of disk space, so restart the node as an operator
+            // would.
             self.context.note(Event::Failed(Fault::Kill));
             self.nodes[node].crash(Crash::Process);
             self.start(node);
         }
     }
 
-    /// Cuts a node off from at least one of the others for a while.
+    /// Partitions a node from at least one of the others for a while.
     fn cut(&mut self, node: usize, ways: Ways) {
         let others = (0..self.nodes.len()).filter(|&it| it != node);
         let mut others: Vec<usize> = others.collect();
@@ -480,7 +483,7 @@ impl Life<'_> {
         let count = self.nodes.len();
         let is_healthy = || {
             if !self.nodes.iter().all(Broker::is_ready) {
-                // What was seen before the last start says nothing.
+                // An ISR that was observed before the last restart is stale.
                 view.in_sync.set(0);
             }
             view.brokers.get() == count && view.in_sync.get() == count
@@ -489,7 +492,8 @@ impl Life<'_> {
         healed.map_err(|_| self.unhealthy())
     }
 
-    /// Lets everybody finish in a healthy cluster, and audits what each of two leaders has.
+    /// Lets the clients finish in a healthy cluster, then audits the partition under two successive
+    /// leaders.
     fn conclude(&mut self) -> Result<(), Cut> {
         self.end_moves()?;
         self.heal()?;

@@ -1,4 +1,4 @@
-//! A simple committer: keeps offsets in a group without being a member of it.
+//! Clients that commit and fetch a group's offsets without joining the group.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use super::offsets;
 use crate::history::GroupEvent;
 use crate::rng::Rng;
 
-/// Commits until the life ends or the topic goes.
+/// Commits offsets until the run finishes or the topic is deleted.
 pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, rng: Rng) {
     let mut committer = Committer {
         context,
@@ -29,7 +29,7 @@ pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, rng: Rng) 
             pause(&mut committer.rng, 2, 50).await;
             continue;
         };
-        // A connection that is lost is replaced by the next turn.
+        // The next iteration reconnects.
         let _lost = committer.serve(&mut link).await.err();
     }
 }
@@ -38,7 +38,7 @@ struct Committer {
     context: Rc<ClientContext>,
     group: Rc<Group>,
     rng: Rng,
-    /// The offset of the next commit.
+    /// The offset to commit next.
     next: i64,
 }
 
@@ -71,7 +71,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Asks for the coordinator, so that there is one; returns whether it was found.
+    /// Sends FindCoordinator, which also creates the offsets topic. Returns whether a coordinator
+    /// was found.
     async fn find_coordinator(&mut self, link: &mut Link) -> Result<bool, Lost> {
         let request = admin::find_coordinator(&self.group.name(), link.version_max());
         let response = link.call(&self.context, &request).await?;
@@ -81,7 +82,8 @@ impl Committer {
         Ok(code == 0)
     }
 
-    /// Commits an offset of one partition or of two; returns whether the coordinator is there.
+    /// Commits an offset for one or two partitions. Returns whether the broker is still the
+    /// coordinator.
     async fn commit(&mut self, link: &mut Link) -> Result<bool, Lost> {
         let commit = self.context.next_commit();
         let mut reached = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A consumer: reads some partitions of one topic along, and at times goes back to read again.
+//! A consumer that follows some partitions of one topic and occasionally seeks back.
 
 use std::rc::Rc;
 
@@ -13,10 +13,10 @@ use super::topic::Topic;
 use crate::history::{Durability, Event, Mark};
 use crate::rng::Rng;
 
-/// How often in a hundred fetches a consumer goes back.
+/// The percentage of fetches after which the consumer seeks back.
 const SEEK_PERCENT: u64 = 4;
 
-/// A partition and where to read on.
+/// The fetch position in one partition.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     partition: i32,
@@ -59,7 +59,7 @@ impl Consumer {
         }
     }
 
-    /// Reads until the life ends or the topic goes.
+    /// Consumes until the run finishes or the topic is deleted.
     pub(super) async fn run(mut self) {
         while !self.is_done() {
             let version_max = self.rng.pick(DATA_VERSIONS_MAX);
@@ -67,7 +67,7 @@ impl Consumer {
                 pause(&mut self.rng, 2, 50).await;
                 continue;
             };
-            // A connection that is lost is replaced by the next turn.
+            // The next iteration reconnects.
             if let Err(Lost::Elsewhere) = self.serve(&mut link).await {
                 pause(&mut self.rng, 2, 50).await;
             }
@@ -108,7 +108,8 @@ impl Consumer {
     }
 
     fn request(&mut self) -> fetch::Request {
-        // Which partition comes first decides who gets its share.
+        // Rotate the partitions, because the first ones are served first from the response's size
+        // limit.
         let turn = self.rng.index(self.places.len());
         self.places.rotate_left(turn);
         let asked = |place: &Place| fetch::Partition {
@@ -131,7 +132,7 @@ impl Consumer {
         }
     }
 
-    /// Takes what was told of one partition; returns whether nothing was wrong.
+    /// Handles the response for one partition. Returns whether it was successful.
     fn take(&mut self, asked: Mark, answer: &fetch::PartitionResponse) -> bool {
         let known = self
             .places
@@ -176,7 +177,7 @@ impl Consumer {
             partition, next, ..
         } = self.places[index];
         let out_of_range = code == ErrorCode::OffsetOutOfRange.code();
-        // Records may be deleted, or lost with the power before a sync.
+        // The records may have been deleted, or lost in a power failure before they were synced.
         let may_be_gone =
             next < self.topic.deleted_below(partition) || self.topic.durability == Durability::Os;
         if out_of_range && may_be_gone {
@@ -189,7 +190,7 @@ impl Consumer {
         }
     }
 
-    /// Looks where the logs start whose records were deleted under this reader.
+    /// Resets each position that is out of range to the log start offset.
     async fn find_starts(&mut self, link: &mut Link) -> Result<(), Lost> {
         for index in 0..self.places.len() {
             if !self.places[index].is_lost {

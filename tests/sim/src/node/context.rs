@@ -1,4 +1,4 @@
-//! What the clients of one life share: where the broker is, what they saw, when to finish.
+//! The state that the clients of a run share, and their classification of error codes.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -12,23 +12,21 @@ use crate::history::{
     CommitNumber, Delivery, Event, GroupEvent, GroupNumber, History, LogName, Mark, StreamId,
 };
 
-/// What clients are to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Go on.
     Work,
-    /// Bring to an end what was begun, begin nothing.
+    /// Clients complete their pending work and start nothing new.
     Finish,
 }
 
-/// Shared by the clients and by the one who drives the life.
+/// State shared by the clients and the driver of a run.
 #[derive(Debug)]
 pub(super) struct ClientContext {
-    /// Where the broker listens; in a cluster, the one that leads.
+    /// The address of the broker, or of the current leader in a cluster.
     pub(super) address: Cell<SocketAddr>,
-    /// Where each broker of a cluster listens; empty if there is but one broker.
+    /// The addresses of all brokers of a cluster. Empty for a standalone node.
     pub(super) brokers: Vec<SocketAddr>,
-    /// Whether a replica has damaged records: reads of them fail until it has repaired them.
+    /// Whether a replica has corrupt records. Reads of them fail until they are repaired.
     pub(super) has_damage: Cell<bool>,
     history: RefCell<History>,
     phase: Cell<Phase>,
@@ -65,27 +63,27 @@ impl ClientContext {
         !self.brokers.is_empty()
     }
 
-    /// Returns whether a fetch that has failed with this code may succeed later.
+    /// Returns whether a fetch that failed with this error code may succeed later.
     pub(super) fn may_read_later(&self, code: i16) -> bool {
         is_transient(code) || (self.has_damage.get() && code == ErrorCode::CorruptMessage.code())
     }
 
-    /// Puts an event into the history.
+    /// Appends an event to the history.
     pub(super) fn note(&self, event: Event) {
         self.history.borrow_mut().push(event);
     }
 
-    /// Puts something that happened to a group into the history.
+    /// Appends a group event to the history.
     pub(super) fn note_group(&self, group: &Group, event: GroupEvent) {
         self.note(Event::Group(group.number, event));
     }
 
-    /// Puts something that no fault explains into the history.
+    /// Records something that no injected fault explains, which fails the run.
     pub(super) fn unexpected(&self, what: impl Into<String>) {
         self.note(Event::Unexpected(what.into()));
     }
 
-    /// Returns now, for what is asked now.
+    /// Returns the current point in the history.
     pub(super) fn mark(&self) -> Mark {
         self.history.borrow().mark()
     }
@@ -111,12 +109,11 @@ impl ClientContext {
         group
     }
 
-    /// Returns all groups that were opened.
     pub(super) fn groups(&self) -> Vec<Rc<Group>> {
         self.groups.borrow().clone()
     }
 
-    /// Numbers a commit.
+    /// Allocates a commit number.
     pub(super) fn next_commit(&self) -> CommitNumber {
         CommitNumber(self.commits.replace(self.commits.get() + 1))
     }
@@ -129,7 +126,8 @@ impl ClientContext {
         self.phase.set(Phase::Finish);
     }
 
-    /// Counts somebody whose end is to be waited for.
+    /// Registers a client that the driver must wait for. The client calls [`Self::end`] when it is
+    /// done.
     pub(super) fn begin(&self) {
         self.busy.set(self.busy.get() + 1);
     }
@@ -142,7 +140,6 @@ impl ClientContext {
         self.busy.get() == 0
     }
 
-    /// Takes the history away.
     pub(super) fn take_history(&self) -> History {
         self.history.take()
     }

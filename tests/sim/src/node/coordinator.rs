@@ -1,5 +1,4 @@
-//! The way to the coordinator of a group, as some broker tells it. One that is cut off from the others
-//! tells of a coordinator that is none any more, which may be itself.
+//! Finds a group's coordinator.
 
 use std::time::Duration;
 
@@ -11,10 +10,12 @@ use super::group::Group;
 use super::link::{Link, Lost};
 use crate::rng::Rng;
 
-/// How long an answer is waited for: some clients turn to another broker while one is cut off.
+/// The request timeouts to choose from. With a short one, a client moves on to another broker
+/// during a network partition.
 const PATIENCES_MS: &[u64] = &[200, 1_000, 8_000];
 
-/// Dials whoever coordinates a group as a broker drawn by chance knows it.
+/// Connects to a group's coordinator according to a random broker. A partitioned broker may return
+/// a stale coordinator, possibly itself.
 pub(super) async fn dial(
     context: &ClientContext,
     group: &Group,

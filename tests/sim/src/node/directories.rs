@@ -1,4 +1,4 @@
-//! Looks at the data directories while the second one fails: the first must not be concerned.
+//! Checks the log directories.
 
 use std::rc::Rc;
 
@@ -12,7 +12,8 @@ use super::error_codes::error_name;
 use super::script::FIRST_DIRECTORY;
 use crate::rng::Rng;
 
-/// Asks where the partitions are, and for an end of each one that is in the first directory.
+/// Checks that the first log directory and all of its partitions stay online while the second one
+/// fails.
 pub(super) async fn look(context: Rc<ClientContext>, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     let response = admin.ask(&Request::default()).await;
@@ -59,7 +60,7 @@ async fn look_at(admin: &mut Admin, topic: &str, partition: i32) {
         .topics
         .into_iter()
         .flat_map(|topic| topic.partitions);
-    // Its topic may be deleted meanwhile.
+    // Other errors are possible, because the topic may have been deleted in the meantime.
     if answers.any(|answer| answer.error_code == ErrorCode::KafkaStorageError.code()) {
         let what = format!("{topic}-{partition} of a healthy directory is out of service");
         admin.context.unexpected(what);

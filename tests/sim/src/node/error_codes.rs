@@ -1,8 +1,7 @@
-//! What error codes say to a client that tests.
+//! Error codes.
 
 use types::ErrorCode;
 
-/// Returns an error code by its name.
 pub(super) fn error_name(code: i16) -> String {
     match ErrorCode::from_wire(code) {
         Some(code) => code.name().to_owned(),
@@ -10,8 +9,8 @@ pub(super) fn error_name(code: i16) -> String {
     }
 }
 
-/// Returns whether a code says that the same request may succeed later, and accuses neither the
-/// request nor the data.
+/// Returns whether an error is retriable. Unknown topics and corrupt records are excluded, although
+/// Kafka's clients retry them, because here they indicate a bug.
 pub(super) fn is_transient(code: i16) -> bool {
     let code = ErrorCode::from_wire(code);
     let accuses = matches!(

@@ -1,4 +1,4 @@
-//! Reads what a fetch answer tells of one partition.
+//! Decodes Fetch responses.
 
 use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use wire::messages::fetch::PartitionResponse;
@@ -6,9 +6,8 @@ use wire::messages::fetch::PartitionResponse;
 use crate::history::Seen;
 use crate::payload;
 
-/// Reads every record of an answer.
-///
-/// *Errors*: what is wrong with the bytes, in words. A broker of ours sends whole batches only.
+/// Decodes the records of one partition in a Fetch response. A partial batch is an error, because
+/// riverrun sends only whole batches.
 pub(super) fn records(partition: &PartitionResponse) -> Result<Vec<Seen>, String> {
     let bytes = partition.records.clone().unwrap_or_default();
     let mut batches = Batches::new(&bytes);

@@ -1,4 +1,4 @@
-//! A consumer group of one topic: what its members have, and whether it has settled.
+//! The shared state of a consumer group on one topic, which tracks whether the group is stable.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,25 +9,24 @@ use super::topic::Topic;
 use crate::history::GroupNumber;
 use crate::rng::Rng;
 
-/// What a member has, and in which generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MemberAssignment {
     pub(super) generation: i32,
     pub(super) partitions: Vec<i32>,
 }
 
-/// A group, shared by its members.
+/// A consumer group, shared by its members.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) number: GroupNumber,
     pub(super) topic: Rc<Topic>,
-    /// After which silence a member is taken for dead.
+    /// The session timeout.
     pub(super) session: Duration,
-    /// How long members may take to join again.
+    /// The rebalance timeout.
     pub(super) rebalance: Duration,
-    /// How many members there are to be at a time.
+    /// The number of members that the group should have.
     slots: Cell<usize>,
-    /// By slot.
+    /// The current assignments, by slot.
     assignments: RefCell<BTreeMap<usize, MemberAssignment>>,
     over: Cell<bool>,
 }
@@ -45,37 +44,37 @@ impl Group {
         }
     }
 
-    /// Returns its name: each life of a topic has groups of its own.
+    /// Returns the group ID, which is unique to this incarnation of the topic.
     pub(super) fn name(&self) -> String {
         format!("{} of {}", self.number, self.topic.name)
     }
 
-    /// Returns whether members are to go for good.
+    /// Returns whether the members should leave permanently.
     pub(super) fn is_over(&self) -> bool {
         self.over.get() || self.topic.is_doomed()
     }
 
-    /// Lets the members go for good.
+    /// Makes the members leave permanently.
     pub(super) fn end(&self) {
         self.over.set(true);
     }
 
-    /// Returns the last partition that the topic had from the beginning.
+    /// Returns the highest partition index that the topic was created with.
     pub(super) fn partition_last(&self) -> u64 {
         u64::try_from(self.topic.partitions_first - 1).unwrap_or(0)
     }
 
-    /// Notes how many members there are to be at a time.
+    /// Sets the number of members that the group should have.
     pub(super) fn open_slots(&self, count: usize) {
         self.slots.set(count);
     }
 
-    /// Notes that a slot will stay empty.
+    /// Records that one slot will stay empty.
     pub(super) fn vacate(&self) {
         self.slots.set(self.slots.get() - 1);
     }
 
-    /// Notes what the member in a slot has now; `None`: it is in no generation.
+    /// Records the assignment of the member in a slot. `None` means that it is not in a generation.
     pub(super) fn assign(&self, slot: usize, assignment: Option<MemberAssignment>) {
         let mut assignments = self.assignments.borrow_mut();
         match assignment {
@@ -84,7 +83,7 @@ impl Group {
         };
     }
 
-    /// Returns whether all members are in one generation and have all partitions among them.
+    /// Returns whether all members are in the same generation and every partition is assigned.
     pub(super) fn has_settled(&self) -> bool {
         let assignments = self.assignments.borrow();
         let generations: BTreeSet<i32> = assignments.values().map(|it| it.generation).collect();

@@ -1,4 +1,4 @@
-//! The clients of one group: members, who come and go, or simple committers.
+//! The clients of one group.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,17 +13,18 @@ use super::topic::Topic;
 use crate::history::GroupEvent;
 use crate::rng::Rng;
 
-/// What a group may take to settle beyond its timeouts: answers that are slow, pauses before a request
-/// is made again, the wait for the first members.
+/// The time that a group may take to stabilize beyond its timeouts. It covers slow responses, retry
+/// backoffs and the initial rebalance delay.
 const SLACK: Duration = Duration::from_millis(500);
 
-/// How long a group that does not settle is watched.
+/// The longest wait for a group to stabilize.
 const WATCH_MAX: Duration = Duration::from_secs(20);
 
-/// How often it is looked at whether a group has settled.
+/// The interval between checks of whether a group is stable.
 const WATCH_STEP: Duration = Duration::from_millis(2);
 
-/// Uses a group until the life ends or the topic goes.
+/// Runs the clients of one group, either members or simple committers, until the run finishes or
+/// the topic is deleted.
 pub(super) async fn run(context: Rc<ClientContext>, topic: Rc<Topic>, mut rng: Rng) {
     let group = context.open_group(|number| Group::new(number, &topic, &mut rng));
     let users = TaskGroup::new();
@@ -44,7 +45,7 @@ pub(super) async fn run(context: Rc<ClientContext>, topic: Rc<Topic>, mut rng: R
     users.join_all().await;
 }
 
-/// Waits for the end, and until the group has settled.
+/// Waits for the run to finish, then records how long the group takes to stabilize.
 async fn watch(context: &ClientContext, group: &Group) {
     while !context.is_finishing() && !group.is_over() {
         runtime::sleep(10 * WATCH_STEP).await;
@@ -58,8 +59,8 @@ async fn watch(context: &ClientContext, group: &Group) {
     let settled = watched.await;
     if !group.topic.is_doomed() {
         let took = runtime::now().since(began);
-        // Whoever vanished has its session, and a rebalance waits for who is slow; twice, since the
-        // last member may come in the middle of that.
+        // A vanished member's session must expire, and a rebalance waits for slow members. Allow
+        // both twice, because the last member may join in the middle of a rebalance.
         let allowed = 2 * (group.session + group.rebalance) + SLACK;
         let took = settled.map_or(WATCH_MAX, |()| took);
         context.note_group(group, GroupEvent::Settled { took, allowed });

@@ -1,4 +1,5 @@
-//! Who knows which broker of a cluster leads: the other clients ask where it sends them.
+//! Background clients of a cluster run: one tracks the partition's leader, and one reassigns the
+//! partition.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,22 +10,22 @@ use super::context::ClientContext;
 use super::link::{Link, pause};
 use crate::rng::Rng;
 
-/// The one topic of a cluster's life; it has one partition.
+/// The only topic of a cluster run. It has one partition.
 pub(super) const TOPIC: &str = "t";
 
-/// What was seen of the cluster last.
+/// The most recently observed state of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct View {
-    /// How many brokers are active.
+    /// The number of active brokers.
     pub(super) brokers: Cell<usize>,
-    /// Who leads the partition, by its place in the list of brokers.
+    /// The leader's index in the list of brokers.
     pub(super) leader: Cell<Option<usize>>,
     leader_epoch: Cell<i32>,
-    /// How many replicas are in sync.
+    /// The size of the ISR.
     pub(super) in_sync: Cell<usize>,
 }
 
-/// Looks for the leader again and again, for ever.
+/// Polls every broker for metadata forever, and points the other clients at the leader.
 pub(super) async fn look(context: Rc<ClientContext>, view: Rc<View>, mut rng: Rng) {
     let addresses = &context.brokers;
     let mut links: Vec<Option<Link>> = addresses.iter().map(|_| None).collect();
@@ -53,7 +54,7 @@ fn take(context: &ClientContext, view: &View, response: &metadata::Response) {
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         return;
     };
-    // A broker that is behind tells of an earlier leader.
+    // A lagging broker reports a previous leader.
     if partition.leader_epoch < view.leader_epoch.get() {
         return;
     }

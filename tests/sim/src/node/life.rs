@@ -1,4 +1,5 @@
-//! The one who drives a life: starts, hurts, stops and starts the broker, then has all audited.
+//! The driver of a node run. It repeatedly starts the broker, injects faults and stops it, then
+//! runs an audit.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,13 +18,12 @@ use crate::outcome::Outcome;
 use crate::outcome::Telling;
 use crate::rng::Rng;
 
-/// How long clients may take to finish what they began, once everything is healthy.
+/// The timeout for clients to finish their pending work once the broker is healthy.
 const FINISH_MAX: Duration = Duration::from_mins(2);
 
-/// How long an audit may take.
 const AUDIT_MAX: Duration = Duration::from_mins(2);
 
-/// Why a life could not be lived to its end.
+/// The reason why a run could not be completed.
 #[derive(Debug, thiserror::Error)]
 enum Cut {
     #[error(transparent)]
@@ -36,7 +36,6 @@ enum Cut {
     DirectoriesNotTold,
 }
 
-/// A life under way.
 struct Life<'a> {
     simulation: &'a Simulation,
     broker: Broker<'a>,
@@ -44,7 +43,7 @@ struct Life<'a> {
     rng: Rng,
 }
 
-/// Lives one life.
+/// Executes a node run.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
@@ -103,7 +102,7 @@ impl Life<'_> {
         self.conclude()
     }
 
-    /// Lets an epoch's time pass.
+    /// Runs the simulation for the length of an epoch.
     fn pass(&self, epoch: &Epoch) {
         let before = epoch.reset_after.unwrap_or(epoch.length / 2);
         self.simulation.run_for(before);
@@ -116,7 +115,7 @@ impl Life<'_> {
         node.limit_descriptors(None);
     }
 
-    /// Ends the process of an epoch.
+    /// Ends an epoch's process as scripted.
     fn end(&mut self, epoch: &Epoch) -> Result<(), Cut> {
         if let Some(failure) = self.broker.failure()
             && !epoch.trouble.excuses_failure()
@@ -152,7 +151,7 @@ impl Life<'_> {
         self.broker.crash(Crash::Power);
     }
 
-    /// Stops the process in order; half of the time the power fails right behind.
+    /// Shuts the broker down cleanly. In half of the cases the power fails immediately afterwards.
     fn stop(&mut self, trouble: &Trouble) -> Result<(), Cut> {
         self.broker.ask_to_stop();
         match self.broker.wait_stopped() {
@@ -168,7 +167,8 @@ impl Life<'_> {
         Ok(())
     }
 
-    /// Lets everybody finish on a healthy broker; audits, stops in order, starts, audits again.
+    /// Lets the clients finish on a healthy broker, then audits it before and after a clean
+    /// restart.
     fn conclude(&mut self) -> Result<(), Cut> {
         let shards = script::shards(&mut self.rng);
         self.start(shards);
@@ -189,7 +189,7 @@ impl Life<'_> {
         self.stop(&Trouble::None)
     }
 
-    /// Looks whether the node serves what is not in the directory that fails.
+    /// Checks that the node still serves the partitions outside the failing directory.
     fn look_at_directories(&mut self) -> Result<(), Cut> {
         self.broker.wait_ready()?;
         let look = directories::look(Rc::clone(&self.context), self.rng.fork());

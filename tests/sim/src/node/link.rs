@@ -1,4 +1,4 @@
-//! One client's connection to the broker: the protocol of `client`, the bytes by simulated TCP.
+//! A client connection that runs the protocol of the `client` crate over simulated TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use wire::Call;
 use super::context::ClientContext;
 use crate::rng::Rng;
 
-/// How long a client waits for an answer before it gives up the connection.
+/// The default time after which a client gives up on a response and drops the connection.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Why a connection is of no more use; what was asked may or may not have been done.
+/// The reason why a connection must be dropped. Pending requests may or may not have been executed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Lost {
     #[error("the connection failed")]
@@ -30,35 +30,35 @@ pub(super) enum Lost {
     Elsewhere,
 }
 
-/// Versions that clients of the data plane restrict themselves to: topics by id, by name, and the
-/// last ones without tagged fields.
+/// The API version limits of producers and consumers: topics by ID, topics by name, and the last
+/// versions without tagged fields.
 pub(super) const DATA_VERSIONS_MAX: &[i16] = &[i16::MAX, i16::MAX, 12, 8];
 
-/// Versions that admins restrict themselves to; from 10 on Metadata tells topic ids.
+/// The API version limits of admin clients. Metadata returns topic IDs from version 10 on.
 pub(super) const ADMIN_VERSIONS_MAX: &[i16] = &[i16::MAX, i16::MAX, 11, 10];
 
-/// Versions that simple committers restrict themselves to; from 10 on topics are named by id.
+/// The API version limits of simple committers. From version 10 on, topics are identified by ID.
 pub(super) const COMMIT_VERSIONS_MAX: &[i16] = &[9, 8, 7, 5, 2];
 
-/// A connection that was greeted.
+/// A connection whose API versions have been negotiated.
 pub(super) struct Link {
     protocol: Connection,
     reader: FrameReader,
     writer: ChunkWriter,
-    /// No request is written in a newer version than this.
+    /// The highest API version to use for any request.
     version_max: i16,
     patience: Duration,
 }
 
 impl Link {
-    /// Dials the broker and greets it; requests are written in versions up to `version_max`.
+    /// Connects to the broker and negotiates API versions, up to `version_max`.
     ///
-    /// Nonsense goes into the history.
+    /// Like the other methods, it records protocol errors in the history.
     pub(super) async fn dial(context: &ClientContext, version_max: i16) -> Result<Self, Lost> {
         Self::dial_at(context, context.address.get(), version_max).await
     }
 
-    /// Does what [`Self::dial`] does, at another address.
+    /// Like [`Self::dial`], for a specific address.
     pub(super) async fn dial_at(
         context: &ClientContext,
         address: SocketAddr,
@@ -68,7 +68,7 @@ impl Link {
         dialled.inspect_err(|lost| tell(context, lost))
     }
 
-    /// Dials until the broker is there.
+    /// Retries [`Self::dial`] until it succeeds.
     pub(super) async fn dial_patiently(
         context: &ClientContext,
         rng: &mut Rng,
@@ -104,17 +104,15 @@ impl Link {
         }
     }
 
-    /// Waits so long for an answer from now on.
     pub(super) fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
     }
 
-    /// Returns the version that no request is newer than.
     pub(super) fn version_max(&self) -> i16 {
         self.version_max
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request and waits for its response.
     pub(super) async fn call<C: Call>(
         &mut self,
         context: &ClientContext,
@@ -123,7 +121,7 @@ impl Link {
         self.call_at_most(context, request, i16::MAX).await
     }
 
-    /// Asks in a version up to `version_max`, and waits for the answer.
+    /// Like [`Self::call`], with an API version no higher than `version_max`.
     pub(super) async fn call_at_most<C: Call>(
         &mut self,
         context: &ClientContext,
@@ -134,7 +132,7 @@ impl Link {
         self.receive::<C>(context).await
     }
 
-    /// Carries a group member's order, and waits for the answer.
+    /// Sends a group member's request and waits for its response.
     pub(super) async fn carry(
         &mut self,
         context: &ClientContext,
@@ -158,7 +156,7 @@ impl Link {
         carried.await.inspect_err(|lost| tell(context, lost))
     }
 
-    /// Asks without waiting.
+    /// Sends a request without waiting for its response.
     pub(super) async fn send<C: Call>(
         &mut self,
         context: &ClientContext,
@@ -181,7 +179,7 @@ impl Link {
         sent.await.inspect_err(|lost| tell(context, lost))
     }
 
-    /// Asks for something that is not answered.
+    /// Sends a request that has no response, such as a Produce with `acks=0`.
     pub(super) async fn send_unanswered<C: Call>(
         &mut self,
         context: &ClientContext,
@@ -196,7 +194,7 @@ impl Link {
         sent.await.inspect_err(|lost| tell(context, lost))
     }
 
-    /// Waits for the answer to the oldest question.
+    /// Waits for the response to the oldest request in flight.
     pub(super) async fn receive<C: Call>(
         &mut self,
         context: &ClientContext,
@@ -222,7 +220,8 @@ impl Link {
     }
 }
 
-/// Notes what no fault explains: whatever happens to a connection, what arrives makes sense.
+/// Records malformed frames and responses as unexpected. Faults can break a connection, but never
+/// corrupt its data.
 fn tell(context: &ClientContext, lost: &Lost) {
     match lost {
         Lost::Nonsense(_) => context.unexpected(lost.to_string()),
@@ -233,7 +232,7 @@ fn tell(context: &ClientContext, lost: &Lost) {
     }
 }
 
-/// Does nothing for a while, drawn in milliseconds.
+/// Sleeps for a random time in the given range.
 pub(super) async fn pause(rng: &mut Rng, least_ms: u64, most_ms: u64) {
     runtime::sleep(Duration::from_micros(
         rng.between(least_ms * 1000, most_ms * 1000),

@@ -1,10 +1,12 @@
-//! A member slot of a group: the members that fill it one after the other, each from its first join
-//! until it leaves or vanishes.
+//! A slot in a consumer group. Successive members fill it, each from its first join until it leaves
+//! or vanishes.
 //!
 //! ```text
-//!   run: live ─► leave, vanish ─► pause ─► live ...
-//!         └─► poll ─► carry ─► hear ─► poll ...       commits, or sleeps beyond its session, between
+//!   run: run_member ─► leave or vanish ─► pause ─► run_member ...
+//!         └─► poll ─► send ─► record_response ─► poll ...
 //! ```
+//!
+//! Between requests, a member may commit offsets or stall for longer than its session timeout.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,30 +28,30 @@ use super::offsets;
 use crate::history::{GroupEvent, Mark};
 use crate::rng::Rng;
 
-/// Versions that members restrict themselves to: the newest, the last ones without tagged fields,
-/// and the last with which members need no id to join.
+/// The API version limits of dynamic members: the newest versions, the last ones without tagged
+/// fields, and the last ones that can join without a member ID.
 const MEMBER_VERSIONS_MAX: &[i16] = &[i16::MAX, i16::MAX, 5, 3];
 
-/// The same for static members: older ones do not tell their names.
+/// The API version limits of static members. Older versions have no instance ID.
 const STATIC_VERSIONS_MAX: &[i16] = &[i16::MAX, 8, 7];
 
-/// By how much a member reads on before it commits, at most.
+/// The most offsets by which a position advances between two commits.
 const STEP_MAX: u64 = 20;
 
-/// What a member does when nothing is due.
+/// A member's action while it has no request to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Whim {
     Commit,
-    /// Leaves in order.
+    /// Sends LeaveGroup.
     Leave,
-    /// Goes without a word.
+    /// Disappears without LeaveGroup.
     Vanish,
-    /// Is silent for longer than its session, and goes on as if nothing had been.
+    /// Stalls for longer than the session timeout, then continues.
     Oversleep,
     Nothing,
 }
 
-/// A slot, and the member that fills it.
+/// A slot and the state of its current member.
 pub(super) struct MemberSlot {
     context: Rc<ClientContext>,
     group: Rc<Group>,
@@ -58,12 +60,12 @@ pub(super) struct MemberSlot {
     rng: Rng,
     link: Option<Link>,
     metadata: Metadata,
-    /// Where to read on in what the member has.
+    /// The position in each assigned partition.
     positions: BTreeMap<PartitionKey, i64>,
-    /// Whether the coordinator has told over this connection that it has read its log.
+    /// Whether a response on this connection has shown that the coordinator has loaded its log.
     is_read: bool,
-    /// When the last heartbeat was sent over this connection that went well since then. Nothing else
-    /// prolongs a member's session for certain.
+    /// The send time of the last successful heartbeat on this connection since the coordinator was
+    /// loaded. Only such a heartbeat is certain to extend the session.
     well: Option<Monotonic>,
 }
 
@@ -89,7 +91,7 @@ impl MemberSlot {
         }
     }
 
-    /// Fills the slot until the group is over.
+    /// Keeps the slot filled until the group ends.
     pub(super) async fn run(mut self) {
         while !self.group.is_over() {
             self.live().await;
@@ -99,7 +101,7 @@ impl MemberSlot {
             while runtime::now() < until && !self.goes_on() && !self.group.is_over() {
                 pause(&mut self.rng, 1, 10).await;
             }
-            // Some never come back: then it is for their sessions to end.
+            // Some members never return, so their sessions must expire.
             if self.goes_on() && self.number > 0 && self.rng.percent(70) {
                 self.group.vacate();
                 return;
@@ -107,7 +109,7 @@ impl MemberSlot {
         }
     }
 
-    /// Returns whether nobody leaves any more.
+    /// Returns whether the run is finishing, in which case members no longer leave.
     fn goes_on(&self) -> bool {
         self.context.is_finishing()
     }
@@ -119,7 +121,7 @@ impl MemberSlot {
         (self.is_read, self.well) = (false, None);
     }
 
-    /// Lives as one member.
+    /// Runs one member until it leaves or vanishes.
     async fn live(&mut self) {
         let mut member = Member::new(self.options());
         let versions = match self.instance_id {
@@ -204,7 +206,7 @@ impl MemberSlot {
         self.group.assign(self.number, None);
     }
 
-    /// Reads on, and has that committed.
+    /// Advances the positions and commits them.
     fn commit(&mut self, member: &mut Member) {
         let mut reached = BTreeMap::new();
         let commit = self.context.next_commit();
@@ -217,7 +219,8 @@ impl MemberSlot {
         }
     }
 
-    /// Looks at the topics that a leader must know; returns whether it does.
+    /// Fetches the metadata that a group leader needs to assign partitions. Returns `false` if that
+    /// failed.
     async fn learn(&mut self, member: &Member) -> bool {
         let topics = member.topics_to_assign();
         if topics.is_empty() {
@@ -237,7 +240,7 @@ impl MemberSlot {
         }
     }
 
-    /// Takes the connection out, which whoever loses it does not put back.
+    /// Takes the connection, or opens a new one. The caller puts it back unless it fails.
     async fn take_link(&mut self) -> Result<Link, Lost> {
         if let Some(link) = self.link.take() {
             return Ok(link);
@@ -274,7 +277,7 @@ impl MemberSlot {
         }
     }
 
-    /// Puts what an answer says into the history.
+    /// Checks a response and records it in the history.
     fn hear(
         &mut self,
         order: &GroupRequest,
@@ -313,7 +316,7 @@ impl MemberSlot {
                 if response.error_code != 0 {
                     self.judge("Heartbeat", response.error_code);
                 } else if self.is_read {
-                    // Before, it takes every member to be alive.
+                    // While the coordinator is loading, it accepts every heartbeat.
                     self.well = Some(sent);
                 }
             }
@@ -382,14 +385,14 @@ impl MemberSlot {
         }
     }
 
-    /// Looks whether a code is explained by what happened to the member.
+    /// Reports an error code as unexpected unless the member's history explains it.
     fn judge(&mut self, what: &str, code: i16) {
         let known = ErrorCode::from_wire(code);
         match known {
             Some(ErrorCode::None) => self.is_read = true,
             Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
-            // The session may be over, others may have gone on, and a join whose connection broke may
-            // have taken the place of a static member after all.
+            // The session may have expired, or the group may have moved to a new generation. A join
+            // whose connection broke may also have replaced this static member.
             Some(
                 ErrorCode::UnknownMemberId
                 | ErrorCode::IllegalGeneration
@@ -399,8 +402,8 @@ impl MemberSlot {
         }
     }
 
-    /// Returns whether the member cannot have been dropped: over one connection, a heartbeat of it was
-    /// taken in less than the time that it has.
+    /// Returns whether the member cannot have been removed, because a heartbeat on this connection
+    /// succeeded within both timeouts.
     fn is_well(&self) -> bool {
         let patience = self.group.session.min(self.group.rebalance);
         let well = self.well;

@@ -1,18 +1,19 @@
-//! One life of a whole node: the real broker on a simulated machine, clients on others.
+//! Runs that simulate whole nodes: the real broker on one simulated machine, and clients on others.
 //!
 //! ```text
-//!   life ── starts, crashes, stops ──► broker (broker::node::run_shard, n shards, one disk)
-//!    │                                   ▲ ▲ ▲      simulated TCP, the real protocol
+//!   driver ── starts, crashes, stops ──► broker (broker::node::run_shard, n shards, one disk)
+//!    │                                   ▲ ▲ ▲      the Kafka protocol over simulated TCP
 //!    └── starts ──► client hosts ── tenants: one topic each, from creation to deletion
-//!                                      ├── producers   several streams, windows, retries
-//!                                      ├── consumers   read along, seek back
-//!                                      ├── groups      members that come, go, vanish and commit
+//!                                      ├── producers   several streams, pipelining, retries
+//!                                      ├── consumers   follow the log, seek back
+//!                                      ├── groups      members that join, leave, vanish and commit
 //!                                      └── operators   configs, DeleteRecords, partitions
 //!                                             │
-//!                                  all that they see goes into the history
+//!                                  every observation goes into the history
 //! ```
 //!
-//! At the end everything heals, producers finish what they began, and an audit reads every log.
+//! At the end all faults are lifted, producers finish their retries, and an audit reads every log.
+//! [`cluster`] and [`operations`] run several nodes with the same building blocks.
 
 mod admin;
 mod audit;

@@ -1,4 +1,4 @@
-//! An administrator who moves the partition of a cluster between its brokers, whatever else happens to them.
+//! Reassigns the partition.
 
 use std::rc::Rc;
 
@@ -10,8 +10,8 @@ use super::guide::TOPIC;
 use super::link::pause;
 use crate::rng::Rng;
 
-/// Takes replicas away down to `fewest`, gives them back, calls moves off and elects preferred leaders, until it
-/// is ended.
+/// Keeps reassigning the partition to at least `fewest` brokers, cancelling reassignments and
+/// electing preferred leaders, regardless of faults. Runs until its host is killed.
 pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     loop {
@@ -30,7 +30,7 @@ pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut rng: Rng)
     }
 }
 
-/// Gives every broker a replica again.
+/// Reassigns the partition to all brokers.
 pub(super) async fn restore(mut admin: Admin) {
     let replicas = all(&admin.context);
     while !move_to(&mut admin, Some(replicas.clone())).await {
@@ -42,7 +42,8 @@ fn all(context: &ClientContext) -> Vec<i32> {
     (1..).take(context.brokers.len()).collect()
 }
 
-/// Returns whether the cluster has accepted it.
+/// Starts a reassignment, or cancels one if `replicas` is `None`. Returns whether the cluster
+/// accepted the request.
 async fn move_to(admin: &mut Admin, replicas: Option<Vec<i32>>) -> bool {
     let partition = reassign::Partition {
         partition_index: 0,

@@ -1,4 +1,4 @@
-//! Offsets that groups commit: each carries the number of its commit as the text beside it.
+//! Helpers to commit and fetch group offsets. Each offset carries its commit number as metadata.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,10 @@ use super::operator::PARTITIONS_MAX;
 use crate::history::{CommitNumber, FoundOffset, GroupEvent};
 use crate::rng::Rng;
 
-/// The last version in which one group is asked for, and the first that knows what is stable.
+/// The last OffsetFetch version for a single group, and the first with `require_stable`.
 const SINGLE_VERSION: i16 = 7;
 
-/// Makes an offset as commits carry it.
-///
-/// *Panics*: on a negative offset, which nobody reads.
+/// Tags an offset with its commit number. Panics if the offset is negative.
 pub(super) fn committed(offset: i64, commit: CommitNumber) -> Committed {
     Committed {
         metadata: commit.0.to_string(),
@@ -28,9 +26,8 @@ pub(super) fn committed(offset: i64, commit: CommitNumber) -> Committed {
     }
 }
 
-/// Reads the offsets of a group by partition: a group has one topic.
-///
-/// *Errors*: the code for which they are not returned.
+/// Returns the offsets in a response by partition, or the first error code. A group has only one
+/// topic.
 pub(super) fn found(response: offset_fetch::Response) -> Result<BTreeMap<i32, FoundOffset>, i16> {
     let places = admin::committed_offsets(response).map_err(|refusal| refusal.code)?;
     let found_offset = |committed: Committed| FoundOffset {
@@ -54,7 +51,7 @@ pub(super) fn sent(request: &offset_commit::Request) -> Option<(CommitNumber, Gr
     Some((commit, GroupEvent::CommitSent { commit, offsets }))
 }
 
-/// Reads the offsets of every group, while nobody commits.
+/// Records the offsets of every group in the history. All committers must have stopped.
 pub(super) async fn see_all(context: &ClientContext, rng: &mut Rng) {
     for group in context.groups() {
         while !group.topic.is_doomed() {
@@ -71,7 +68,7 @@ pub(super) async fn see_all(context: &ClientContext, rng: &mut Rng) {
     }
 }
 
-/// Reads the offsets of a group from its coordinator; returns whether it told them.
+/// Records a group's offsets in the history. Returns `false` after a transient error.
 pub(super) async fn see(
     context: &ClientContext,
     group: &Group,

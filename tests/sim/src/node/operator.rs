@@ -1,5 +1,5 @@
-//! An operator: changes configs, deletes records, adds partitions, and looks whether all is still
-//! there.
+//! An operator that changes configs, deletes records and adds partitions, and reads the results
+//! back.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use super::link::pause;
 use super::topic::Topic;
 use crate::history::{Event, Mark};
 
-/// The configs that are changed, each with values that do not disturb the workload.
+/// The configs that the operator changes, each with values that do not disturb the workload.
 const CONFIGS: &[(&str, &[&str])] = &[
     ("retention.ms", &["604800000", "700000000", "800000000"]),
     ("max.message.bytes", &["1048588", "1100000", "2000000"]),
@@ -20,15 +20,14 @@ const CONFIGS: &[(&str, &[&str])] = &[
     ("segment.bytes", &["1048576", "1500000", "4000000"]),
 ];
 
-/// A topic has no more partitions than this.
 pub(super) const PARTITIONS_MAX: i32 = 12;
 
-/// Returns the configs that are ever changed.
+/// Returns the keys in [`CONFIGS`].
 pub(super) fn config_keys() -> Vec<&'static str> {
     CONFIGS.iter().map(|(key, _)| *key).collect()
 }
 
-/// Operates a topic until the life ends or the topic goes.
+/// Operates on a topic until the run finishes or the topic is deleted.
 pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
     let mut partitions = topic.partitions_first;
     loop {
@@ -70,7 +69,7 @@ async fn change_config(admin: &mut Admin, topic: &Topic) {
     }
 }
 
-/// Reads the configs of a topic that is there.
+/// Records the configs of an existing topic in the history.
 pub(super) async fn see_configs(admin: &mut Admin, name: &str, topic: TopicId) {
     let asked = admin.context.mark();
     for (key, value) in admin.configs(name, &config_keys()).await {
@@ -83,7 +82,7 @@ pub(super) async fn see_configs(admin: &mut Admin, name: &str, topic: TopicId) {
     }
 }
 
-/// Reads which topics there are.
+/// Lists the topics and records them in the history.
 pub(super) async fn see_topics(admin: &mut Admin) -> Vec<metadata::Topic> {
     let asked = admin.context.mark();
     let topics = admin.topics().await;
@@ -98,7 +97,8 @@ pub(super) async fn see_topics(admin: &mut Admin) -> Vec<metadata::Topic> {
     topics
 }
 
-/// Reads where a log starts and ends; `None` if the broker cannot say now.
+/// Records and returns a log's start offset and high watermark. Returns `None` if they are
+/// unavailable.
 pub(super) async fn see_ends(
     admin: &mut Admin,
     topic: &Topic,
@@ -106,7 +106,7 @@ pub(super) async fn see_ends(
 ) -> Option<(i64, i64)> {
     let asked = admin.context.mark();
     let log_start = end_of(admin, topic, partition, list_offsets::EARLIEST).await?;
-    // Both answers are from after the mark.
+    // Both requests are sent after the mark, so they can share it.
     let high_watermark = end_of(admin, topic, partition, list_offsets::LATEST).await?;
     note_ends(admin, topic, partition, asked, (log_start, high_watermark));
     Some((log_start, high_watermark))

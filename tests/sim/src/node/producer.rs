@@ -1,14 +1,15 @@
-//! A producer: several streams to one topic, several requests under way, everything repeated until it
-//! is acknowledged.
+//! A producer that writes several streams to one topic, and retries every batch until it is
+//! acknowledged.
 //!
 //! ```text
-//!   dial ─► repeat what is unacknowledged, ─► window: requests with new batches ─► drain, when one
-//!    ▲      oldest first, one at a time             │   under way                  batch failed
+//!   dial ─► retry unacknowledged batches,  ─► pipeline requests with new batches ─► drain after a
+//!    ▲      oldest first, one at a time             │                               failed batch
 //!    │            ▲                                 ▼                                  │
 //!    └── lost ────┴─────────────────────────────────┴──────────────────────────────────┘
 //! ```
 //!
-//! More than one request is under way only with idempotence, where the broker keeps the order.
+//! Only an idempotent producer has several requests in flight, because only then does the broker
+//! preserve their order.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -25,14 +26,14 @@ use super::topic::Topic;
 use crate::history::{Delivery, Durability};
 use crate::rng::Rng;
 
-/// A request under way: stream by index, and the first record of its batch.
+/// The batches of a request in flight, each as a stream index and the number of its first record.
 type UnderWay = Vec<(usize, u32)>;
 
-/// How the answer to a request went.
+/// The result of one or more Produce requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Went {
     Well,
-    /// Something must be repeated.
+    /// At least one batch must be retried.
     Badly,
 }
 
@@ -46,9 +47,8 @@ pub(super) struct Producer {
     streams: Vec<Stream>,
     under_way_max: usize,
     pause_max_ms: u64,
-    /// How many batches are still to be made.
     batches_left: u64,
-    /// Set when the broker said what no fault explains: going on would only repeat it.
+    /// Set after an unexpected error, which a retry would only repeat.
     gave_up: Cell<bool>,
 }
 
@@ -57,7 +57,7 @@ impl Producer {
         let (delivery, acks) = match rng.between(1, 10) {
             1..=5 => (Delivery::Idempotent, -1),
             6..=7 => (Delivery::AtLeastOnce, -1),
-            // What one replica alone has acknowledged can be lost with it.
+            // With `acks=1` or `acks=0`, a failover may lose records, so clusters use neither.
             _ if context.is_cluster() => (Delivery::Idempotent, -1),
             8..=9 => (Delivery::AtLeastOnce, 1),
             _ => (Delivery::Unanswered, 0),
@@ -87,7 +87,7 @@ impl Producer {
         }
     }
 
-    /// Produces until the life ends or the topic goes.
+    /// Produces until the run finishes or the topic is deleted.
     pub(super) async fn run(mut self) {
         while !self.is_done() {
             let version_max = self.rng.pick(DATA_VERSIONS_MAX);
@@ -124,7 +124,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Asks for a producer id.
+    /// Requests a producer ID.
     async fn identify(&mut self, link: &mut Link) -> Result<(), Lost> {
         let request = init_producer_id::Request {
             transactional_id: None,
@@ -146,7 +146,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends the oldest unacknowledged batch of each stream, until there is none.
+    /// Resends the oldest unacknowledged batch of each stream until none is left.
     async fn repeat(&mut self, link: &mut Link) -> Result<Went, Lost> {
         loop {
             let owed = self.streams.iter().enumerate();
@@ -163,7 +163,7 @@ impl Producer {
         }
     }
 
-    /// Sends new batches until one fails or there are no more to send; leaves nothing under way.
+    /// Sends new batches until one fails or none is left, then waits for all responses.
     async fn produce(&mut self, link: &mut Link) -> Result<(), Lost> {
         let mut waiting: VecDeque<UnderWay> = VecDeque::new();
         let mut went = Went::Well;
@@ -191,7 +191,7 @@ impl Producer {
         }
     }
 
-    /// Makes a batch for some of the streams, at least one.
+    /// Builds one batch each for a random, non-empty subset of the streams.
     fn make_batches(&mut self) -> Vec<(usize, Batch)> {
         self.batches_left -= 1;
         let always = self.rng.index(self.streams.len());
@@ -237,7 +237,7 @@ impl Producer {
         Ok(under_way)
     }
 
-    /// Takes the answer to a request; `before` says how those before it went.
+    /// Handles the next response. `before` is the result of the preceding requests.
     async fn receive(
         &mut self,
         link: &mut Link,
@@ -271,16 +271,17 @@ impl Producer {
         Ok(went)
     }
 
-    /// Looks whether something explains that a batch was not acknowledged.
+    /// Reports a batch's error as unexpected unless something explains it.
     fn judge(&mut self, code: i16, message: Option<String>, before: Went) {
         let out_of_order = code == ErrorCode::OutOfOrderSequenceNumber.code();
-        // Behind a batch that failed, the next one does not fit.
+        // A failed batch leaves a gap in the sequence numbers, so the next one is out of order.
         let follows = out_of_order && before == Went::Badly;
         if is_transient(code) || follows {
             return;
         }
         if out_of_order && self.topic.durability == Durability::Os {
-            // What was acknowledged before a power failure may be gone, and nothing fits behind it.
+            // A power failure may have lost acknowledged batches, after which no sequence number
+            // fits.
             self.gave_up.set(true);
             return;
         }

@@ -1,4 +1,5 @@
-//! The script of one life: how its epochs, from start to stop of a process, go.
+//! The script of a node run. A run consists of epochs, each of which lasts from the start of a
+//! process to its end.
 
 use std::time::Duration;
 
@@ -9,27 +10,25 @@ use super::tenant::TenantPlan;
 use crate::history::Durability;
 use crate::rng::Rng;
 
-/// The data directories that a node has.
+/// The number of log directories of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Directories {
     One,
-    /// Two, of which one may fail for itself.
+    /// Two directories, of which the second may fail independently.
     Two,
 }
 
-/// The directory with the metadata.
+/// The directory that holds the metadata log.
 pub(super) const FIRST_DIRECTORY: &str = "/data";
 
-/// The other one.
 const SECOND_DIRECTORY: &str = "/more";
 
 impl Directories {
-    /// Draws how many there are.
     pub(super) fn draw(rng: &mut Rng) -> Self {
         rng.pick(&[Self::One, Self::Two])
     }
 
-    /// Returns the configuration that says so.
+    /// Returns the `data.dir` setting.
     pub(super) fn setting(self) -> String {
         match self {
             Self::One => format!("data.dir={FIRST_DIRECTORY}"),
@@ -38,58 +37,53 @@ impl Directories {
     }
 }
 
-/// How a process ends.
+/// The way in which a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The power fails.
     PowerFailure,
-    /// The process is killed.
     Kill,
-    /// It is asked to stop, and does.
+    /// A clean shutdown.
     Stop,
-    /// It is asked to stop, and the power fails before it has.
+    /// A clean shutdown that a power failure interrupts.
     StopCutShort {
-        /// So much later.
+        /// The time from SIGTERM to the power failure.
         after: Duration,
     },
 }
 
-/// What goes wrong while a process runs.
+/// A fault that is injected while a process runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// Nothing.
     None,
-    /// Writes and syncs take long.
+    /// Writes and syncs are slow.
     SlowDisk,
-    /// A write or a sync fails once: the process goes on without its store.
+    /// One write or sync fails. The process continues with the affected store offline.
     DiskFault(DiskFault),
-    /// From some operation on all of its kind fail in the directory beside the first.
+    /// From some point on, all operations of one kind fail in the second directory.
     FailingDirectory(DiskFault),
-    /// There is no space left.
+    /// The disk may run out of space.
     FullDisk {
-        /// What there is in all.
         capacity: ByteCount,
     },
-    /// Connections break.
+    /// Connections are reset at random.
     Resets,
-    /// Descriptors are spent: few files can be opened beside those that are open at some time.
-    FewDescriptors { left: u64 },
+    /// File descriptors run out: from some point on, only `left` more files can be opened.
+    FewDescriptors {
+        left: u64,
+    },
 }
 
-/// One run of the process.
+/// The script for one process.
 #[derive(Clone, Debug)]
 pub(super) struct Epoch {
     pub(super) shards: u16,
-    /// How long it runs.
     pub(super) length: Duration,
-    /// When all its connections are reset, if they are.
+    /// The time after which all connections are reset, if any.
     pub(super) reset_after: Option<Duration>,
-    /// What goes wrong meanwhile.
     pub(super) trouble: Trouble,
     pub(super) ending: Ending,
 }
 
-/// Draws the epochs of a life.
 pub(super) fn epochs(rng: &mut Rng, directories: Directories) -> Vec<Epoch> {
     let count = rng.between(2, 6);
     (0..count).map(|_| epoch(rng, directories)).collect()
@@ -97,7 +91,7 @@ pub(super) fn epochs(rng: &mut Rng, directories: Directories) -> Vec<Epoch> {
 
 fn epoch(rng: &mut Rng, directories: Directories) -> Epoch {
     let length_us = match rng.between(1, 10) {
-        // A crash in the middle of a start.
+        // Short enough to crash during startup.
         1..=2 => rng.between(0, 30_000),
         3..=8 => rng.between(20_000, 300_000),
         _ => rng.between(300_000, 900_000),
@@ -121,7 +115,7 @@ fn epoch(rng: &mut Rng, directories: Directories) -> Epoch {
     }
 }
 
-/// Every operation that a disk may refuse.
+/// Every disk operation that can fail.
 const OPERATIONS: &[Operation] = &[
     Operation::Open,
     Operation::Read,
@@ -132,7 +126,7 @@ const OPERATIONS: &[Operation] = &[
     Operation::SyncDir,
 ];
 
-/// Draws how many shards a process has.
+/// Draws the number of shards for a process.
 pub(super) fn shards(rng: &mut Rng) -> u16 {
     rng.pick(&[1, 1, 2, 2, 3, 4])
 }
@@ -167,7 +161,6 @@ fn trouble(rng: &mut Rng, directories: Directories) -> Trouble {
 }
 
 impl Trouble {
-    /// Returns what the disk does.
     pub(super) fn disk(&self) -> DiskPlan {
         let healthy = DiskPlan::default();
         match self {
@@ -189,7 +182,7 @@ impl Trouble {
         }
     }
 
-    /// Returns for how many more files there are descriptors, if they are spent.
+    /// Returns the number of additional files that can be opened, if it is limited.
     pub(super) fn descriptors_left(&self) -> Option<u64> {
         if let Self::FewDescriptors { left } = self {
             Some(*left)
@@ -198,7 +191,6 @@ impl Trouble {
         }
     }
 
-    /// Returns what the network does.
     pub(super) fn network(&self) -> NetworkPlan {
         NetworkPlan {
             reset_per_ten_thousand: if *self == Self::Resets { 100 } else { 0 },
@@ -206,23 +198,22 @@ impl Trouble {
         }
     }
 
-    /// Returns whether a process that meets it may fail to start or to stop in order.
+    /// Returns whether this fault may make startup or shutdown fail.
     pub(super) fn excuses_failure(&self) -> bool {
         matches!(self, Self::DiskFault(_) | Self::FullDisk { .. })
     }
 
-    /// Returns whether a process that meets it may stop without everything written out.
+    /// Returns whether this fault may leave data unflushed at shutdown.
     pub(super) fn excuses_dirt(&self) -> bool {
         self.excuses_failure() || self.is_of_one_directory()
     }
 
-    /// Returns whether it may concern nothing but one of two directories.
+    /// Returns whether this fault must affect only the second directory.
     pub(super) fn is_of_one_directory(&self) -> bool {
         matches!(self, Self::FailingDirectory(_))
     }
 }
 
-/// Draws the tenants of a life.
 pub(super) fn tenants(rng: &mut Rng) -> Vec<TenantPlan> {
     let count = rng.between(1, 3);
     let mut tenants = Vec::new();

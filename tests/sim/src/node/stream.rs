@@ -1,4 +1,4 @@
-//! One stream: the batches that one producer writes to one partition, in their order.
+//! A stream: the ordered batches that one producer writes to one partition.
 
 use std::collections::VecDeque;
 
@@ -11,30 +11,28 @@ use crate::history::{Delivery, Event, Fingerprint, LogName, RecordId, StreamId};
 use crate::payload;
 use crate::rng::Rng;
 
-/// Sizes of values: the smallest, the common ones, one that fills a round by itself.
+/// Value sizes, from tiny to large enough to fill a journal round.
 const SIZES: &[usize] = &[
     25, 25, 60, 100, 300, 1_000, 1_000, 4_000, 4_096, 10_000, 24_576,
 ];
 
-/// Batches of one record this large are sent now and then.
+/// The value size of an occasional large, single-record batch.
 const SIZE_LARGE: usize = 100_000;
 
-/// A batch that was sent and not acknowledged.
+/// A batch that has not been acknowledged yet.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// The number of its first record.
+    /// The number of the first record.
     pub(super) first: u32,
-    /// What is sent.
     pub(super) bytes: Bytes,
 }
 
 pub(super) struct Stream {
-    /// The partition it goes to.
     pub(super) partition: i32,
     id: StreamId,
     delivery: Delivery,
     number_next: u32,
-    /// In the order of sending.
+    /// Oldest first.
     unacknowledged: VecDeque<Batch>,
     gave_up: bool,
 }
@@ -51,7 +49,7 @@ impl Stream {
         }
     }
 
-    /// Makes the next batch and takes note that it is sent.
+    /// Builds the next batch and records it in the history as sent.
     pub(super) fn next_batch(
         &mut self,
         context: &ClientContext,
@@ -123,7 +121,7 @@ impl Stream {
         payload::fingerprint(key, Some(&value), timestamp.0)
     }
 
-    /// Returns the batch that must be repeated first.
+    /// Returns the batch to retry first.
     pub(super) fn oldest(&self) -> Option<&Batch> {
         self.unacknowledged.front()
     }
@@ -132,7 +130,7 @@ impl Stream {
         !self.unacknowledged.is_empty()
     }
 
-    /// Takes note of an acknowledgement; one for what was given up says nothing.
+    /// Records an acknowledgement, unless the stream has given up.
     pub(super) fn acknowledged(&mut self, context: &ClientContext, first: u32, base_offset: i64) {
         if self.gave_up {
             return;
@@ -151,7 +149,7 @@ impl Stream {
         });
     }
 
-    /// Gives up what is not acknowledged: the topic is going away.
+    /// Discards the unacknowledged batches, because the topic is being deleted.
     pub(super) fn give_up(&mut self) {
         self.unacknowledged.clear();
         self.gave_up = true;

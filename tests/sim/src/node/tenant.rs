@@ -1,4 +1,5 @@
-//! A tenant: owns one topic name, from creation to deletion and again.
+//! A tenant owns one topic name. It repeatedly creates the topic, runs clients on it and deletes
+//! it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,25 +17,20 @@ use super::topic::Topic;
 use crate::history::{Durability, Event};
 use crate::rng::Rng;
 
-/// How a tenant treats its topics.
+/// The workload of a tenant.
 #[derive(Clone, Debug)]
 pub(super) struct TenantPlan {
     pub(super) name: String,
-    /// How many partitions its topics get.
     pub(super) partitions: i32,
-    /// How many producers write to each.
     pub(super) producers: u64,
-    /// How many consumers read along.
     pub(super) consumers: u64,
-    /// How many groups read along.
     pub(super) groups: u64,
-    /// How long a topic lives, in milliseconds; `None`: to the end.
+    /// The time until a topic is deleted. `None` keeps it until the end of the run.
     pub(super) topic_life_ms: Option<u64>,
-    /// What acknowledgements promise.
     pub(super) durability: Durability,
 }
 
-/// Lives until everybody is to finish.
+/// Runs a tenant until the run finishes.
 pub(super) async fn live(context: Rc<ClientContext>, plan: TenantPlan, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     while !context.is_finishing() {
@@ -70,8 +66,8 @@ async fn create(admin: &mut Admin, plan: &TenantPlan) -> Option<Rc<Topic>> {
     Some(Rc::new(topic))
 }
 
-/// Produces to, reads and alters a topic until it is to be deleted or all is to end; returns
-/// those who may still be at it.
+/// Runs clients on a topic until it is due for deletion or the run finishes. Returns the tasks of
+/// the clients, which may still be running.
 async fn use_topic(
     context: &Rc<ClientContext>,
     plan: &TenantPlan,
@@ -102,14 +98,14 @@ async fn use_topic(
     }
     let is_over = context.is_finishing();
     if !is_over {
-        // From here on the users take errors for what they are.
+        // From here on, clients expect errors for this topic.
         context.note(Event::TopicDeletionAsked { topic: topic.id });
         topic.doom();
     }
-    // The owner asks for one thing at a time.
+    // Wait for the operator, because a topic has only one admin request in flight.
     operating.await;
     if is_over || rng.percent(50) {
-        // Else the deletion meets them in the middle of their work.
+        // Otherwise the deletion races with the running clients.
         users.join_all().await;
     }
     users

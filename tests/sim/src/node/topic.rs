@@ -1,4 +1,4 @@
-//! One life of a topic, from creation to deletion.
+//! One incarnation of a topic, from its creation to its deletion.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,14 +7,13 @@ use types::TopicId;
 
 use crate::history::{Durability, LogName};
 
-/// Shared by those who use it.
+/// The state that the clients of a topic share.
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) id: TopicId,
-    /// How many partitions it was created with.
+    /// The number of partitions at creation.
     pub(super) partitions_first: i32,
-    /// What acknowledgements promise.
     pub(super) durability: Durability,
     doomed: Cell<bool>,
     deleted: RefCell<BTreeMap<i32, i64>>,
@@ -39,24 +38,24 @@ impl Topic {
         }
     }
 
-    /// Notes that its deletion is asked for.
+    /// Records that the topic's deletion was requested.
     pub(super) fn doom(&self) {
         self.doomed.set(true);
     }
 
-    /// Returns whether its deletion was asked for: nothing is to be expected of it any more.
+    /// Returns whether the topic's deletion was requested, after which any error is expected.
     pub(super) fn is_doomed(&self) -> bool {
         self.doomed.get()
     }
 
-    /// Notes that deletion of everything below an offset is asked for.
+    /// Records a DeleteRecords request.
     pub(super) fn delete_below(&self, partition: i32, offset: i64) {
         let mut deleted = self.deleted.borrow_mut();
         let below = deleted.entry(partition).or_insert(0);
         *below = offset.max(*below);
     }
 
-    /// Returns up to where deletion was asked for.
+    /// Returns the highest offset in any DeleteRecords request for a partition.
     pub(super) fn deleted_below(&self, partition: i32) -> i64 {
         self.deleted.borrow().get(&partition).copied().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! What happens to the disk of a node while its process does not run.
+//! Damages the disk of a node while its process is down.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Harm {
-    /// An empty disk takes its place.
+    /// The disk is replaced with an empty one.
     Replaced,
-    /// In a segment of the topic a byte changes, or a block becomes zeros.
+    /// A byte is changed or a block is zeroed in one of the topic's segments.
     Damaged,
 }
 
@@ -52,7 +52,8 @@ pub(super) async fn harm(harm: Harm, topic: TopicId, mut rng: Rng) -> io::Result
     file.close().await
 }
 
-/// Picks a byte of what says where a batch stands and ends; often of the last batch, which may not be committed.
+/// Picks a byte among the offset and length fields of a batch header. Favors the last batch, which
+/// may be uncommitted.
 fn in_header(segment: &[u8], rng: &mut Rng) -> Option<u64> {
     let mut batches = record::Batches::new(segment);
     let starts = std::iter::from_fn(|| {
@@ -62,7 +63,7 @@ fn in_header(segment: &[u8], rng: &mut Rng) -> Option<u64> {
     let starts: Vec<usize> = starts.collect();
     let (last, any) = (*starts.last()?, rng.pick(&starts));
     let start = ByteCount::from(rng.pick(&[last, any])).0;
-    // From the base offset to the last offset's delta.
+    // These bytes span the fields from the base offset to the last offset delta.
     Some(start + rng.between(0, 26))
 }
 

@@ -1,4 +1,4 @@
-//! A witness: reads what a group has committed while others commit, from whoever claims to coordinate it.
+//! Reads committed offsets.
 
 use std::rc::Rc;
 
@@ -8,13 +8,14 @@ use super::link::{COMMIT_VERSIONS_MAX, Lost, pause};
 use super::{coordinator, offsets};
 use crate::rng::Rng;
 
-/// How often one coordinator is believed before another broker is asked for it.
+/// The most OffsetFetch requests to one coordinator before it is looked up again.
 const LOOKS: u64 = 20;
 
-/// Reads until the life ends.
+/// Reads a group's offsets concurrently with its committers, from any broker that claims to be the
+/// coordinator, until the run finishes.
 pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, mut rng: Rng) {
     while !context.is_finishing() {
-        // Whatever goes wrong, another broker is asked next.
+        // After any error, the next iteration looks up the coordinator again.
         let _lost = look(&context, &group, &mut rng).await.err();
         pause(&mut rng, 1, 30).await;
     }

@@ -1,19 +1,20 @@
-//! Values that look like what storage writes for itself, by somebody who knows everything of it but its
-//! secrets.
+//! Record values that imitate the storage engine's own structures. The forger knows the formats,
+//! but not the checksum secrets.
 
 use types::{ByteCount, Offset};
 
 use crate::rng::Rng;
 
-/// Chunks begin at multiples of 64. Pieces stand 72 bytes apart, so that one of eight is in place.
+/// Chunks start at multiples of 64. Forgeries are spaced 8 bytes beyond such a multiple, so that
+/// one in eight is aligned.
 const DISTANCE: usize = 72;
 
-/// Fills everything behind the first `kept` bytes of a value with imitations for one run.
+/// Overwrites all but the first `kept` bytes of a value with forgeries for one journal generation.
 pub(super) fn fill(value: &mut [u8], kept: usize, generation: u32, rng: &mut Rng) {
     let piece = match rng.between(1, 4) {
         1 => chunk(generation, 1 << 60, 0, &[]),
         2 => {
-            // One that may be the next.
+            // A counter that might be the next one in the journal.
             let counter = rng.between(1, 500);
             chunk(generation, counter, 1, &frame(generation, counter))
         }
@@ -28,7 +29,7 @@ pub(super) fn fill(value: &mut [u8], kept: usize, generation: u32, rng: &mut Rng
     places.zip(pieces).for_each(|(place, byte)| *place = byte);
 }
 
-/// What begins every checksum of the journal, but for the secret.
+/// Returns the initial value of every journal checksum, without the secret.
 fn seed(generation: u32, counter: u64) -> u32 {
     crc32c::crc32c_append(
         crc32c::crc32c(&generation.to_le_bytes()),
@@ -36,7 +37,7 @@ fn seed(generation: u32, counter: u64) -> u32 {
     )
 }
 
-/// Ends bytes with their checksum.
+/// Appends the checksum of `bytes` to them.
 fn sealed(seed: u32, mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c_append(seed, &bytes);
     bytes.extend(crc.to_le_bytes());
@@ -52,7 +53,7 @@ fn chunk(generation: u32, counter: u64, frame_count: u32, frames: &[u8]) -> Vec<
     bytes.extend([0; 16]);
     bytes.extend(counter.to_le_bytes());
     bytes.extend(0_u64.to_le_bytes());
-    // Everything before it was synced.
+    // Claim that all earlier chunks were synced.
     bytes.extend((counter - 1).to_le_bytes());
     bytes.extend([0; 4]);
     let mut bytes = sealed(seed(generation, counter), bytes);
@@ -60,7 +61,7 @@ fn chunk(generation: u32, counter: u64, frame_count: u32, frames: &[u8]) -> Vec<
     bytes
 }
 
-/// Cuts the first log down to nothing.
+/// Forges a frame that truncates the first log to nothing.
 fn frame(generation: u32, counter: u64) -> Vec<u8> {
     let mut bytes = vec![2, 0, 0, 0];
     bytes.extend(1_000_i32.to_le_bytes());
@@ -86,7 +87,7 @@ fn head(generation: u32, counter: u64) -> Vec<u8> {
     sealed(seed(generation, counter), bytes)
 }
 
-/// A sound batch of one record, at an offset that may be next.
+/// Forges a valid single-record batch at an offset that might be the next one.
 fn batch(first: u64) -> Vec<u8> {
     let mut builder = record::BatchBuilder::new(record::Compression::None);
     let new = record::NewRecord {
@@ -100,7 +101,7 @@ fn batch(first: u64) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     let first = i64::try_from(first).ok().and_then(Offset::new);
     let first = first.expect("offsets are small here").get();
-    // The base offset stands first, and no checksum covers it.
+    // The base offset is the first field, and the CRC does not cover it.
     let (place, _) = bytes.split_at_mut(8);
     place.copy_from_slice(&first.to_be_bytes());
     assert!(ByteCount::of(&bytes).0 > 61);

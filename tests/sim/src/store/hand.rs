@@ -1,4 +1,4 @@
-//! What those who work on the logs share, and how they append.
+//! The state that the workers of a storage run share, and their append helpers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,34 +19,33 @@ use crate::history::{RecordId, StreamId};
 use crate::payload;
 use crate::rng::Rng;
 
-/// Sizes of values, from the smallest to one of many blocks.
+/// Value sizes, from the minimum to several blocks.
 const SIZES: &[usize] = &[12, 25, 25, 100, 100, 1_000, 4_000, 4_096, 9_000, 24_576];
 
-/// Sizes of a few, some of them beyond what the journal takes.
+/// Occasional large value sizes, some of which bypass the journal.
 const LARGE_SIZES: &[usize] = &[40_000, 70_000, 140_000, 300_000];
 
-/// How long a writer waits for its batch to be durable.
+/// The longest time that a writer waits for its batch to become durable.
 pub(super) const SYNC_MAX: Duration = Duration::from_millis(40);
 
-/// What outlives the processes of one life.
+/// The state that outlives the processes of a run.
 pub(super) struct Ledger {
     pub(super) usage: Usage,
     models: RefCell<Vec<Model>>,
     /// The other replicas of each log.
     replicas: RefCell<Vec<Replicas>>,
-    /// What is wrong.
     pub(super) violations: RefCell<Vec<String>>,
-    /// How many batches were acknowledged.
+    /// The number of acknowledged batches.
     pub(super) acknowledged: Cell<u64>,
-    /// How many batches were read and compared.
+    /// The number of batches that were read and compared.
     pub(super) read: Cell<u64>,
-    /// How many deletions were acknowledged.
+    /// The number of acknowledged deletions.
     pub(super) deletions: Cell<u64>,
     batches_made: Cell<u32>,
-    /// How many processes there were: what runs are numbered by.
+    /// The number of starts so far, which approximates the journal's generation.
     starts: Cell<u32>,
     pub(super) vandal: Vandal,
-    /// The batches that were appended, by their checksums, if repairs need them.
+    /// The appended batches by CRC. They are kept only if repairs need them.
     pub(super) sent: RefCell<BTreeMap<u32, Bytes>>,
 }
 
@@ -77,7 +76,7 @@ impl Ledger {
         use_it(&mut self.replicas.borrow_mut()[index])
     }
 
-    /// Notes that a process opens the data directory.
+    /// Records that a process is opening the data directory.
     pub(super) fn note_start(&self) {
         self.starts.set(self.starts.get() + 1);
     }
@@ -97,7 +96,7 @@ impl Ledger {
     }
 }
 
-/// One of those who work.
+/// The context of one workload task.
 pub(super) struct Hand {
     pub(super) ledger: Rc<Ledger>,
     pub(super) stores: Rc<Stores>,
@@ -121,7 +120,7 @@ impl Hand {
         runtime::sleep(Duration::from_micros(self.rng.between(0, most_us))).await;
     }
 
-    /// Takes a log for cutting or deleting, unless somebody has it.
+    /// Reserves a random log for exclusive use. Returns `None` if another worker has reserved it.
     pub(super) fn take(&mut self) -> Option<(u64, Rc<Log>)> {
         let (number, log) = self.draw_log();
         let was_busy = self
@@ -135,7 +134,8 @@ impl Hand {
     }
 }
 
-/// Appends as a broker does, waiting for room; `None` if the log takes nothing any more.
+/// Appends a batch and waits out backpressure, as a broker does. Returns `None` if the log no
+/// longer accepts appends.
 pub(super) async fn append(
     ledger: &Ledger,
     number: u64,
@@ -193,7 +193,7 @@ pub(super) fn draw_batch(ledger: &Ledger, rng: &mut Rng, has_keys: bool) -> Byte
     for _ in 0..count {
         let mut value = payload::value(record, rng.pick(sizes));
         if rng.percent(20) {
-            // Those of this run, mostly.
+            // Forge mostly for the current journal generation.
             let generation = ledger.starts.get() + rng.pick(&[0, 0, 0, 1]);
             forgery::fill(&mut value, payload::VALUE_SIZE_MIN, generation, rng);
         }

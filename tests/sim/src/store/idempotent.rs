@@ -1,4 +1,4 @@
-//! An idempotent producer among the writers: a log recognizes its last five batches, whatever was cut off since.
+//! An idempotent producer.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use types::{ProducerEpoch, ProducerId, Sequence};
 use super::hand::{Hand, append};
 use super::model::Stored;
 
-/// Sends its last batches again, and then some new ones.
+/// Acts as an idempotent producer that retries its last batches and then sends new ones. A log must
+/// recognize the last five batches as duplicates, even after a truncation.
 pub(super) async fn produce(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(3)).await;
-        // Nothing is cut off meanwhile.
+        // Reserve the log, so that it is not truncated in the meantime.
         let Some((number, log)) = hand.take() else {
             continue;
         };
@@ -43,7 +44,7 @@ pub(super) async fn produce(mut hand: Hand) {
     }
 }
 
-/// Judges the result of a retry; `None` if the log takes nothing any more.
+/// Retries a batch and checks the result. Returns `None` if the log no longer accepts appends.
 async fn send_again(log: &Log, stored: &Stored, bytes: &Bytes) -> Option<Result<(), String>> {
     let batch = record::check_stored(Batch::parse(bytes).ok()?).ok()?;
     loop {

@@ -1,4 +1,4 @@
-//! Records with keys, of which compaction keeps the last of each.
+//! Keyed records, of which compaction keeps the last one for each key.
 
 use record::{CheckedBatch, Records, decompress};
 use storage::Compaction;
@@ -6,30 +6,30 @@ use types::{ByteCount, Offset, TimestampMs};
 
 use crate::rng::Rng;
 
-/// A record as a compacted log holds it.
+/// A record of a compacted log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Keyed {
     pub(super) offset: Offset,
     key: u8,
-    /// The checksum of its value; a tombstone has none.
+    /// The CRC of the value, or `None` for a tombstone.
     value: Option<u32>,
     timestamp: TimestampMs,
 }
 
 impl Keyed {
-    /// Returns whether another record need not stay beside this one.
+    /// Returns whether this record supersedes `other`.
     pub(super) fn replaces(&self, other: &Self) -> bool {
         self.key == other.key && self.offset > other.offset
     }
 
-    /// Returns whether the record may be a tombstone whose time has come.
+    /// Returns whether this record is a tombstone that compaction may remove.
     pub(super) fn is_expired(&self, compaction: &Compaction, now: TimestampMs) -> bool {
         let age = u128::try_from(now.0 - self.timestamp.0).unwrap_or(0);
         self.value.is_none() && age >= compaction.delete_retention.as_millis()
     }
 }
 
-/// Draws one of a few keys.
+/// Draws one of 16 keys.
 pub(super) fn draw_key(rng: &mut Rng) -> [u8; 2] {
     [
         b'k',
@@ -37,12 +37,12 @@ pub(super) fn draw_key(rng: &mut Rng) -> [u8; 2] {
     ]
 }
 
-/// Reads the records of a stored batch; none if they have no keys.
+/// Returns the keyed records of a stored batch.
 pub(super) fn read(batch: &CheckedBatch<'_>) -> Vec<Keyed> {
     sent(batch, batch.base_offset())
 }
 
-/// Reads the records of a batch that was stored from an offset on.
+/// Returns the keyed records of a batch that was appended at offset `first`.
 pub(super) fn sent(batch: &CheckedBatch<'_>, first: Offset) -> Vec<Keyed> {
     let base = batch.base_offset();
     let body = decompress(&batch.batch(), ByteCount::mib(1));

@@ -1,4 +1,4 @@
-//! The one who drives a life of stores.
+//! The driver of a storage run.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -18,24 +18,24 @@ use crate::outcome::Telling;
 use crate::outcome::{Outcome, Tally};
 use crate::rng::Rng;
 
-/// How long a start, a comparison, or a close may take on a healthy disk.
+/// The timeout for opening, comparing or closing the stores on a healthy disk.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// How long a process that is to end with a deletion runs on for it.
+/// The longest time that a process keeps running if it is scripted to end at a deletion.
 const DELETION_WAIT: Duration = Duration::from_millis(50);
 
-/// What the driver and the process tell each other.
+/// Flags shared by the driver and the process.
 #[derive(Debug, Default)]
 struct Signals {
-    /// The process is to close its stores.
+    /// Set by the driver to make the process close its stores.
     close: Rc<Cell<bool>>,
-    /// All logs were compared.
+    /// Set once all logs have been compared with their models.
     compared: Cell<bool>,
-    /// It has closed them, or given up.
+    /// Set once the process has closed its stores or failed.
     is_over: Cell<bool>,
 }
 
-/// Lives one life.
+/// Executes a storage run.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
@@ -77,7 +77,6 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     }
 }
 
-/// A life under way.
 struct Life<'a> {
     simulation: &'a Simulation,
     ledger: Rc<Ledger>,
@@ -102,7 +101,7 @@ impl Life<'_> {
             if epoch.moment == Moment::Deletion {
                 let before = self.ledger.deletions.get();
                 let is_deleted = || self.ledger.deletions.get() > before;
-                // There may be none.
+                // A timeout is fine, because there may be no further deletion.
                 let _waited = self.simulation.run_until(DELETION_WAIT, is_deleted);
             }
             self.end(&node, &signals, epoch, is_healthy);
@@ -114,7 +113,6 @@ impl Life<'_> {
         self.conclude();
     }
 
-    /// Starts a process.
     fn start(&mut self, epoch: &Epoch, is_healthy: bool) -> (NodeHandle, Rc<Signals>) {
         let signals = Rc::new(Signals::default());
         let (ledger, setting) = (Rc::clone(&self.ledger), self.setting);
@@ -141,7 +139,7 @@ impl Life<'_> {
         (node, signals)
     }
 
-    /// Ends a process.
+    /// Ends a process as scripted.
     fn end(&mut self, node: &NodeHandle, signals: &Signals, epoch: &Epoch, is_healthy: bool) {
         let crash = match epoch.ending {
             Ending::PowerFailure => Crash::Power,
@@ -154,7 +152,7 @@ impl Life<'_> {
                 if closed.is_err() && is_healthy {
                     self.ledger.violation("the stores do not close".to_owned());
                 }
-                // What was closed is on the disk.
+                // A clean close must have synced everything, so cut the power as well.
                 Crash::Power
             }
         };
@@ -162,7 +160,7 @@ impl Life<'_> {
         self.simulation.crash(node, crash);
     }
 
-    /// Starts once more on a healthy disk, and has all compared.
+    /// Restarts once more on a healthy disk and compares all logs with their models.
     fn conclude(&mut self) {
         let epoch = Epoch {
             lost_log: None,
@@ -195,7 +193,7 @@ impl Life<'_> {
     }
 }
 
-/// One run of the process.
+/// One process, from opening the stores to closing them.
 struct Process {
     ledger: Rc<Ledger>,
     setting: Setting,
@@ -223,10 +221,11 @@ impl Process {
             path: directory.into(),
             source,
         };
-        // Before any replay, which would take a log that is not in its place for deleted.
+        // This must precede any replay, which would treat a missing log as deleted.
         stores::put_back().await;
         if vandal.is_at_work() {
-            // A replay that was cut short is finished first: without the damage, what it began looks done.
+            // Finish an interrupted replay before restoring the head. Without the damage, its
+            // partial work would look complete.
             workload::inspect(&self.ledger, epoch.stores, logs).await?;
         }
         vandal.heal().await.map_err(failed)?;

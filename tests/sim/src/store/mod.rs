@@ -1,16 +1,19 @@
-//! One life of a node's stores, without a broker: appends, truncations, deleted prefixes, crashes.
+//! A storage run: appends, truncations, prefix deletions and crashes on a node's stores, without a
+//! broker.
 //!
-//! Several stores run on one simulated host, their number changes from run to run as the shards of a
-//! broker may, and a [`model`] of every log says what a restart may find. Some records look like storage's
-//! own structures ([`forgery`]), and heads of journals are damaged ([`vandal`]).
+//! Several stores run on one simulated host. Their number changes between restarts, as a broker's
+//! shard count may, and a [`model`] of each log defines what a restart may find. Some records
+//! imitate the engine's own structures ([`forgery`]), and journal heads are corrupted
+//! ([`head_damage`]).
 //!
-//! In some lives each log is one of several replicas ([`replicas`]): it leads and follows in turn, is cut,
-//! and begins anew. In some others, files are deleted and the disk fills up ([`upkeep`]).
+//! In some runs each log is one of several [`replicas`]: it alternates between leader and follower,
+//! and is truncated partly or fully. In others, files are deleted and the disk fills up
+//! ([`upkeep`]).
 //!
 //! ```text
-//!   life ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
-//!                                          ▲
-//!         workload: appends, copies, cuts, deletes, reads ──► model of each log
+//!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
+//!                                            ▲
+//!         workload: appends, copies, truncates, deletes, reads ──► model of each log
 //! ```
 
 mod forgery;

@@ -1,11 +1,11 @@
-//! What one log must hold: the checker of a life of stores.
+//! The model of one log, against which a storage run checks reads and restarts.
 //!
 //! ```text
-//!   batches     [0,3) [3,4) [4,9) [9,10)      what was appended, acknowledged or not
-//!   acknowledged ──────────► 4                 a restart finds at least this much
-//!   cut          ─ to 3, begun                 and then, or what was there before the cut
-//!   start        2 .. 3                        acknowledged, and asked for
-//!   watermark    1 .. 3                        stored with what was acknowledged, and told
+//!   batches       [0,3) [3,4) [4,9) [9,10)    everything appended, acknowledged or not
+//!   acknowledged  ──────────► 4               a restart finds at least this much
+//!   truncation    to 3, in progress           a restart finds the state before or after it
+//!   log start     2 .. 3                      between the acknowledged and the requested offset
+//!   watermark     1 .. 3                      between the durable and the latest value
 //! ```
 
 use std::collections::BTreeSet;
@@ -17,23 +17,22 @@ use types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::keyed::{self, Keyed};
 
-/// A batch as the log holds it.
+/// A summary of a stored batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stored {
-    /// The offset of its first record.
+    /// The base offset.
     pub(super) first: Offset,
-    /// The offset behind its last record.
+    /// The offset after the last record.
     pub(super) end: Offset,
-    /// The leader epoch in its header.
+    /// The leader epoch in the header.
     pub(super) epoch: i32,
-    /// Its checksum, which covers its body.
     pub(super) crc: u32,
-    /// Its records, if they have keys.
+    /// The records that have keys.
     pub(super) records: Vec<Keyed>,
 }
 
 impl Stored {
-    /// Describes a batch with its offsets and epoch stamped, as it is read.
+    /// Summarizes a batch whose base offset and leader epoch are already set.
     pub(super) fn read(batch: &CheckedBatch<'_>) -> Self {
         Self {
             first: batch.base_offset(),
@@ -45,7 +44,7 @@ impl Stored {
     }
 }
 
-/// Where a log stands when a process has opened it.
+/// The offsets of a log right after it was opened.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
     pub(super) start: Offset,
@@ -53,58 +52,58 @@ pub(super) struct Found {
     pub(super) high_watermark: Offset,
 }
 
-/// How a log is used, for its whole life.
+/// The features that a log uses throughout a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
     pub(super) compaction: Option<Compaction>,
-    /// Whether it is one of several replicas.
     pub(super) is_replicated: bool,
     pub(super) has_upkeep: bool,
 }
 
 impl Usage {
-    /// Returns whether offsets may be missing.
+    /// Returns whether the log may have offset gaps.
     pub(super) fn has_gaps(&self) -> bool {
         self.compaction.is_some() || self.is_replicated
     }
 }
 
-/// What one log must hold.
+/// The expected contents of one log.
 #[derive(Clone, Debug)]
 pub(super) struct Model {
     usage: Usage,
     batches: Vec<Stored>,
     acknowledged: Offset,
-    /// Where a truncation cuts that was begun and has not returned.
+    /// The target offset of a truncation in progress.
     cutting: Option<Offset>,
-    /// Counts the truncations: what was read across one proves nothing.
+    /// The number of truncations. A read that overlaps one cannot be checked.
     pub(super) cuts: u64,
-    /// Up to where deletion was acknowledged.
+    /// The highest acknowledged log start offset.
     deleted: Offset,
-    /// Up to where deletion was asked for.
+    /// The highest requested log start offset.
     deletion_asked: Offset,
-    /// Where the log is about to begin anew.
+    /// The new start offset of a full truncation in progress.
     beginning: Option<Offset>,
-    /// The high watermark that the log was told of last.
+    /// The latest high watermark passed to the log.
     told: Offset,
-    /// The ends of batches, and what it had been told when they were stored.
+    /// The end offset of each unacknowledged batch, with the high watermark at the time of its
+    /// append.
     told_before: Vec<(Offset, Offset)>,
-    /// At least so much of it is found by a restart.
+    /// The lowest high watermark that a restart may find.
     told_durably: Offset,
-    /// Whether somebody cuts or deletes: one at a time.
+    /// Whether a worker has reserved the log. Truncations and deletions run one at a time.
     pub(super) is_busy: bool,
-    /// Whether files of the log may be missing.
     pub(super) is_robbed: bool,
-    /// Whether retention is under way, which chooses by itself how much it deletes.
+    /// Whether retention is in progress. The model cannot predict how much it deletes.
     pub(super) is_retaining: bool,
-    /// The batches of the idempotent producer that may still be in the log, one for each sequence.
+    /// The idempotent producer's batches that may still be in the log, indexed by sequence number.
     idempotent: Vec<(Stored, Bytes)>,
-    /// Records whose successors were cut off: they may have gone before.
+    /// Records that were superseded by records that have since been truncated. Compaction may have
+    /// removed them before the truncation.
     replaced: BTreeSet<Offset>,
 }
 
 impl Model {
-    /// Makes that of an empty log.
+    /// Returns the model of an empty log.
     pub(super) fn new(usage: Usage) -> Self {
         Self {
             usage,
@@ -130,7 +129,6 @@ impl Model {
         self.batches.last().map_or(Offset::ZERO, |batch| batch.end)
     }
 
-    /// Returns the last batch.
     pub(super) fn last(&self) -> Option<Stored> {
         self.batches.last().cloned()
     }
@@ -140,14 +138,15 @@ impl Model {
         self.batches.push(batch);
     }
 
-    /// Returns the batches of the idempotent producer, without those that were cut off or lost in a crash.
+    /// Returns the idempotent producer's batches, except those that were truncated or lost in a
+    /// crash.
     pub(super) fn idempotent(&mut self) -> &mut Vec<(Stored, Bytes)> {
         let is_gone = |(batch, _): &mut (Stored, Bytes)| !self.batches.contains(batch);
         while self.idempotent.pop_if(is_gone).is_some() {}
         &mut self.idempotent
     }
 
-    /// Notes that a batch was acknowledged; one that was cut off meanwhile binds nobody.
+    /// Records an acknowledgement, unless the batch was truncated in the meantime.
     pub(super) fn acknowledge(&mut self, batch: &Stored) {
         if self.batches.contains(batch) {
             self.acknowledged = self.acknowledged.max(batch.end);
@@ -158,7 +157,8 @@ impl Model {
         }
     }
 
-    /// Notes what a log that ends at `end` was told of the high watermark, and judges where it has it then.
+    /// Records the high watermark passed to a log that ends at `end`, and checks the value that the
+    /// log then reports.
     pub(super) fn tell_watermark(
         &mut self,
         told: Offset,
@@ -174,30 +174,27 @@ impl Model {
         }
     }
 
-    /// Notes that a truncation begins.
     pub(super) fn begin_cut(&mut self, to: Offset) {
         self.cutting = Some(to);
         self.cuts += 1;
     }
 
-    /// Returns whether a truncation was begun, of which the model does not know yet whether it holds.
+    /// Returns whether a truncation has started and its outcome is still unknown.
     pub(super) fn is_cutting(&self) -> bool {
         self.cutting.is_some()
     }
 
-    /// Notes that a truncation has returned.
     pub(super) fn end_cut(&mut self) {
         if let Some(to) = self.cutting.take() {
             self.cut(to);
         }
     }
 
-    /// Notes that the log is about to be emptied and to begin at an offset.
+    /// Records that the log is about to be emptied and to restart at `first`.
     pub(super) fn begin_anew(&mut self, first: Offset) {
         self.beginning = Some(first);
     }
 
-    /// Notes that it was.
     pub(super) fn end_anew(&mut self) {
         if let Some(first) = self.beginning.take() {
             self.empty(first);
@@ -226,7 +223,8 @@ impl Model {
             .filter(is_cut)
             .flat_map(|it| &it.records);
         let cut: Vec<Keyed> = cut.copied().collect();
-        // What others may have cut off is not compacted with.
+        // Compaction in a replicated log ignores uncommitted records, so those cannot have
+        // superseded any others.
         if !self.usage.is_replicated {
             let all = self.batches.iter().flat_map(|it| &it.records);
             let replaced = all.filter(|record| cut.iter().any(|it| it.replaces(record)));
@@ -235,29 +233,30 @@ impl Model {
         self.batches.retain(|batch| batch.end <= to);
         let end = self.end();
         self.acknowledged = self.acknowledged.min(end);
-        // The cut may go through the batch in which the log starts.
+        // The truncation may remove the batch that contains the log start offset.
         self.deleted = self.deleted.min(end);
         self.told = self.told.min(to);
         self.told_durably = self.told_durably.min(end);
         self.told_before.retain(|it| it.0 <= to);
     }
 
-    /// Notes that a prefix is about to be deleted.
+    /// Records that a prefix is about to be deleted.
     pub(super) fn begin_deletion(&mut self, below: Offset) {
         self.deletion_asked = self.deletion_asked.max(below);
     }
 
-    /// Notes that a prefix was deleted.
+    /// Records that a prefix was deleted.
     pub(super) fn end_deletion(&mut self, start: Offset) {
         self.deleted = self.deleted.max(start);
     }
 
-    /// Returns whether a deletion was under way that a log with this start does not know of.
+    /// Returns whether a deletion was in progress that the log start offset `start` may not reflect
+    /// yet.
     pub(super) fn is_deleting(&self, start: Offset) -> bool {
         self.is_retaining || start < self.deletion_asked
     }
 
-    /// Notes where the log starts after retention.
+    /// Records the log start offset after retention.
     pub(super) fn end_retention(&mut self, start: Offset) {
         if std::mem::take(&mut self.is_retaining) {
             self.begin_deletion(start);
@@ -265,7 +264,7 @@ impl Model {
         }
     }
 
-    /// Returns the first batches that have offsets in a range.
+    /// Returns the first `count_max` batches that overlap `from..until`.
     pub(super) fn between(&self, from: Offset, until: Offset, count_max: usize) -> Vec<Stored> {
         let within = self
             .batches
@@ -274,7 +273,7 @@ impl Model {
         within.take(count_max).cloned().collect()
     }
 
-    /// Judges what was read from an offset up to the durable end, while no truncation came between.
+    /// Checks the batches of a read that started at `from` and did not overlap a truncation.
     pub(super) fn judge_read(&self, from: Offset, found: &[Stored]) -> Result<(), String> {
         let Some(first) = found.first() else {
             return Ok(());
@@ -291,7 +290,7 @@ impl Model {
         )
     }
 
-    /// Judges where a replay says that the log ends.
+    /// Checks the log end offset that a journal replay reports.
     pub(super) fn judge_end(&self, end: Offset) -> Result<(), String> {
         let acknowledged = self.acknowledged;
         let is_whole = self.cutting.is_none() && self.beginning.is_none();
@@ -303,13 +302,13 @@ impl Model {
         Ok(())
     }
 
-    /// Judges what a restart found from the start on, and goes on from there.
+    /// Checks the entire log after a restart, and adopts its state.
     pub(super) fn judge_restart(&mut self, log: Found, found: &[Stored]) -> Result<(), String> {
         self.is_busy = false;
         let start = log.start;
         self.end_retention(start);
         let end = if self.usage.has_gaps() {
-            // A cut may have gone into a gap.
+            // A truncation into a gap leaves the log end offset beyond the last batch.
             log.end
         } else {
             found.last().map_or(start, |batch| batch.end)
@@ -322,7 +321,7 @@ impl Model {
         if let Some(to) = self.cutting.take()
             && end <= to
         {
-            // The cut had come to the journal, or reached everything there was.
+            // Either the truncation reached the journal, or nothing beyond it survived.
             self.cut(to);
         }
         if start > self.deletion_asked {
@@ -352,7 +351,7 @@ impl Model {
         self.judge_watermark(log)
     }
 
-    /// Judges where a restart found the high watermark, and goes on from there.
+    /// Checks the high watermark after a restart, and adopts it.
     fn judge_watermark(&mut self, log: Found) -> Result<(), String> {
         let (least, most) = if self.usage.is_replicated {
             (self.told_durably.max(log.start), self.told.min(log.end))
@@ -370,7 +369,7 @@ impl Model {
         Ok(())
     }
 
-    /// Compares batches with those that were appended: all of them are there, but for what compaction may
+    /// Checks that the batches found match those appended, except for records that compaction may
     /// have removed.
     fn compare<'a>(
         &'a self,
@@ -438,7 +437,7 @@ mod tests {
         }
     }
 
-    /// Batches at 0, 3, 4 and 9, the first two acknowledged.
+    /// Returns a model with batches at 0, 3, 4 and 9, of which the first two are acknowledged.
     fn model() -> Model {
         let mut model = Model::new(Usage {
             has_upkeep: false,
@@ -502,7 +501,7 @@ mod tests {
     fn what_was_cut_off_must_not_come_back() {
         let mut cut = model();
         cut.begin_cut(offset(3));
-        // Not yet returned: before or after, nothing between.
+        // While the truncation is in progress, a restart may find the state before or after it.
         assert_eq!(restart(cut.clone(), 0, &ALL), Ok(()));
         assert_eq!(restart(cut.clone(), 0, &ALL[..1]), Ok(()));
         cut.end_cut();

@@ -1,13 +1,15 @@
-//! The other replicas of a log: lists in memory, which lead it and follow it in turn.
+//! The other replicas of a log. They are in-memory lists that take turns with the log as the
+//! leader.
 //!
 //! ```text
-//!   epoch 3   first leads:       | 0  1  1  3  3        second has copied 0 1 1
-//!   epoch 5   the log leads:     | 0  1  1  5  5  5     first has copied nothing of it
-//!   epoch 6   first leads again: | 0  1  1  3  3  6     the log is cut, and gets an older epoch
+//!   epoch 3   list 0 leads:       | 0  1  1  3  3        list 1 has copied 0 1 1
+//!   epoch 5   the log leads:      | 0  1  1  5  5  5     list 0 has copied none of epoch 5
+//!   epoch 6   list 0 leads again: | 0  1  1  3  3  6     the log truncates, then gets an older epoch
 //! ```
 //!
-//! What all of them have is committed, and whoever has it may lead. A leader compacts what is committed, so
-//! that offsets are missing, and deletes its beginning, so that a log that was away has to begin anew.
+//! A batch is committed once all in-sync replicas have it, and any replica with all committed
+//! batches may lead. A leader compacts committed batches, which creates offset gaps. It also
+//! advances its log start offset, which forces a lagging log to truncate fully.
 
 use bytes::{Bytes, BytesMut};
 use types::{LeaderEpoch, Offset};
@@ -15,17 +17,16 @@ use types::{LeaderEpoch, Offset};
 use super::model::Stored;
 use crate::rng::Rng;
 
-/// How many lists there are beside the log.
+/// The number of replicas besides the log under test.
 const LISTS: usize = 2;
 
-/// A batch of a list.
+/// A batch held by a list.
 #[derive(Clone, Debug)]
 pub(super) struct Held {
     pub(super) stored: Stored,
     pub(super) bytes: Bytes,
 }
 
-/// Who leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leader {
     /// The log under test.
@@ -33,14 +34,15 @@ pub(super) enum Leader {
     List(usize),
 }
 
-/// What a leader says to who fetches from it.
+/// A leader's response to a fetch.
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
-    /// Its log begins here, behind the end of the other.
+    /// The leader's log start offset, which is beyond the follower's log end offset.
     Overtaken(Offset),
-    /// The largest epoch that it knows up to that of the other's last record, and its end.
+    /// The leader's highest epoch that does not exceed the follower's last epoch, and the end
+    /// offset of that epoch.
     Diverging(LeaderEpoch, Offset),
-    /// What follows.
+    /// The batches after the follower's log end offset.
     Batches(Vec<Held>),
 }
 
@@ -48,27 +50,28 @@ pub(super) enum Answer {
 struct List {
     start: Offset,
     end: Offset,
-    /// What is left between them.
+    /// The batches between `start` and `end` that compaction has left.
     batches: Vec<Held>,
 }
 
-/// One log's replicas.
+/// The replication state of one log.
 #[derive(Debug)]
 pub(super) struct Replicas {
     lists: [List; LISTS],
     pub(super) leader: Leader,
     pub(super) epoch: LeaderEpoch,
-    /// Where the epoch started.
+    /// The start offset of the current epoch.
     pub(super) epoch_start: Offset,
     /// The high watermark.
     pub(super) committed: Offset,
-    /// Up to where each list has what the leader has; unknown until it has fetched in this epoch.
+    /// The offset up to which each list matches the leader. `None` until the list has fetched in
+    /// this epoch.
     matched: [Option<Offset>; LISTS],
-    /// The same for the log, as far as it is durable.
+    /// The offset up to which the log under test durably matches the leader.
     log_matched: Option<Offset>,
-    /// Whether the log counts for the high watermark, and may lead.
+    /// Whether the log is in the ISR, so that it limits the high watermark and may be elected.
     pub(super) is_in_sync: bool,
-    /// A list that hears nothing of this epoch, and keeps what nobody else has.
+    /// A list that is offline during this epoch, and so keeps its diverging batches.
     away: Option<usize>,
 }
 
@@ -102,7 +105,7 @@ impl List {
         LeaderEpoch::new(last.stored.epoch)
     }
 
-    /// Returns where the largest epoch at or below this one ends.
+    /// Returns the end offset of the highest epoch that does not exceed `epoch`.
     fn end_of(&self, epoch: LeaderEpoch) -> Offset {
         let above = self.batches.iter().find(|it| it.stored.epoch > epoch.get());
         above.map_or(self.end, |it| it.stored.first)
@@ -118,7 +121,7 @@ impl List {
         self.batches.push(batch);
     }
 
-    /// Does what an answer asks for; returns what cannot be.
+    /// Applies a fetch response. Fails if the response is impossible for a correct leader.
     fn take(&mut self, answer: Answer, committed: Offset) -> Result<(), String> {
         match answer {
             Answer::Overtaken(start) => {
@@ -139,7 +142,8 @@ impl List {
         Ok(())
     }
 
-    /// Removes some of what is committed, but for the first batch of each epoch and the last of all.
+    /// Removes random committed batches, but keeps the first batch of each epoch and the very last
+    /// batch.
     fn compact(&mut self, committed: Offset, rng: &mut Rng) {
         let mut epoch = -1;
         let last = self.batches.last().map(|it| it.stored.first);
@@ -176,7 +180,7 @@ impl Replicas {
         }
     }
 
-    /// Has somebody else lead, or the same once more, from where it ends.
+    /// Elects a random leader, possibly the same one, in a new epoch.
     pub(super) fn elect(&mut self, log_end: Offset, rng: &mut Rng) {
         let may_lead = self.is_in_sync && log_end >= self.committed;
         self.leader = match rng.index(LISTS + 1) {
@@ -194,7 +198,7 @@ impl Replicas {
         self.away = rng.percent(70).then(|| rng.index(LISTS));
     }
 
-    /// Answers a fetch of the log; there is nothing for it while it leads.
+    /// Serves a fetch from the log under test. The response is empty if that log is the leader.
     pub(super) fn fetch(&self, end: Offset, last: Option<LeaderEpoch>, count: usize) -> Answer {
         let Leader::List(leader) = self.leader else {
             return Answer::Batches(Vec::new());
@@ -202,7 +206,8 @@ impl Replicas {
         self.lists[leader].fetch(end, last, count)
     }
 
-    /// Has a leading list go on: new batches, and what compaction and retention do.
+    /// If a list is the leader, appends batches to it and occasionally applies compaction or
+    /// retention.
     pub(super) fn lead(&mut self, batches: &[Bytes], rng: &mut Rng) {
         let Leader::List(leader) = self.leader else {
             return;
@@ -228,7 +233,7 @@ impl Replicas {
         self.matched[leader] = Some(list.end);
     }
 
-    /// Has the other lists fetch from the one that leads.
+    /// If a list is the leader, lets the other lists fetch from it once.
     pub(super) fn follow(&mut self, rng: &mut Rng) -> Result<(), String> {
         let Leader::List(leader) = self.leader else {
             return Ok(());
@@ -255,7 +260,7 @@ impl Replicas {
         (0..LISTS).filter(move |&list| leader != Leader::List(list) && away != Some(list))
     }
 
-    /// Has a list do what its leader answered.
+    /// Applies the leader's response to a list.
     pub(super) fn take(&mut self, list: usize, answer: Answer) -> Result<(), String> {
         let matches = matches!(answer, Answer::Batches(_));
         self.lists[list].take(answer, self.committed)?;
@@ -263,7 +268,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// Notes up to where the log has what the leader has, durably.
+    /// Records the offset up to which the log durably matches the leader, and adds it to the ISR if
+    /// it has caught up.
     pub(super) fn note_log(&mut self, durable: Offset) {
         self.log_matched = Some(durable);
         if durable >= self.committed && durable >= self.epoch_start {
@@ -271,7 +277,7 @@ impl Replicas {
         }
     }
 
-    /// Moves the high watermark up to what everybody has who counts.
+    /// Advances the high watermark to the lowest matched offset in the ISR.
     pub(super) fn commit(&mut self) -> Offset {
         let lists = self.matched.iter().copied();
         let log = self.is_in_sync.then_some(self.log_matched);
@@ -281,7 +287,7 @@ impl Replicas {
     }
 }
 
-/// Takes a batch as it is stored.
+/// Wraps a batch whose base offset and leader epoch are already set.
 pub(super) fn held(bytes: &Bytes) -> Held {
     let batch = record::Batch::parse(bytes).expect("it was made or checked here");
     let batch = record::check_stored(batch).expect("it was made or checked here");

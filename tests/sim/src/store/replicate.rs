@@ -1,4 +1,4 @@
-//! What a log under test does as one of several replicas: it leads, or follows whoever leads.
+//! The workload of a replicated log, which alternates between leader and follower.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::hand::{Hand, SYNC_MAX, append, draw_batch};
 use super::model::{Model, Stored};
 use super::replicas::{Answer, Held, Leader, Replicas, held};
 
-/// Has logs lead and follow, one after the other.
+/// Repeatedly picks a log and runs a few replication steps on it.
 pub(super) async fn replicate(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(1)).await;
@@ -33,7 +33,8 @@ impl Hand {
         self.ledger.replicas(number, use_it)
     }
 
-    /// Does one thing; `None` if the log takes nothing any more.
+    /// Runs one step as the leader or as a follower. Returns `None` if the log no longer accepts
+    /// appends.
     async fn step(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
         if self.rng.percent(20) {
             let (end, rng) = (log.positions().end, &mut self.rng);
@@ -61,7 +62,7 @@ impl Hand {
         Some(())
     }
 
-    /// Appends as the leader, and has the others copy what is there, synced or not.
+    /// Appends as the leader, and lets the followers fetch the log, including its unsynced batches.
     async fn lead(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
         let epoch = self.replicas(number, |it| it.epoch);
         log.start_epoch(epoch).await.ok()?;
@@ -91,7 +92,7 @@ impl Hand {
         Some(())
     }
 
-    /// Reads what a follower lacks that ends at an offset.
+    /// Reads the next batches for a follower whose log ends at `end`.
     async fn read_on(&mut self, number: u64, log: &Log, end: Offset) -> Option<Vec<Held>> {
         let limits = ReadLimits {
             size_max: ByteCount(self.rng.between(1, 30_000)),
@@ -120,7 +121,7 @@ impl Hand {
         Some(batches)
     }
 
-    /// Fetches from the leader once, and does what it answers.
+    /// Fetches from the leader once and applies the response.
     async fn follow(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
         let end = log.positions().end;
         let last = self.sound(number, log.last_record_epoch().await)?;
@@ -184,7 +185,7 @@ impl Hand {
         Some(())
     }
 
-    /// Waits for what was stored last, perhaps; returns up to where the log is durable.
+    /// Usually waits for the last batch to become durable. Returns the log's durable end.
     async fn sync(&mut self, number: u64, log: &Log) -> Offset {
         if self.rng.percent(70) {
             let end = log.positions().end;
@@ -211,7 +212,7 @@ impl Hand {
         self.ledger.judge(number, judged);
     }
 
-    /// Takes what a log returned; only a disk that fails may keep it from that.
+    /// Unwraps the result of a read. Any error other than a disk failure is a violation.
     fn sound<T>(&self, number: u64, returned: Result<T, ReadError>) -> Option<T> {
         match returned {
             Ok(returned) => Some(returned),

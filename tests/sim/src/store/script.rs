@@ -1,4 +1,5 @@
-//! The script of one life of stores.
+//! The script of a storage run. A run consists of epochs, each of which lasts from the start of a
+//! process to its end.
 
 use std::time::Duration;
 
@@ -8,68 +9,62 @@ use types::ByteCount;
 
 use crate::rng::Rng;
 
-/// How a process ends.
+/// The way in which a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The power fails.
     PowerFailure,
-    /// The process is killed.
     Kill,
-    /// Its stores are closed in order.
+    /// The stores are closed cleanly.
     Close,
 }
 
-/// When a process ends, once it has run for its time.
+/// The moment at which a process ends, once its time is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
-    /// At once.
+    /// Immediately.
     Any,
-    /// With the next deletion that is acknowledged: it must hold from then on.
+    /// Right after the next acknowledged deletion, which must survive the crash.
     Deletion,
 }
 
-/// What holds for the whole life.
+/// Parameters that are fixed for a whole run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setting {
-    /// How many logs there are.
+    /// The number of logs.
     pub(super) logs: u64,
-    /// The settings of each.
+    /// The configuration of every log.
     pub(super) log: LogConfig,
-    /// How many tasks append.
+    /// The number of tasks that append.
     pub(super) writers: u64,
-    /// How often a log is cut, if any is.
+    /// The interval between truncations, if there are any.
     pub(super) cut_every: Option<Duration>,
-    /// Whether the logs have other replicas.
     pub(super) is_replicated: bool,
     /// Whether files are deleted, the disk fills up, and retention runs.
     pub(super) has_upkeep: bool,
-    /// Whether an idempotent producer writes too.
+    /// Whether an idempotent producer also writes.
     pub(super) has_producers: bool,
 }
 
-/// One run of the process.
+/// The script for one process.
 #[derive(Clone, Debug)]
 pub(super) struct Epoch {
-    /// A log that the metadata has lost, for one start before this one.
+    /// A log that is missing from the metadata during an extra start before this one.
     pub(super) lost_log: Option<u64>,
-    /// How many stores it opens.
+    /// The number of stores.
     pub(super) stores: u16,
-    /// Their bounds.
     pub(super) options: StoreOptions,
-    /// How long it runs.
     pub(super) length: Duration,
-    /// For how many more files there are descriptors in its second half, if they are spent.
+    /// The number of additional files that can be opened in the second half of the epoch, if it is
+    /// limited.
     pub(super) descriptors_left: Option<u64>,
-    /// Whether the head of a journal is damaged before.
+    /// Whether a journal head is corrupted before the start.
     pub(super) spoils: bool,
-    /// What the disk does.
     pub(super) disk: DiskPlan,
-    /// When it ends.
     pub(super) moment: Moment,
     pub(super) ending: Ending,
 }
 
-/// Draws what holds for the whole life. In every other one records have keys, and logs are compacted.
+/// Draws the parameters of a run. With odd seeds, records have keys and logs are compacted.
 pub(super) fn setting(seed: u64, rng: &mut Rng) -> Setting {
     let compaction = (seed % 2 == 1).then_some(Compaction {
         dirty_ratio_min: 0.0,
@@ -84,7 +79,8 @@ pub(super) fn setting(seed: u64, rng: &mut Rng) -> Setting {
         compaction,
         ..LogConfig::default()
     };
-    // These are chosen by the seed, so that the lives that failed once go on as they were.
+    // Derive these from the seed instead of drawing them, so that the regression seeds keep their
+    // random sequences.
     let is_replicated = matches!(seed % 7, 1 | 2);
     Setting {
         logs: rng.pick(&[1, 3, 8, 24]),
@@ -99,7 +95,6 @@ pub(super) fn setting(seed: u64, rng: &mut Rng) -> Setting {
     }
 }
 
-/// Draws the epochs of a life.
 pub(super) fn epochs(rng: &mut Rng, logs: u64) -> Vec<Epoch> {
     let count = rng.between(2, 7);
     (0..count).map(|_| epoch(rng, logs)).collect()
@@ -130,12 +125,12 @@ fn epoch(rng: &mut Rng, logs: u64) -> Epoch {
     }
 }
 
-/// Draws how many stores are opened.
+/// Draws the number of stores.
 pub(super) fn stores(rng: &mut Rng) -> u16 {
     rng.pick(&[1, 1, 1, 2, 3])
 }
 
-/// Draws bounds under which everything happens often: the ring laps, memory is short.
+/// Draws small limits, so that the journal wraps around and memory runs short often.
 pub(super) fn options(rng: &mut Rng) -> StoreOptions {
     let file = rng.pick(&[64, 128, 256]);
     StoreOptions {

@@ -1,4 +1,4 @@
-//! The stores of one process, opened in the order in which a broker opens them.
+//! The stores of one process, opened in the same sequence of steps as in a broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,8 @@ use super::model::Stored;
 
 pub(super) const DIRECTORY: &str = "/data";
 
-/// How much is read at a time.
 const READ_SIZE: ByteCount = ByteCount::kib(64);
 
-/// Returns which log a number stands for.
 fn log_id(number: u64) -> LogId {
     let index = i32::try_from(number).ok().and_then(PartitionIndex::new);
     LogId {
@@ -38,19 +36,19 @@ pub(super) fn directory_of(number: u64) -> PathBuf {
     logs.join(log_id(number).directory_name())
 }
 
-/// Open stores and their data directory.
 pub(super) struct Stores {
     directory: DataDir,
     stores: Vec<ShardStore>,
 }
 
-/// Returns which logs there are.
+/// Returns the metadata's view of which logs exist.
 fn known(logs: u64) -> KnownLogs {
     let unused = Incarnation(logs + 1)..Incarnation(u64::MAX);
     KnownLogs::new((0..logs).map(log_id), vec![unused])
 }
 
-/// Replays the journals as a start does, and returns where each log ends; `None`: it has not begun.
+/// Replays the journals as at startup. Returns each log's end offset, or `None` if no journal
+/// mentions the log.
 pub(super) async fn inspect(count: u16, logs: u64) -> Result<Vec<Option<Offset>>, Error> {
     let directory = DataDir::open(Path::new(DIRECTORY), NodeId(1)).await?;
     let replayed = replay(&directory, &known(logs), count).await?;
@@ -61,7 +59,7 @@ pub(super) async fn inspect(count: u16, logs: u64) -> Result<Vec<Option<Offset>>
 }
 
 impl Stores {
-    /// Opens `count` stores that share `logs` logs.
+    /// Opens `count` stores and distributes `logs` logs among them.
     pub(super) async fn open(
         count: u16,
         options: StoreOptions,
@@ -72,7 +70,7 @@ impl Stores {
         let known = known(logs);
         let replayed = replay(&directory, &known, count).await?;
         directory.persist_ends(&replayed).await?;
-        // The shards of a broker open their stores side by side.
+        // A broker's shards open their stores concurrently.
         let opening = TaskGroup::new();
         let opened = Rc::new(LocalQueue::new(usize::from(count)));
         for shard in 0..count {
@@ -101,10 +99,8 @@ impl Stores {
         Ok(Self { directory, stores })
     }
 
-    /// Starts with metadata that has lost a log, and ends that start; then puts the log back, as if the
-    /// metadata were found again.
-    ///
-    /// *Errors*: as [`Stores::open`].
+    /// Runs startup with metadata that lacks one log, then moves that log back as if the metadata
+    /// had been recovered.
     pub(super) async fn lose_and_find(number: u64, logs: u64) -> Result<(), Error> {
         let root = Path::new(DIRECTORY);
         let directory = DataDir::open(root, NodeId(1)).await?;
@@ -130,9 +126,9 @@ impl Stores {
         found.expect("every log belongs to a store")
     }
 
-    /// Makes what compacts the logs, for each store.
+    /// Creates a compactor for each store.
     pub(super) fn compactors(&self) -> Vec<Compactor> {
-        // Few enough keys that some passes come to no end.
+        // The key map is so small that some passes cannot cover the whole log.
         let limits = CompactionLimits {
             keys_size_max: ByteCount(24 * 12),
             bytes_per_second: None,
@@ -141,7 +137,7 @@ impl Stores {
         stores.map(|store| Compactor::new(store, limits)).collect()
     }
 
-    /// Returns whether a store is offline.
+    /// Returns whether any store is offline.
     pub(super) fn is_offline(&self) -> bool {
         self.stores.iter().any(|store| store.offline().is_some())
     }
@@ -150,7 +146,7 @@ impl Stores {
         self.stores.iter().any(ShardStore::is_full)
     }
 
-    /// Closes everything in order.
+    /// Closes the stores and marks the shutdown as clean.
     pub(super) async fn close(self) -> Result<(), Error> {
         for store in &self.stores {
             store.close().await?;
@@ -159,19 +155,21 @@ impl Stores {
     }
 }
 
-/// Puts back the logs that a start with lost metadata has set aside; it may have been cut short.
+/// Moves back the logs that a start with incomplete metadata set aside, even if that start was
+/// interrupted.
 pub(super) async fn put_back() {
     let root = Path::new(DIRECTORY);
     let (logs, unknown) = (root.join("logs"), root.join(storage::UNKNOWN_LOGS));
     let put_back = async {
-        // A crash may have left a log in `logs/` under the name that its replay gave it.
+        // A crash may have left a log in `logs/` under the name that replay gave it.
         for folder in [&unknown, &logs] {
             if !runtime::exists(folder).await? {
                 continue;
             }
             let mut has_moved = false;
             for entry in runtime::list_dir(folder).await? {
-                // The journal knows logs by their incarnation alone, and names those without a directory so.
+                // The journal identifies logs only by incarnation, so that is the only reliable
+                // part of the name.
                 let incarnation = entry.name.rsplit('-').next();
                 let incarnation = incarnation.and_then(|digits| digits.parse::<u64>().ok());
                 let number = incarnation.expect("logs are named for their incarnation") - 1;
@@ -201,7 +199,7 @@ async fn open_one(
     ShardStore::open(layout, shard, options, logs, BlockingWork::new()).await
 }
 
-/// Replays the journals there are, as `count` shards would: each those whose turn it is.
+/// Replays the existing journals, distributed as they would be among `count` shards.
 async fn replay(directory: &DataDir, known: &KnownLogs, count: u16) -> Result<Replayed, Error> {
     let journals = directory.journals().await?;
     let mut replayed = Replayed::default();
@@ -215,11 +213,10 @@ async fn replay(directory: &DataDir, known: &KnownLogs, count: u16) -> Result<Re
     Ok(replayed)
 }
 
-/// Reads what a log holds from an offset up to `until`, checked batch by batch.
+/// Reads and validates the batches in `from..until`. Returns `Ok(None)` if the log is offline or
+/// the disk fails.
 ///
-/// A log that `may_fail` is read up to its first error.
-///
-/// *Errors*: what is wrong, in words; offline is `Ok(None)`.
+/// With `may_fail`, a corrupt or unreadable segment ends the read instead of failing it.
 pub(super) async fn read(
     log: &Log,
     from: Offset,
@@ -248,7 +245,7 @@ pub(super) async fn read(
         take_batches(&bytes, has_gaps, &mut found)?;
         next = match portion_end {
             Some(end) => end,
-            // A cut went into a gap.
+            // A truncation into a gap has left no batch before the log end offset.
             None if has_gaps => break,
             None => return Err(format!("returned nothing from {next} below {until}")),
         };
@@ -256,7 +253,7 @@ pub(super) async fn read(
     Ok(Some(found))
 }
 
-/// Collects what chunks hold; `None` if the disk fails.
+/// Concatenates the chunks. Returns `None` if the disk fails.
 async fn gather(chunks: Vec<Chunk>) -> Option<Vec<u8>> {
     let mut all = Vec::new();
     for chunk in chunks {
@@ -281,7 +278,7 @@ fn take_batches(bytes: &[u8], has_gaps: bool, found: &mut Vec<Stored>) -> Result
         let batch = batch.map_err(|error| error.to_string())?;
         let batch = record::check_stored(batch).map_err(|error| error.to_string())?;
         if batch.header().record_count() == 0 && batch.max_timestamp() == TimestampMs::NONE {
-            // A repair has filled a gap with it.
+            // Skip the empty batch with which a repair fills a gap.
             continue;
         }
         let stored = Stored::read(&batch);

@@ -1,8 +1,10 @@
-//! An operator who is short of space: deletes segment files by hand, fills the disk, and applies retention.
+//! Simulates an operator who is short of disk space: segment files are deleted by hand, the disk
+//! fills up, and retention runs.
 //!
-//! A log whose files were deleted is *robbed*. Its reads may fail, but never return something wrong or skip a batch.
-//! It is repaired from the model, which stands for another replica. A write that was under way may still go to a
-//! deleted file, so the log has to be whole only after the repair at the next start.
+//! Reads of a log with missing files may fail, but must never return wrong data or skip a batch.
+//! The log is repaired from the model, which stands in for another replica. A write in flight may
+//! still go to a deleted file, so the log only has to be complete after the repair at the next
+//! start.
 
 use std::io;
 use std::path::Path;
@@ -17,13 +19,13 @@ use super::hand::{Hand, Ledger};
 use super::stores::{self, Stores};
 use crate::rng::Rng;
 
-/// How often a repair is tried, which deletions, compaction and appends can each get in the way of.
+/// The most repair attempts. Deletions, compaction and appends can each make one fail.
 const REPAIRS_MAX: usize = 200;
 
-/// How long stores may take to accept appends once the disk has room again.
+/// The timeout for the stores to accept appends again once the disk has free space.
 const RESUMPTION_MAX: Duration = Duration::from_secs(10);
 
-/// Deletes some or all files of a log, durably.
+/// Durably deletes some or all files of a log.
 pub(super) async fn rob(ledger: &Ledger, number: u64, rng: &mut Rng) -> io::Result<()> {
     let directory = stores::directory_of(number);
     let Ok(files) = runtime::list_dir(&directory).await else {
@@ -37,14 +39,14 @@ pub(super) async fn rob(ledger: &Ledger, number: u64, rng: &mut Rng) -> io::Resu
     let percent = rng.pick(&[20, 50, 100]);
     for file in files {
         if !file.name.contains(".compacted") && rng.percent(percent) {
-            // The log may have deleted it meanwhile.
+            // The log may have deleted the file in the meantime.
             let _gone = runtime::remove_file(&directory.join(file.name)).await;
         }
     }
     runtime::sync_dir(&directory).await
 }
 
-/// Repairs a robbed log; returns whether it is whole.
+/// Repairs a log with missing files. Returns whether the log is complete afterwards.
 pub(super) async fn repair(ledger: &Ledger, number: u64, log: &Log) -> bool {
     for _ in 0..REPAIRS_MAX {
         if log.check_online().is_err() {
@@ -52,7 +54,8 @@ pub(super) async fn repair(ledger: &Ledger, number: u64, log: &Log) -> bool {
         }
         let is_inspected = log.inspect_files().await.is_ok();
         if log.damaged_segment().is_none() {
-            // Replay can leave zeros in a file that it has recreated. A log without replicas finds them by reading.
+            // Replay can leave zeros in a file that it recreated. An unreplicated log detects them
+            // only when they are read.
             let (positions, has_gaps) = (log.positions(), ledger.usage.has_gaps());
             let _judged_later =
                 stores::read(log, positions.start, positions.durable, has_gaps, true).await;
@@ -64,7 +67,7 @@ pub(super) async fn repair(ledger: &Ledger, number: u64, log: &Log) -> bool {
             continue;
         };
         if ledger.usage.has_gaps() {
-            // The model is never compacted, so its records are not taken otherwise.
+            // The model is never compacted, so the log would otherwise reject its records.
             log.accept_loss();
         }
         let find = async |from, until| Some(find(ledger, number, from, until));
@@ -91,23 +94,23 @@ fn find(ledger: &Ledger, number: u64, from: Offset, until: Offset) -> FoundBatch
     }
 }
 
-/// Robs logs while they are in use, and repairs them a little later.
+/// Deletes files of logs that are in use, and repairs the logs shortly afterwards.
 pub(super) async fn rob_and_repair(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(60)).await;
-        // No truncation is under way.
+        // Reserve the log, so that no truncation is in progress.
         let Some((number, log)) = hand.take() else {
             continue;
         };
         let _disk_fails = rob(&hand.ledger, number, &mut hand.rng).await;
         hand.give_back(number);
         hand.pause(Duration::from_millis(20)).await;
-        // Otherwise the next process does it.
+        // If this repair fails, the next process completes it.
         repair(&hand.ledger, number, &log).await;
     }
 }
 
-/// Applies retention by size.
+/// Applies size-based retention.
 pub(super) async fn retain(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(30)).await;
@@ -129,7 +132,7 @@ pub(super) async fn retain(mut hand: Hand) {
     }
 }
 
-/// Takes the free space away for a while, and deletes all records of a log meanwhile.
+/// Fills the disk for a while, and deletes all records of one log in the meantime.
 pub(super) async fn fill_disk(mut hand: Hand, disk: DiskPlan) {
     hand.pause(Duration::from_millis(60)).await;
     let Ok(space) = runtime::disk_space(Path::new("/")).await else {

@@ -1,6 +1,7 @@
-//! Damage at rest in the heads of journals: a start must find everything in spite of it, or say so.
+//! Corrupts journal heads at rest. Startup must either recover everything or report the damage.
 //!
-//! It is there while the journals are replayed once, and healed before the stores open: so a life goes on.
+//! The damage lasts for one replay and is undone before the stores open, so that the run can
+//! continue.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,21 +12,21 @@ use types::ByteCount;
 
 use crate::rng::Rng;
 
-/// The blocks of a head with the logs that a life has: two headers, two tables.
+/// The size of a head with as few logs as a run has: two header blocks and two table blocks.
 const HEAD_SIZE: usize = 4 * 4096;
 
-/// A head that was damaged.
+/// A corrupted head and its original bytes.
 struct Spoiled {
     path: PathBuf,
     before: Vec<u8>,
 }
 
-/// What was damaged and is to be healed, whatever became of the process that did it.
+/// Remembers the corrupted head, so that it can be restored even after a crash.
 #[derive(Default)]
 pub(super) struct Vandal(RefCell<Option<Spoiled>>);
 
 impl Vandal {
-    /// Damages the newest head of a journal under a directory, one copy of it or all.
+    /// Corrupts one block or all blocks of the newest head in a random shard's journal.
     pub(super) async fn spoil(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
         if !runtime::exists(directory).await? {
             return Ok(());
@@ -51,12 +52,11 @@ impl Vandal {
         write(&path, &after).await
     }
 
-    /// Returns whether something is damaged.
     pub(super) fn is_at_work(&self) -> bool {
         self.0.borrow().is_some()
     }
 
-    /// Heals what was damaged.
+    /// Restores the corrupted head, if there is one.
     pub(super) async fn heal(&self) -> io::Result<()> {
         let Some((path, before)) = self.spoiled() else {
             return Ok(());
@@ -73,7 +73,7 @@ impl Vandal {
     }
 }
 
-/// Finds the file of a journal that was begun last.
+/// Returns the path and the head of a shard's newest journal file.
 async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
     let mut newest = None;
     for entry in runtime::list_dir(shard).await? {
@@ -86,7 +86,7 @@ async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
         if head.len() < HEAD_SIZE {
             continue;
         }
-        // Its run, and its number there.
+        // Order the files by generation, then by their number within it.
         let place = (number(&head[16..20]), number(&head[24..32]));
         newest = newest.max(Some((place, path, head)));
     }

@@ -1,4 +1,4 @@
-//! What is done with the logs of one process, and what the models learn of it.
+//! The workload of one process, which also keeps the models up to date.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,11 +17,11 @@ use super::stores::{self, Stores};
 use super::{idempotent, upkeep};
 use crate::rng::Rng;
 
-/// Compares every log with its model after a restart; returns whether all could be read.
+/// Compares every log with its model after a restart. Returns whether all logs were readable.
 pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool {
     for number in 0..logs {
         let log = stores.log(number);
-        // A deletion on a full disk may have removed files before the journal knew of it.
+        // A deletion on a full disk may have removed files before it reached the journal.
         let is_robbed = ledger.with(number, |model| model.is_robbed);
         let needs_repair = async || log.inspect_files().await.is_ok() && log.fault().is_some();
         let is_deleting = ledger.with(number, |model| model.is_deleting(log.positions().start));
@@ -51,7 +51,7 @@ pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool
     true
 }
 
-/// Replays the journals while one is damaged: that is said, or costs nothing.
+/// Replays the journals while one is corrupt. Replay must either report the damage or lose nothing.
 pub(super) async fn inspect(ledger: &Ledger, count: u16, logs: u64) -> Result<(), Error> {
     ledger.note_start();
     let ends = match stores::inspect(count, logs).await {
@@ -67,7 +67,7 @@ pub(super) async fn inspect(ledger: &Ledger, count: u16, logs: u64) -> Result<()
     Ok(())
 }
 
-/// Works on the logs until `is_over` says so, or a store goes offline.
+/// Runs the workload until `is_over` is set or a store goes offline.
 pub(super) async fn work(
     ledger: Rc<Ledger>,
     stores: Rc<Stores>,
@@ -80,7 +80,7 @@ pub(super) async fn work(
         for number in 0..setting.logs {
             let log = stores.log(number);
             log.set_watermark(Watermark::Replicated);
-            // A process that comes back leads in no epoch of before.
+            // A restarted process never continues as the leader of an earlier epoch.
             let end = log.positions().end;
             ledger.replicas(number, |it| it.elect(end, &mut rng));
         }
@@ -102,7 +102,8 @@ pub(super) async fn work(
     }
     if let Some(every) = setting.cut_every
         && !ledger.usage.is_replicated
-        // After a truncation, a missing segment without indexes cannot be told from the work of compaction.
+        // After a truncation, a missing segment without indexes is indistinguishable from a gap
+        // left by compaction.
         && !(setting.has_upkeep && ledger.usage.has_gaps())
     {
         tasks.spawn(Queue::Latency, cut(hand(), every));
@@ -134,7 +135,8 @@ async fn write(mut hand: Hand) {
         let Some(sent) = append(&hand.ledger, number, &log, &bytes).await else {
             return;
         };
-        // Many appends wait for one sync. What is cut off meanwhile never becomes durable.
+        // The wait has a timeout, because a batch that is truncated in the meantime never becomes
+        // durable.
         let synced = runtime::timeout(SYNC_MAX, log.durable_to(sent.end));
         if hand.rng.percent(70) && matches!(synced.await, Ok(Ok(()))) {
             hand.ledger.with(number, |model| model.acknowledge(&sent));
@@ -147,7 +149,7 @@ async fn write(mut hand: Hand) {
     }
 }
 
-/// Cuts logs at random places, not far from their ends, and starts a new epoch there.
+/// Truncates logs at random offsets near their ends, and starts a new leader epoch each time.
 async fn cut(mut hand: Hand, every: Duration) {
     while !hand.is_over() {
         runtime::sleep(every).await;
@@ -155,7 +157,7 @@ async fn cut(mut hand: Hand, every: Duration) {
             continue;
         };
         if hand.ledger.with(number, |model| model.is_robbed) {
-            // It cannot be cut within what is missing.
+            // A log cannot be truncated within a missing segment.
             hand.give_back(number);
             continue;
         }
@@ -175,7 +177,7 @@ async fn cut(mut hand: Hand, every: Duration) {
     }
 }
 
-/// Deletes beginnings of logs.
+/// Deletes prefixes of logs.
 async fn delete(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(15)).await;
@@ -191,10 +193,12 @@ async fn delete(mut hand: Hand) {
         let below = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
         hand.ledger
             .with(number, |model| model.begin_deletion(below));
-        // Whoever is told of it may rely on it, also if somebody else has asked first.
+        // Delete twice concurrently. Each caller may rely on its result, even if the other call
+        // started the deletion.
         let delete = || async {
             let start = log.delete_prefix(below).await.ok()?;
-            // Nobody cuts meanwhile, so that it starts there at least, whatever it says.
+            // No truncation is in progress, so the log must start at `below` or later, whatever the
+            // call returned.
             let start = start.max(below);
             hand.ledger.with(number, |model| model.end_deletion(start));
             Ledger::count(&hand.ledger.deletions, 1);
@@ -217,7 +221,7 @@ async fn delete(mut hand: Hand) {
     }
 }
 
-/// Compacts whatever has something new.
+/// Keeps compacting the logs that have new records.
 async fn compact(mut hand: Hand) {
     let compactors = hand.stores.compactors();
     while !hand.is_over() {
@@ -228,11 +232,13 @@ async fn compact(mut hand: Hand) {
     }
 }
 
-/// Reads logs from random places up to their durable ends; as a follower does, up to their ends.
+/// Reads logs from random offsets up to the durable end or, like a follower, up to the log end
+/// offset.
 async fn read(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(4)).await;
-        // Whoever cuts or deletes is kept away: what is read across a cut proves nothing.
+        // Reserve the log, because a read that overlaps a truncation or a deletion cannot be
+        // checked.
         let Some((number, log)) = hand.take() else {
             continue;
         };

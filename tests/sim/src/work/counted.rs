@@ -1,4 +1,5 @@
-//! What is counted, and what is not: functions that a profiler finds by their names.
+//! Marker functions that delimit the counted instructions. `perf/scenarios.toml` matches them by
+//! path.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,13 +7,14 @@ use std::task::{Context, Poll};
 
 use runtime::sim::Simulation;
 
-/// Runs the machine until the clients are done. All of its instructions count, except the clients' own.
+/// Runs the simulation until the clients are done. All instructions count, except those of the
+/// clients.
 #[inline(never)]
 pub(super) fn counted<F: Future>(simulation: &Simulation, clients: F) -> F::Output {
     simulation.block_on(Client(Box::pin(clients)))
 }
 
-/// A future of the clients.
+/// Polls the clients inside [`uncounted`].
 struct Client<F>(Pin<Box<F>>);
 
 impl<F: Future> Future for Client<F> {

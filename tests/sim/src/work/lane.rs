@@ -1,4 +1,5 @@
-//! One client's connection: requests written before, answers kept for afterwards.
+//! A client connection that encodes its requests before the measurement and decodes the responses
+//! after it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,10 +12,10 @@ use runtime::{Chunk, ChunkWriter, FrameReader};
 use types::limits::FRAME_SIZE_MAX;
 use wire::Call;
 
-/// How long a client waits before it dials a node again that does not listen yet.
+/// The backoff between attempts to connect to a node that is not listening yet.
 const DIAL_AGAIN: Duration = Duration::from_millis(5);
 
-/// The node does not do its work.
+/// The reason why a scenario failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failed {
     #[error("the connection failed")]
@@ -27,7 +28,6 @@ pub(crate) enum Failed {
     Count { got: usize, want: usize },
 }
 
-/// A connection and what goes over it.
 pub(super) struct Lane {
     protocol: Connection,
     reader: FrameReader,
@@ -37,7 +37,7 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// Dials until the node listens, and greets it.
+    /// Connects as soon as the node is listening, and negotiates API versions.
     pub(super) async fn open(address: SocketAddr) -> Result<Self, Failed> {
         let connection = loop {
             match runtime::connect(address).await {
@@ -68,7 +68,7 @@ impl Lane {
         }
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for its response.
     pub(super) async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, Failed> {
         let outgoing = self.protocol.request(request)?;
         self.write(outgoing).await?;
@@ -76,13 +76,13 @@ impl Lane {
         Ok(self.protocol.handle_response(&answer)?.decode::<C>()?)
     }
 
-    /// Writes a request, to be sent later.
+    /// Encodes a request to be sent by [`send_all`].
     pub(super) fn prepare<C: Call>(&mut self, request: &C) -> Result<(), Failed> {
         self.prepared.push_back(self.protocol.request(request)?);
         Ok(())
     }
 
-    /// Reads what came for the requests that were prepared.
+    /// Decodes the responses to the prepared requests.
     pub(super) fn answers<C: Call>(&mut self) -> Result<Vec<C::Response>, Failed> {
         let answers = std::mem::take(&mut self.answers).into_iter();
         let read = answers.map(|frame| Ok(self.protocol.handle_response(&frame)?.decode::<C>()?));
@@ -102,7 +102,7 @@ impl Lane {
     }
 }
 
-/// Sends everything that was prepared, `in_flight` requests at a time on each lane.
+/// Sends all prepared requests, `in_flight` at a time on each connection.
 pub(super) async fn send_all(lanes: &mut [Lane], in_flight: usize) -> Result<(), Failed> {
     while lanes.iter().any(|lane| !lane.prepared.is_empty()) {
         for lane in lanes.iter_mut() {

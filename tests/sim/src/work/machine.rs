@@ -1,4 +1,4 @@
-//! A node on a simulated machine that is always equally fast.
+//! The simulated machine.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -10,12 +10,13 @@ use runtime::sim::{DiskPlan, NetworkPlan, Simulation};
 
 const PORT: u16 = 9092;
 
-/// What an operation of the disk takes, what a sync takes, and how long data is under way.
+/// The fixed latencies of a disk operation, a sync and the network.
 const DISK: Duration = Duration::from_micros(100);
 const SYNC: Duration = Duration::from_micros(200);
 const NETWORK: Duration = Duration::from_micros(20);
 
-/// Starts a node of one shard with an empty disk; returns where it listens.
+/// Starts a node with one shard and an empty disk, on a machine with constant latencies. Returns
+/// its address.
 pub(super) fn start(simulation: &Simulation) -> SocketAddr {
     simulation.set_network(NetworkPlan {
         latency: (NETWORK, NETWORK),
@@ -28,7 +29,7 @@ pub(super) fn start(simulation: &Simulation) -> SocketAddr {
         listen: vec![([0, 0, 0, 0], PORT).into()],
         admin: None,
         announce: Box::new(|_| ()),
-        // Nobody looks at the console.
+        // The simulator does not use the console.
         serve_console: Box::new(drop),
         heartbeat: None,
         failure: Mutex::default(),

@@ -1,16 +1,16 @@
-//! Fixed work for a whole node, so that its instructions can be counted.
+//! Fixed workloads for counting the instructions that a node executes.
 //!
-//! The real broker runs on the simulated machine, without faults and with a disk and a network that always
-//! take the same time. What it is asked was written before, and what it answers is looked at afterwards.
+//! The real broker runs on the simulated machine, without faults and with constant disk and network
+//! latencies. Requests are encoded before the measurement, and responses are checked after it.
 //!
 //! ```text
-//!   lane: requests written before ──► counted: the broker answers ──► answers, looked at afterwards
-//!                                          └── uncounted: the client's turns
+//!   encode requests ──► counted: the broker serves them ──► check responses
+//!                          └── uncounted: polls of the clients
 //! ```
 //!
-//! `riverrun-perf` counts under valgrind what happens in `counted`, except in `uncounted` and in the simulated
-//! disk and network (perf/scenarios.toml). The seed draws the order in which ready tasks go on: several
-//! seeds show how much the count depends on it.
+//! `riverrun-perf` uses valgrind to count the instructions in `counted`, excluding `uncounted` and
+//! the simulated disk and network (see perf/scenarios.toml). The seed determines the order in which
+//! ready tasks run, so several seeds show how much the count depends on scheduling.
 
 mod counted;
 mod lane;

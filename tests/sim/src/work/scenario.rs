@@ -1,4 +1,4 @@
-//! The scenarios: what the node is asked, and how often.
+//! The scenarios and the node that they run on.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,42 +22,42 @@ use crate::payload;
 const TOPIC: &str = "work";
 const GROUP: &str = "workers";
 
-/// How long the node has to finish what follows from the preparation, such as writing to segments.
+/// The time that the node gets to finish background work from the preparation, such as writing
+/// segments.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// Work that is the same in every run.
+/// A workload that is identical in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scenario {
-    /// Batches of 64 KiB over one connection, five at a time.
+    /// Produces 64 KiB batches over one connection, with five requests in flight.
     ProduceBatches,
-    /// One record per request over 16 connections.
+    /// Produces one record per request over 16 connections.
     ProduceSingles,
-    /// The same batches, read one by one.
+    /// Fetches 64 KiB batches, one per request.
     FetchBatches,
-    /// Offsets committed over 16 connections.
+    /// Commits offsets over 16 connections.
     CommitOffsets,
 }
 
-/// What was done.
+/// The result of a successful scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Done {
     requests: usize,
     virtual_time: Duration,
 }
 
-/// How a scenario asks.
+/// The parameters of a scenario.
 struct Shape {
     connections: usize,
     in_flight: usize,
-    /// Requests of each connection.
+    /// The number of requests per connection.
     requests: i64,
-    /// Records in each batch, and the size of their values.
+    /// The number of records per batch.
     records: u32,
     record_size: usize,
 }
 
 impl Scenario {
-    /// Every scenario.
     pub(crate) const ALL: [Self; 4] = [
         Self::ProduceBatches,
         Self::ProduceSingles,
@@ -84,7 +84,7 @@ impl Scenario {
         }
     }
 
-    /// Does the work on a new node.
+    /// Runs the scenario on a new node.
     pub(crate) fn run(self, seed: u64) -> Result<Done, Failed> {
         let simulation = Simulation::new(seed);
         let address = machine::start(&simulation);
@@ -104,7 +104,7 @@ impl Scenario {
         })
     }
 
-    /// Opens the connections and writes all requests.
+    /// Opens the connections and encodes all requests.
     async fn prepare(self, address: SocketAddr, shape: &Shape) -> Result<Vec<Lane>, Failed> {
         let mut lanes = Vec::new();
         for _ in 0..shape.connections {
@@ -142,7 +142,7 @@ impl Scenario {
         Ok(lanes)
     }
 
-    /// Looks at the answers of a connection; returns how many there are.
+    /// Checks the responses of a connection and returns their number.
     fn check(self, lane: &mut Lane) -> Result<usize, Failed> {
         let codes: Vec<i16> = match self {
             Self::ProduceBatches | Self::ProduceSingles => {
@@ -181,7 +181,6 @@ impl Scenario {
     }
 }
 
-/// A partition of the topic.
 struct Place {
     id: TopicId,
     partition: i32,
@@ -204,7 +203,7 @@ impl Place {
         }
     }
 
-    /// Asks for one batch.
+    /// Builds a request for one batch.
     fn fetch(&self, offset: i64, size: usize) -> fetch::Request {
         let size = i32::try_from(size).unwrap_or(i32::MAX);
         fetch::Request {
@@ -255,7 +254,7 @@ async fn create_topic(lane: &mut Lane, partitions: i32) -> Result<TopicId, Faile
     }
 }
 
-/// Commits over a connection of its own until the coordinator of the group is there.
+/// Commits over a separate connection until the group's coordinator is available.
 async fn until_coordinated(address: SocketAddr, id: TopicId) -> Result<(), Failed> {
     let mut lane = Lane::open(address).await?;
     let place = Place { id, partition: 0 };

@@ -1,4 +1,5 @@
-//! The end of a run: every replica of every partition is read whole, and every disk is searched for deleted data.
+//! The final audit, which reads every replica of every partition in full and searches every disk
+//! for deleted data.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use super::run::{Checked, Run};
 use super::state::Partition;
 use crate::node::link::pause;
 
-/// How often a replica is read without progress before it counts as unreadable: for about 30 seconds.
+/// The number of reads without progress after which a replica counts as unreadable. They take about
+/// 30 seconds.
 const ATTEMPTS_MAX: u32 = 600;
 
 impl Run<'_> {
@@ -26,8 +28,8 @@ impl Run<'_> {
                 for node in caller.state.replicas(&partition) {
                     let mut verdict = audit_replica(caller, node, &partition).await;
                     if verdict.is_err() {
-                        // A compaction between two fetches can take a tombstone whose value the first one has
-                        // returned. A real fault shows again.
+                        // A compaction between two fetches can remove a tombstone whose value the
+                        // first fetch returned. A real bug fails the second audit too.
                         verdict = audit_replica(caller, node, &partition).await;
                     }
                     caller.state.judge(&partition, node, verdict);
@@ -45,7 +47,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks that each node shows the `min.insync.replicas` that it enforces.
+    /// Checks that each node reports the `min.insync.replicas` that it enforces.
     pub(super) fn audit_configs(&mut self) -> Checked {
         for (node, shards) in self.fleet.shards() {
             self.operate(async move |mut operator| {
@@ -77,7 +79,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Names a segment of a deleted topic, of a removed replica, or with nothing but deleted records.
+    /// Describes a segment that should be gone, because it belongs to a deleted topic or a removed
+    /// replica, or contains only deleted records.
     fn deleted_data(&self) -> Option<String> {
         let (image, partitions) = (self.state.image.borrow(), self.state.live_partitions());
         let topics = self.state.topics.borrow();
@@ -124,7 +127,7 @@ async fn audit_replica(
     for _ in 0..ATTEMPTS_MAX {
         let end = partition.ledger.borrow().end();
         while let Some(read) = caller.read(node, partition, whole.until).await {
-            // The start can move during the audit, and records before it are not expected.
+            // The log start offset can advance during the audit, so drop the records below it.
             whole
                 .records
                 .retain(|(offset, _)| *offset >= read.log_start);

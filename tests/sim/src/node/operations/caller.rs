@@ -14,7 +14,7 @@ use super::state::{Partition, State};
 use crate::node::link::Link;
 use crate::rng::Rng;
 
-/// How long clients of the data path wait for a response.
+/// The request timeout of producers and consumers.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Caller {
@@ -56,12 +56,12 @@ impl Caller {
         Some(response)
     }
 
-    /// Closes every connection, so that a failure of the next request is not that of an old connection.
+    /// Closes every connection, so that a stale one cannot make the next request fail.
     pub(super) fn disconnect(&mut self) {
         self.links.clear();
     }
 
-    /// Draws a registered broker.
+    /// Returns a random registered broker.
     pub(super) fn any_broker(&mut self) -> NodeId {
         let brokers = self.state.brokers();
         self.pick(&brokers).unwrap_or(NodeId(1))
@@ -71,8 +71,8 @@ impl Caller {
         (!items.is_empty()).then(|| items[self.rng.index(items.len())].clone())
     }
 
-    /// Requests the leader of a partition from any broker. Like Kafka's clients, it ignores metadata that is older than
-    /// what it has seen.
+    /// Looks up a partition's leader through a random broker. Like Kafka's clients, it ignores
+    /// metadata with a stale leader epoch.
     pub(super) async fn leader(&mut self, partition: &Partition) -> Option<NodeId> {
         let request = client::metadata::request(Some(&[&partition.name]), false);
         let broker = self.any_broker();
@@ -86,7 +86,8 @@ impl Caller {
         (is_current && found.leader_id > 0).then_some(NodeId(found.leader_id))
     }
 
-    /// Reads from a replica, at its log start if `from` is below it. Returns `None` if it serves nothing now.
+    /// Reads from a replica at `from`, or at the log start offset if that is higher. Returns `None`
+    /// if the replica is unavailable.
     pub(super) async fn read(
         &mut self,
         node: NodeId,
@@ -96,7 +97,7 @@ impl Caller {
         let mut response = self.fetch(node, partition, from).await?;
         let mut from = from;
         if response.error_code == ErrorCode::OffsetOutOfRange.code() {
-            // An error does not name the log start, and a follower serves no ListOffsets.
+            // An error response has no log start offset, and followers do not serve ListOffsets.
             let end = partition.ledger.borrow().end();
             from = self
                 .fetch(node, partition, end)

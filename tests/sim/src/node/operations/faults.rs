@@ -1,4 +1,5 @@
-//! Faults of processes, networks and disks. One that lasts ends by itself, while the run goes on.
+//! Process, network and disk faults. A lasting fault schedules its own repair, and the run
+//! continues in the meantime.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::plan::{Cleanup, Step};
 use super::run::{Checked, Repair, Run};
 use crate::node::script::{FIRST_DIRECTORY, Trouble};
 
-/// A file of a log on a disk.
+/// A segment file on a node's disk.
 pub(super) struct Segment {
     pub(super) log: LogId,
     pub(super) base_offset: i64,
@@ -20,7 +21,7 @@ pub(super) struct Segment {
 }
 
 impl Run<'_> {
-    /// Draws a node that runs without a fault, most often one that leads a partition or the quorum.
+    /// Draws a running node that has no fault, favoring partition leaders and the controller.
     pub(super) fn draw_node(&mut self) -> Option<NodeId> {
         let mut nodes = self.fleet.select(|it| it.is_started);
         nodes.retain(|&it| !self.has_fault(it));
@@ -62,7 +63,8 @@ impl Run<'_> {
         self.repair_within(2_000, node, Repair::Disk);
     }
 
-    /// Cuts a node off from one or all of the others, in one or both directions. Clients still reach it.
+    /// Partitions a node from one or all of the others, in one or both directions. Clients can
+    /// still reach it.
     pub(super) fn cut(&mut self, node: NodeId) {
         let mut others = self.fleet.members();
         others.retain(|&it| it != node);
@@ -93,7 +95,7 @@ impl Run<'_> {
         self.repair_within(most_ms, node, Repair::Join(pairs));
     }
 
-    /// Crashes every node that runs.
+    /// Crashes every running node.
     pub(super) fn blackout(&mut self) {
         for node in self.fleet.select(|it| it.is_started) {
             self.crash(node);
@@ -101,7 +103,7 @@ impl Run<'_> {
         }
     }
 
-    /// Takes a backup of each disk that has none, and now and then a newer one.
+    /// Backs up each disk that has no backup yet, and occasionally refreshes an existing backup.
     pub(super) fn take_backups(&mut self) {
         let restores = [Step::RestoreDisk, Step::RestoreMetadata];
         if !restores.iter().any(|it| self.state.plan.steps.contains(it)) {
@@ -115,7 +117,8 @@ impl Run<'_> {
         }
     }
 
-    /// Waits until the cluster can spare what one disk has. Returns whether it can: damage stays until it is read.
+    /// Waits until the cluster can tolerate the loss of a node's disk, and returns whether it can.
+    /// It cannot after a segment was damaged, because the damage persists until it is read.
     fn can_lose_disk(&mut self, node: NodeId) -> Checked<bool> {
         if self.state.context.has_damage.get() {
             return Ok(false);
@@ -136,7 +139,7 @@ impl Run<'_> {
         if self.rng.percent(40)
             && let Some(other) = self.draw_node().filter(|&it| it != node)
         {
-            // Another node misses what the lost disk had.
+            // Take another node down first, so that it lacks data that the lost disk had.
             let (outage, now) = (
                 Duration::from_millis(self.rng.between(100, 2_500)),
                 self.simulation.now(),
@@ -169,9 +172,10 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Inverts a byte in a closed segment while its node is down, in a compacted topic if there is one.
+    /// Inverts a byte in a closed segment while its node is down, preferring compacted topics.
     ///
-    /// A running node sends the segments that it has verified without reading them, as Kafka does.
+    /// The node must be down because, like Kafka, a running node sends verified segments without
+    /// reading them.
     pub(super) fn damage_segment(&mut self, node: NodeId) -> Checked {
         if !self.can_lose_disk(node)? {
             return Ok(());
@@ -194,7 +198,8 @@ impl Run<'_> {
             closed.retain(is_compacted);
         }
         if !closed.is_empty() {
-            // The newest segments have the values whose tombstones are not compacted yet.
+            // Favor the newest segments, which hold values whose tombstones have not been compacted
+            // yet.
             let newest = closed.iter().filter(|it| {
                 closed
                     .iter()
@@ -219,7 +224,8 @@ impl Run<'_> {
                     run.fleet.shards().contains_key(&node)
                 })?
             {
-                // It catches up, and then has no peer from which to repair the segment.
+                // Let the node catch up, then isolate it from the peers that could repair the
+                // segment.
                 self.wait(100)?;
                 self.cut(node);
             }
@@ -227,7 +233,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Deletes a segment, or the folder of its log, while its node is down.
+    /// Deletes a segment, or its whole log directory, while its node is down.
     pub(super) fn delete_files(&mut self, node: NodeId) -> Checked {
         if !self.can_lose_disk(node)? {
             return Ok(());
@@ -248,7 +254,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lists the segments below a folder of a node's data directory, by log and offset.
+    /// Lists the segments in a subdirectory of a node's data directory, sorted by log and base
+    /// offset.
     pub(super) fn segments(&self, node: NodeId, folder: &str) -> Vec<Segment> {
         let folder = Path::new(FIRST_DIRECTORY).join(folder);
         let segment = |(path, size): (PathBuf, u64)| {

@@ -1,4 +1,4 @@
-//! The hosts of the cluster: their configuration files, their processes, and the state of their shards.
+//! The hosts of the cluster, with their configurations, processes and shards.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,22 +13,23 @@ use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::script::Directories;
 use crate::rng::Rng;
 
-/// The shards of every node that runs and is ready.
+/// The shards of every node that is running and ready.
 pub(super) type Shards = BTreeMap<NodeId, Vec<Rc<Shard>>>;
 
 pub(super) struct Host<'a> {
     pub(super) broker: Broker<'a>,
-    /// Whether the operator wants it to run.
+    /// Whether the operator intends the node to run.
     pub(super) is_member: bool,
-    /// Whether its process was started and nothing has told it to end.
+    /// Whether the process was started and has not been stopped or killed since.
     pub(super) is_started: bool,
-    /// Whether its disk went back in time. It may then refuse to start, and gets an empty one.
+    /// Whether the disk was restored from a backup. The node may then refuse to start, in which
+    /// case it gets an empty disk.
     pub(super) may_refuse: bool,
     pub(super) cluster_port: u16,
     pub(super) session_timeout_ms: u64,
     pub(super) replica_lag_ms: u64,
     pub(super) backup: Option<DiskImage>,
-    /// Draws the sizes in its configuration, which stay the same in every start.
+    /// Cloned to draw the configured sizes, so that they are the same on every start.
     sizes: Rng,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct Fleet<'a> {
 }
 
 impl<'a> Fleet<'a> {
-    /// Makes the hosts with empty disks, and starts none.
+    /// Creates the hosts with empty disks, without starting them.
     pub(super) fn new(simulation: &'a Simulation, plan: &Plan, rng: &mut Rng) -> Self {
         let host = |(id, node): (i32, NodeHandle)| {
             let unconfigured = draw_config(Directories::One, &[], rng);

@@ -1,4 +1,4 @@
-//! A consumer group on the first topic, whose committed offsets the history's checkers verify.
+//! The consumer group of a run.
 
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ impl Run<'_> {
         self.spawn(|it| committer::run(context, group, it.caller.rng));
     }
 
-    /// Gives up the group's offsets, with its topic.
+    /// Dooms the group's topic, so that the group's offsets are no longer checked.
     pub(super) fn end_group(&self) {
         for group in self.state.context.groups() {
             group.topic.doom();

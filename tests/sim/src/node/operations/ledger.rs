@@ -1,7 +1,9 @@
-//! The model of one partition: the records that were sent and committed, and which of them may be gone.
+//! The model of one partition: the records that were sent and committed, and which of them may have
+//! been deleted.
 //!
-//! A partition has one producer with one batch in flight, so the order of sending is the order of the log. A key is
-//! never used again after its tombstone, which makes every record unique.
+//! A partition has one producer with one batch in flight, so records are appended in the order in
+//! which they were sent. A key is never reused after its tombstone, which makes every record
+//! unique.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +30,7 @@ pub(super) struct Read {
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     timestamp_ms: i64,
-    /// Where it was committed first.
+    /// The offset at which the record was first committed.
     offset: Option<i64>,
 }
 
@@ -40,9 +42,9 @@ pub(super) struct Ledger {
     latest: BTreeMap<u32, Option<u32>>,
     /// Records that were acknowledged or read.
     committed: BTreeMap<i64, Record>,
-    /// The highest offset that a DeleteRecords request has named.
+    /// The highest offset in any DeleteRecords request.
     deletion_requested: i64,
-    /// The highest that one has acknowledged.
+    /// The highest offset in any successful DeleteRecords request.
     deletion_acknowledged: i64,
 }
 
@@ -90,12 +92,12 @@ impl Ledger {
         self.deletion_acknowledged
     }
 
-    /// Returns whether a replica can have lost the batches from which it knows the producer.
+    /// Returns whether a replica may have deleted the batches that hold the producer's state.
     pub(super) fn may_forget_producer(&self) -> bool {
         self.cleanup != Cleanup::Manual || self.deletion_requested > 0
     }
 
-    /// Takes note of a record that was acknowledged or read.
+    /// Checks and stores a record that was acknowledged or read.
     pub(super) fn commit(
         &mut self,
         offset: i64,
@@ -121,7 +123,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks that a read lacks no committed record without a reason.
+    /// Checks that a read omits only committed records that may have been deleted.
     pub(super) fn read(&mut self, read: &Read, now_ms: i64) -> Result<(), String> {
         for &(offset, record) in &read.records {
             self.commit(offset, record, now_ms)?;

@@ -1,4 +1,4 @@
-//! Changes of the cluster's membership and of the nodes' configuration files.
+//! Changes to the cluster's membership and to the nodes' configuration files.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use super::operator::Operator;
 use super::run::{Checked, HEALING_MAX, Repair, Run};
 use crate::node::link::pause;
 
-/// How long an operator waits for a change of the quorum or of the brokers.
+/// The timeout for a change to the set of voters or brokers.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Run<'_> {
-    /// Takes a node's vote, or gives it one.
+    /// Demotes a voter to an observer, or promotes an observer to a voter.
     pub(super) fn change_vote(&mut self, node: NodeId) -> Checked {
         if self.is_degraded {
             return Ok(());
@@ -31,7 +31,8 @@ impl Run<'_> {
         })
     }
 
-    /// Starts a host that is not a member: a new one, or a removed one with its old disk or an empty one.
+    /// Starts a host that is not a member. It is either new, or was removed earlier and has its old
+    /// disk or an empty one.
     pub(super) fn add_node(&mut self) -> Checked {
         let spare = self.fleet.select(|it| !it.is_member);
         if spare.is_empty() {
@@ -43,7 +44,8 @@ impl Run<'_> {
         self.operate(async move |mut operator| operator.query(node).await)
     }
 
-    /// Drains a node, stops it and removes it, with or without waiting for the moves and taking its vote first.
+    /// Drains, stops and unregisters a node. Sometimes skips waiting for the reassignments, or
+    /// removing it from the voters first.
     pub(super) fn remove_node(&mut self, node: NodeId) -> Checked {
         if self.is_degraded || self.fleet.members().len() <= 3 {
             return self.add_node();
@@ -71,7 +73,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Removes a node that only seems dead. It returns, and gets requests before it has registered again.
+    /// Unregisters a node that is only paused. It then resumes, and receives requests before it has
+    /// registered again.
     fn remove_paused_node(&mut self, node: NodeId) -> Checked {
         self.simulation.pause(&self.fleet.handle(node));
         let resumption = self.simulation.now().after(TIMEOUT);
@@ -114,7 +117,7 @@ impl Run<'_> {
         partitions.any(|it| it.replica(node).is_some())
     }
 
-    /// Changes the timeouts in the files of some nodes, and restarts one after the other.
+    /// Changes the configured timeouts of some nodes in a rolling restart.
     pub(super) fn change_timeouts(&mut self) -> Checked {
         let session_timeout_ms = self.rng.pick(self.state.plan.session_timeouts_ms());
         let replica_lag_ms = self.rng.pick(&[1_000, 3_000, 30_000]);
@@ -132,7 +135,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Moves a node to another address. Each other node has it in its file from its own next start on.
+    /// Moves a node to another address. Each of the other nodes has the new address in its
+    /// configuration from its next start.
     pub(super) fn change_address(&mut self, node: NodeId) -> Checked {
         self.stop(node)?;
         self.fleet.host(node).cluster_port += 1;
@@ -140,7 +144,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Starts a member without `quorum.voters`. It must exit with an error, and never serve clients by itself.
+    /// Starts a member without `quorum.voters`. It must exit with an error rather than serve
+    /// clients as a standalone node.
     pub(super) fn start_alone(&mut self, node: NodeId) -> Checked {
         self.heal()?;
         self.stop(node)?;
@@ -163,7 +168,7 @@ impl Run<'_> {
     }
 }
 
-/// Does what `riverrun cluster quorum --add` and `--remove` do.
+/// Adds or removes a voter, like `riverrun cluster quorum --add` and `--remove`.
 async fn set_vote(operator: &mut Operator, node: NodeId, is_to_vote: bool) -> Option<()> {
     let caller = &mut operator.caller;
     let broker = caller.any_broker();

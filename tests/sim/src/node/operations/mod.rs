@@ -1,4 +1,5 @@
-//! A simulated cluster in operation: three to seven nodes, several topics under continuous load, faults, and operators.
+//! An operations run: three to seven nodes and several topics under continuous load, with faults
+//! and operators.
 //!
 //! ```text
 //!   run ── faults and maintenance of nodes ──► fleet ◄── requests ── workload, operators
@@ -6,8 +7,9 @@
 //!    └── audit, at the end          monitor, every few milliseconds    ledgers
 //! ```
 //!
-//! Each seed enables its own subset of faults and actions (`plan`), so that a rare combination is common in some runs.
-//! A run ends at its first violation, because later ones are usually its consequences.
+//! Each seed enables its own subset of faults and actions (see `plan`), so that a rare combination
+//! is common in some runs. A run ends at its first violation, because later ones are usually
+//! consequences of it.
 
 mod audit;
 mod burst;

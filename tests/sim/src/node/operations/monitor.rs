@@ -17,7 +17,8 @@ use super::ledger::Ledger;
 use super::operator::{ASSIGNED_PREFIX, VALIDATED_CONFIG, VALIDATED_PARTITIONS, VALIDATED_TOPIC};
 use super::state::{Partition, State, Topic};
 
-/// A decision to fence can be committed this long after the fault that justified it has ended.
+/// The longest time between the end of a fault and the commit of a fencing decision that the fault
+/// caused.
 const FENCING_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The latest leadership of a partition.
@@ -37,10 +38,10 @@ impl Leadership {
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// By topic name and partition, so that it spans the deletion of a topic.
+    /// Keyed by topic name and partition, so that an entry outlives the deletion of its topic.
     leaderships: BTreeMap<(String, usize), Leadership>,
     topics_seen: BTreeSet<TopicId>,
-    /// Set while nodes may disagree on the history of the metadata, during a recovery of the quorum.
+    /// Set during a quorum recovery, while nodes may have diverging metadata logs.
     pub(super) is_suspended: bool,
 }
 
@@ -66,7 +67,7 @@ impl Monitor {
         }
     }
 
-    /// Checks newer metadata, and makes it that of the run.
+    /// Checks a newer metadata image and makes it the run's current image.
     pub(super) fn adopt(&mut self, state: &State, image: &Image, now: Monotonic) {
         let before = state.image.replace(image.clone());
         check_fencing(state, [&before, image], now);
@@ -129,7 +130,7 @@ pub(super) fn describe(partition: &image::Partition) -> String {
     )
 }
 
-/// A node that has long run without a fault is never fenced.
+/// Checks that no node is fenced after it has been healthy for a long time.
 fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
     for (node, broker) in after.brokers() {
         let was_fenced = before.broker(node).is_none_or(|it| it.is_fenced);
@@ -144,7 +145,8 @@ fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
     }
 }
 
-/// A healthy node always follows the quorum, with or without a vote. Otherwise it would act on old metadata.
+/// Checks that every healthy node is a voter or an observer. Otherwise it would act on stale
+/// metadata.
 fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
     let healthy_since = state.healthy_since.borrow();
     let healthy = healthy_since
@@ -172,7 +174,7 @@ fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
     }
 }
 
-/// No request is executed differently from how it was sent.
+/// Checks that `validate_only` and explicit replica assignments were honored.
 fn check_options(state: &State, topic: &image::Topic, is_new: bool) {
     let name = topic.name.as_str();
     if name == VALIDATED_TOPIC
@@ -223,7 +225,7 @@ fn register(state: &State, topic: &image::Topic) {
             name: plan.name.clone(),
             topic: topic.id,
             index,
-            // One busy partition is enough, and costs less.
+            // One busy partition per topic is enough, and keeps the run cheap.
             pause_max_ms: if index == 0 { plan.pause_max_ms } else { 300 },
             leader_epoch: Cell::new(0),
             idle_until: Cell::new(None),
@@ -235,7 +237,8 @@ fn register(state: &State, topic: &image::Topic) {
     }
 }
 
-/// Every replica that can be elected has all records below the high watermark of each leader on a shard.
+/// Checks, for each partition that a shard leads, that every electable replica has all records
+/// below the high watermark.
 fn check_electable(state: &State, shards: &Shards, leader: NodeId, shard: &Shard) {
     let image = shard.image();
     for partition in shard.partitions() {
@@ -269,7 +272,7 @@ fn check_electable(state: &State, shards: &Shards, leader: NodeId, shard: &Shard
     }
 }
 
-/// Returns the end of a replica's log, or `None` if the replica's node knows a later state of the partition.
+/// Returns a replica's log end offset, or `None` if its node has newer metadata for the partition.
 fn log_end(
     shards: &[Rc<Shard>],
     id: TopicPartition,

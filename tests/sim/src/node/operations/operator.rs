@@ -1,4 +1,5 @@
-//! An operator who sends admin requests at any moment: some twice, some without waiting, some cancelled halfway.
+//! An operator that sends admin requests at random times. It repeats some, does not wait for
+//! others, and cancels some halfway.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,23 +22,24 @@ use crate::node::link::pause;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const THROTTLE: &str = "leader.replication.throttled.rate";
 
-/// Requests with `validate_only` name this topic, this many partitions, or this config. None of them may ever exist.
+/// Requests with `validate_only` use this topic, this partition count or this config, so none of
+/// them may ever exist.
 pub(super) const VALIDATED_TOPIC: &str = "validated";
 pub(super) const VALIDATED_PARTITIONS: i32 = 40;
 pub(super) const VALIDATED_CONFIG: &str = "index.interval.bytes";
 
-/// The name of a topic with an assignment of replicas continues with their node IDs.
+/// A topic with an explicit replica assignment is named with this prefix, followed by the node IDs.
 pub(super) const ASSIGNED_PREFIX: &str = "assigned-";
 
 const PARTITIONS_MAX: usize = 4;
 
-/// The timeout of admin requests, and how much later their response may arrive.
+/// The timeout in admin requests. A response must arrive within [`RESPONSE_MAX`].
 const TIMEOUT_MS: i32 = 3_000;
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Operator {
     pub(super) caller: Caller,
-    /// The partition on which it acts, and the replica that it moves; any if `None`.
+    /// The partition to act on and the replica to move. If `None`, both are random.
     pub(super) focus: Option<(Rc<Partition>, NodeId)>,
     state: Rc<State>,
 }
@@ -52,7 +54,8 @@ impl Operator {
         }
     }
 
-    /// Takes one action of the plan after the other, except while the driver waits for a healthy cluster.
+    /// Keeps performing random actions from the plan, except while the driver waits for a healthy
+    /// cluster.
     pub(super) async fn run(mut self) {
         let state = Rc::clone(&self.state);
         while let Some(action) = self.caller.pick(&state.plan.actions) {
@@ -107,14 +110,15 @@ impl Operator {
         Some(())
     }
 
-    /// Sends a request with a timeout of [`TIMEOUT_MS`] to any broker. A healthy one must respond in time.
+    /// Sends a request with a timeout of [`TIMEOUT_MS`] to a random broker, which must respond in
+    /// time if it is healthy.
     async fn submit<C: Call>(&mut self, what: &str, request: &C) -> Option<C::Response> {
         let (node, sent) = (self.caller.any_broker(), runtime::now());
         self.state
             .trace(sent, &format!("operator, at node {node}: {what}"));
         self.caller.disconnect();
         if self.caller.rng.percent(12) {
-            // An impatient operator interrupts the command and repeats it.
+            // Simulate an operator who interrupts the command and repeats it.
             let patience = Duration::from_millis(self.caller.rng.between(1, 30));
             self.caller.call(node, request, patience).await;
         }
@@ -127,7 +131,8 @@ impl Operator {
         response
     }
 
-    /// Checks that an operation finished, or failed with a reason. Returns whether it finished.
+    /// Checks that an operation succeeded or failed with a specific error. Returns whether it
+    /// succeeded.
     fn finished(&self, code: Option<i16>) -> bool {
         if code == Some(ErrorCode::UnknownServerError.code()) {
             self.state.violate(
@@ -138,7 +143,7 @@ impl Operator {
         code == Some(0)
     }
 
-    /// Sets a config, or unsets it. The request has no timeout, so the response may come at any time.
+    /// Sets or unsets a config. The request has no timeout, so a late response is not a violation.
     pub(super) async fn configure(
         &mut self,
         resource: &ConfigResource,
@@ -220,7 +225,7 @@ impl Operator {
         }
     }
 
-    /// Draws between `copies_min` and four brokers, in any order.
+    /// Draws between `copies_min` and four brokers, in random order.
     fn draw_replicas(&mut self) -> Vec<NodeId> {
         let mut brokers = self.state.brokers();
         let count = self
@@ -370,7 +375,8 @@ impl Operator {
         self.finished(response.and_then(|it| Some(it.responses.first()?.error_code)));
     }
 
-    /// Deletes the last topic of the plan and creates it again. The others keep their records until the audit.
+    /// Deletes and recreates the last topic of the plan. The other topics keep their records until
+    /// the audit.
     pub(super) async fn recreate(&mut self) -> Option<()> {
         let plan = self.state.plan.topics.last()?.clone();
         let mut topics = self.state.live_topics().into_iter();
@@ -428,7 +434,8 @@ impl Operator {
         Some(())
     }
 
-    /// Sends a request whose effect shows whether its options were honoured. The monitor looks for that effect.
+    /// Sends a request with `validate_only` or an explicit replica assignment. The monitor checks
+    /// that the option was honored.
     async fn use_options(&mut self) -> Option<()> {
         let mut topic = create_topics::Topic {
             name: VALIDATED_TOPIC.to_owned(),
@@ -466,7 +473,8 @@ impl Operator {
         Some(())
     }
 
-    /// Sends requests whose responses depend on the node's own registration. Any response will do, but no abort.
+    /// Sends requests whose responses depend on the node's own registration. Any response is
+    /// acceptable as long as the node does not abort.
     pub(super) async fn query(&mut self, node: NodeId) {
         let timeout = Duration::from_millis(100);
         for key_type in [

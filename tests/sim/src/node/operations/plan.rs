@@ -1,13 +1,13 @@
-//! The shape of one run, drawn from its seed.
+//! The parameters of one run, drawn from its seed.
 
 use std::time::Duration;
 
 use crate::rng::Rng;
 
-/// Records of a topic with retention expire after this time.
+/// The `retention.ms` of topics with time-based retention.
 pub(super) const RETENTION_MS: i64 = 1_200;
 
-/// How old records leave a topic.
+/// The way in which a topic's old records are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cleanup {
     /// Only by DeleteRecords.
@@ -26,11 +26,11 @@ pub(super) struct TopicPlan {
     pub(super) pause_max_ms: u64,
 }
 
-/// A request, or a series of them, that an operator sends while everything else goes on.
+/// One or more admin requests that an operator sends concurrently with the load and the faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Reassign,
-    /// Removes a replica and adds it again at once.
+    /// Removes a replica and immediately adds it back.
     AwayAndBack,
     Drain,
     ElectLeaders,
@@ -39,9 +39,9 @@ pub(super) enum Action {
     DeleteRecords,
     MinIsr,
     Throttle,
-    /// Sends a request whose options must be honoured: `validate_only`, or an assignment of replicas.
+    /// Sends a request with `validate_only` or an explicit replica assignment.
     Options,
-    /// Sends requests that change nothing, to nodes in any state.
+    /// Sends read-only requests to nodes in any state.
     Query,
 }
 
@@ -101,7 +101,8 @@ const STEPS: &[(Step, u64)] = &[
     (Step::RecoverQuorum, 15),
 ];
 
-/// Steps that destroy data on one disk. Only runs in which every record is on two disks enable them.
+/// Steps that destroy data on one disk. They are enabled only in runs that keep two copies of every
+/// record.
 const DESTRUCTIVE_STEPS: &[(Step, u64)] = &[
     (Step::ReplaceDisk, 30),
     (Step::RestoreDisk, 60),
@@ -112,14 +113,14 @@ const DESTRUCTIVE_STEPS: &[(Step, u64)] = &[
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// The nodes that run at first. One more host stands by, unless there are seven.
+    /// The initial number of nodes. There is one spare host, unless there are already seven.
     pub(super) nodes: i32,
     pub(super) voters: i32,
     /// The latency of some links, in each direction.
     pub(super) latency: Duration,
-    /// The fewest replicas, and the lowest `min.insync.replicas`, that operators ask for.
+    /// The lowest replication factor and `min.insync.replicas` that operators request.
     pub(super) copies_min: usize,
-    /// `min.insync.replicas` in the nodes' files.
+    /// `min.insync.replicas` in the nodes' configuration files.
     pub(super) min_isr: usize,
     pub(super) has_group: bool,
     pub(super) topics: Vec<TopicPlan>,
@@ -152,7 +153,7 @@ impl Plan {
                 4 if nodes == 3 => 3,
                 factor => factor,
             },
-            // A distant follower is always behind a partition that is written without a rest.
+            // With short pauses between batches, a distant follower never quite catches up.
             pause_max_ms: if is_distant && number == 0 { 20 } else { 150 },
         });
         Self {
@@ -176,7 +177,8 @@ impl Plan {
         (self.nodes + 1).min(7)
     }
 
-    /// Returns the values of `broker.session.timeout.ms` that suit the network, the usual one first.
+    /// Returns the values of `broker.session.timeout.ms` that suit the network's latency, the
+    /// initial one first.
     pub(super) fn session_timeouts_ms(&self) -> &'static [u64] {
         if self.latency.is_zero() {
             &[1_000, 500, 3_000, 9_000]

@@ -1,4 +1,4 @@
-//! `riverrun recover-quorum`: every voter goes down, and one of them becomes the only voter.
+//! Exercises `riverrun recover-quorum`: all voters go down, and one of them becomes the sole voter.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use super::run::{Checked, HEALING_MAX, Run};
 use super::workload::init_producer;
 
 impl Run<'_> {
-    /// Recovers the quorum on a voter that has all metadata, which loses nothing, or on one that is behind.
+    /// Recovers the quorum on a voter that is either up to date, which loses nothing, or behind.
     pub(super) fn recover_quorum(&mut self) -> Checked {
         self.heal()?;
         let voters = self.voters();
@@ -52,7 +52,7 @@ impl Run<'_> {
         }
         self.await_one_history(survivor)?;
         self.check_logs_kept(&logs)?;
-        // Backups from before the recovery belong to another history of the metadata.
+        // Earlier backups belong to a different metadata history.
         for node in self.fleet.members() {
             self.fleet.host(node).backup = None;
         }
@@ -99,7 +99,7 @@ impl Run<'_> {
         }
     }
 
-    /// Waits until every member has the survivor's metadata, and continues the monitor from there.
+    /// Waits until every member has the survivor's metadata, then resumes the monitor.
     fn await_one_history(&mut self, survivor: NodeId) -> Checked {
         let stragglers = |run: &Self| {
             let shards = run.fleet.shards();
@@ -124,7 +124,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the logs of current replicas that have files, each with its node.
+    /// Returns the non-empty logs of current replicas, each with its node.
     fn logs_of_live_topics(&self) -> BTreeSet<(NodeId, LogId)> {
         let (topics, image) = (self.state.live_topics(), self.state.image.borrow());
         let mut logs = BTreeSet::new();
@@ -139,7 +139,7 @@ impl Run<'_> {
             let replica = image
                 .partition(log.partition)
                 .and_then(|it| it.replica(*node));
-            // Retention can empty a log while its node still runs.
+            // Retention can empty a log while its node is still running.
             topics
                 .iter()
                 .any(|it| it.id == log.partition.topic && it.plan.cleanup != Cleanup::Retention)
@@ -150,7 +150,8 @@ impl Run<'_> {
         logs
     }
 
-    /// Checks that each log which the recovered metadata does not know is set aside.
+    /// Checks that every log that is missing from the recovered metadata was set aside rather than
+    /// deleted.
     fn check_logs_kept(&mut self, logs: &BTreeSet<(NodeId, LogId)>) -> Checked {
         let image = self.state.image.borrow().clone();
         let is_lost = |run: &Self, (node, log): &(NodeId, LogId)| {

@@ -1,4 +1,5 @@
-//! The driver of a run: it lets time pass under the monitor, starts and stops nodes, and waits for a healthy cluster.
+//! The driver of an operations run. It advances time under the monitor, starts and stops nodes, and
+//! waits for the cluster to heal.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,24 +25,24 @@ use crate::rng::Rng;
 /// The interval at which the monitor checks the shards.
 const TICK: Duration = Duration::from_millis(2);
 
-/// How long a cluster without faults may take until every replica is in sync, under load.
+/// The timeout for all replicas to rejoin the ISR under load, once all faults have ended.
 pub(super) const HEALING_MAX: Duration = Duration::from_secs(30);
 
-/// How long a node may take to exit after SIGTERM, whatever it was waiting for.
+/// The timeout for a node to exit after SIGTERM, regardless of what it was waiting for.
 const STOP_MAX: Duration = Duration::from_secs(40);
 
-/// The run has ended, and its state has the violation.
+/// The run has ended with a violation, which is stored in [`State`].
 #[derive(Debug)]
 pub(super) struct Violated;
 
 pub(super) type Checked<T = ()> = Result<T, Violated>;
 
-/// The end of a fault.
+/// The action that ends a fault.
 #[derive(Debug)]
 pub(super) enum Repair {
     Start,
     Resume,
-    /// Joins the pairs of nodes that were cut.
+    /// Restores the links between these pairs of nodes.
     Join(Vec<(NodeId, NodeId)>),
     Disk,
 }
@@ -52,11 +53,12 @@ pub(super) struct Run<'a> {
     pub(super) fleet: Fleet<'a>,
     pub(super) monitor: Monitor,
     pub(super) rng: Rng,
-    /// The faults in progress, each with its end and its node.
+    /// The active faults, each with its end time and its node.
     pub(super) repairs: Vec<(Monotonic, NodeId, Repair)>,
     /// Whether a disk has lost data since the cluster was last healthy.
     pub(super) is_degraded: bool,
-    /// Whether a broker was removed with its replicas since then. They lead again only by an operator's order.
+    /// Whether a broker that still had replicas was removed since the cluster was last healthy. Its
+    /// partitions may then need an unclean election.
     pub(super) needs_election: bool,
     clients: Vec<NodeHandle>,
 }
@@ -90,7 +92,7 @@ impl<'a> Run<'a> {
         Err(Violated)
     }
 
-    /// Starts a client on a host of its own. It runs until its future ends.
+    /// Starts a client on its own host.
     pub(super) fn spawn<F>(&mut self, client: impl FnOnce(Operator) -> F) -> NodeHandle
     where
         F: Future<Output = ()> + 'static,
@@ -103,7 +105,7 @@ impl<'a> Run<'a> {
         host
     }
 
-    /// Runs a client to its end.
+    /// Runs a client to completion.
     pub(super) fn operate<F>(&mut self, client: impl FnOnce(Operator) -> F) -> Checked
     where
         F: Future<Output = ()> + 'static,
@@ -115,7 +117,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Ends every process, because one that still ran would keep the whole simulation in memory.
+    /// Kills every process, because one that is still running would keep the whole simulation in
+    /// memory.
     pub(super) fn end(&self) {
         let nodes = self.fleet.hosts().map(|(_, host)| &host.broker.node);
         for host in nodes.chain(&self.clients) {
@@ -123,13 +126,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Lets up to `most_ms` pass.
+    /// Advances time by a random amount of up to `most_ms`.
     pub(super) fn wait(&mut self, most_ms: u64) -> Checked {
         let time = Duration::from_millis(self.rng.between(0, most_ms));
         self.wait_until(time, |_| false).map(drop)
     }
 
-    /// Returns whether a condition held within a time.
+    /// Advances time until `condition` holds or `limit` has passed. Returns whether the condition
+    /// holds.
     pub(super) fn wait_until(
         &mut self,
         limit: Duration,
@@ -164,11 +168,11 @@ impl<'a> Run<'a> {
         self.state.violation().map_or(Ok(()), |_| Err(Violated))
     }
 
-    /// A node may exit by itself only if its disk went back in time or the quorum was recovered, and it must give the
-    /// reason.
+    /// Handles a node that exited on its own. That is allowed only after its disk was restored or
+    /// the quorum was recovered, and only with an error.
     fn exited(&mut self, node: NodeId) -> Checked {
         if self.monitor.is_suspended && self.fleet.host(node).broker.failure().is_some() {
-            // The command line does this without ending the process.
+            // The real command line restarts the node within the same process.
             self.start(node);
             return Ok(());
         }
@@ -185,7 +189,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// A cut anywhere can separate any node from the controller, so no node counts as healthy during one.
+    /// Updates `healthy_since`. No node counts as healthy during a network partition, because any
+    /// node may be separated from the controller.
     fn note_health(&self, shards: &Shards) {
         let is_cut = self
             .repairs
@@ -224,7 +229,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Starts a node with the current addresses and any number of shards.
+    /// Starts a node with the current addresses and a random number of shards.
     pub(super) fn start(&mut self, node: NodeId) {
         let (config, shards) = (
             self.fleet.config(node, true),
@@ -246,7 +251,7 @@ impl<'a> Run<'a> {
         host.broker.crash(crash);
     }
 
-    /// Sends SIGTERM, and waits for the exit.
+    /// Sends SIGTERM and waits for the node to exit.
     pub(super) fn stop(&mut self, node: NodeId) -> Checked {
         self.trace(&format!("node {node} gets SIGTERM"));
         self.state.healthy_since.borrow_mut().remove(&node);
@@ -260,7 +265,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Lets every fault end and every operator finish.
+    /// Waits until all faults have ended and all operators are idle.
     pub(super) fn calm_down(&mut self) -> Checked {
         self.state.operators_rest.set(true);
         let is_calm = |run: &Self| run.repairs.is_empty() && run.state.operators_busy.get() == 0;
@@ -269,7 +274,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Finishes what operators have left half done, and waits until nothing is wrong. Operators rest afterwards.
+    /// Completes any unfinished operations and waits until the cluster is healthy. Operators stay
+    /// paused afterwards.
     pub(super) fn heal(&mut self) -> Checked {
         self.calm_down()?;
         let deadline = self.simulation.now().after(HEALING_MAX);
@@ -296,7 +302,7 @@ impl<'a> Run<'a> {
             }
         }
         let state = Rc::clone(&self.state);
-        // With every replica up, the longest log is elected and nothing is lost.
+        // With every replica up, an unclean election picks the longest log and loses nothing.
         let is_active = |node: &NodeId| image.broker(*node).is_some_and(image::Broker::is_active);
         let has_all =
             self.fleet.shards().len() == self.needed().len() && self.needed().iter().all(is_active);
@@ -333,7 +339,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the nodes that must run: the members, and any that was removed before the cluster could spare it.
+    /// Returns the nodes that must run: the members, and any removed node that the metadata still
+    /// refers to.
     fn needed(&self) -> BTreeSet<NodeId> {
         let image = self.state.image.borrow();
         let partitions = image.topics().flat_map(|it| &it.partitions);
@@ -347,14 +354,14 @@ impl<'a> Run<'a> {
         needed
     }
 
-    /// Returns the nodes that should vote.
+    /// Returns the nodes that should be voters.
     pub(super) fn voters(&self) -> Vec<NodeId> {
         let mut voters = wanted_voters(&self.state.image.borrow(), &self.fleet.listed());
         voters.sort_unstable();
         voters
     }
 
-    /// Returns the node that leads the quorum, or one that believes so.
+    /// Returns a node that acts as the quorum leader. It may be a stale leader.
     pub(super) fn controller(&self) -> Option<NodeId> {
         let leads = |(_, shards): &(NodeId, Vec<Rc<broker::shard::Shard>>)| {
             shards[0]
@@ -368,7 +375,7 @@ impl<'a> Run<'a> {
             .map(|(node, _)| node)
     }
 
-    /// Names something that keeps the cluster from being healthy.
+    /// Describes one reason why the cluster is not healthy, if there is any.
     fn problem(&self) -> Option<String> {
         let (image, shards, needed) = (
             self.state.image.borrow(),

@@ -1,4 +1,4 @@
-//! One run from its start to its verdict.
+//! The sequence of an operations run, from forming the cluster to the final audit.
 
 use std::rc::Rc;
 
@@ -17,10 +17,10 @@ use crate::outcome::Outcome;
 use crate::outcome::Telling;
 use crate::rng::Rng;
 
-/// No step is taken while this many faults are in progress.
+/// The driver takes no further step while this many faults are active.
 const FAULTS_MAX: usize = 2;
 
-/// Runs one seed.
+/// Executes an operations run.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
@@ -87,7 +87,7 @@ impl Run<'_> {
         self.audit_group()
     }
 
-    /// Makes one node distant from all others, and now and then the ends of further links.
+    /// Adds latency to all links of one node, and to a few other links.
     fn add_latency(&mut self) {
         let (latency, hosts) = (self.state.plan.latency, self.fleet.select(|_| true));
         let distant = self.rng.pick(&self.fleet.members());

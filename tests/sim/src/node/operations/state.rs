@@ -14,13 +14,13 @@ use crate::history::Event;
 use crate::node::context::ClientContext;
 use crate::outcome::Tally;
 
-/// A topic of the plan, from one creation to its deletion.
+/// One incarnation of a topic in the plan.
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) id: TopicId,
     pub(super) plan: TopicPlan,
     pub(super) partitions: RefCell<Vec<Rc<Partition>>>,
-    /// Set when its deletion is requested: it promises nothing from then on.
+    /// Set when the topic's deletion is requested. No guarantee applies to it from then on.
     pub(super) is_doomed: Rc<Cell<bool>>,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct Partition {
     pub(super) topic: TopicId,
     pub(super) index: i32,
     pub(super) pause_max_ms: u64,
-    /// The highest that a client has seen.
+    /// The highest leader epoch that any client has seen.
     pub(super) leader_epoch: Cell<i32>,
-    /// Its producer sends no new batch before this time.
+    /// The producer sends no new batch before this time.
     pub(super) idle_until: Cell<Option<Monotonic>>,
     pub(super) ledger: RefCell<Ledger>,
     pub(super) is_doomed: Rc<Cell<bool>>,
@@ -47,10 +47,10 @@ pub(super) struct State {
     pub(super) topics: RefCell<BTreeMap<TopicId, Rc<Topic>>>,
     /// Partitions that have no producer yet.
     pub(super) unserved: RefCell<Vec<Rc<Partition>>>,
-    /// The topic name and offset of each DeleteRecords request without a response. It names no topic ID, so it may
-    /// still reach a successor.
+    /// The topic name and offset of each DeleteRecords request that has no response yet. The
+    /// request has no topic ID, so it may still affect a recreated topic.
     pub(super) pending_deletions: RefCell<Vec<(String, i64)>>,
-    /// Since when each node has run without a fault.
+    /// The time since which each node has run without a fault.
     pub(super) healthy_since: RefCell<BTreeMap<NodeId, Monotonic>>,
     pub(super) operators_rest: Cell<bool>,
     pub(super) operators_busy: Cell<u32>,
@@ -95,7 +95,7 @@ impl State {
         self.violation.borrow().clone()
     }
 
-    /// Records the verdict of a partition's ledger on a response from a node.
+    /// Records a violation if the ledger rejected a node's response, unless the topic is doomed.
     pub(super) fn judge(&self, partition: &Partition, node: NodeId, verdict: Result<(), String>) {
         if let Err(what) = verdict
             && !partition.is_doomed.get()
@@ -134,7 +134,7 @@ impl State {
             .collect()
     }
 
-    /// Returns a partition as the newest metadata has it.
+    /// Returns a partition's state in the newest metadata.
     pub(super) fn metadata(&self, partition: &Partition) -> Option<controller::image::Partition> {
         let image = self.image.borrow();
         let index = usize::try_from(partition.index).ok()?;
@@ -149,7 +149,7 @@ impl State {
         replicas.map(|it| it.node).collect()
     }
 
-    /// Returns the registered brokers, whether they run or not.
+    /// Returns the registered brokers, whether or not they are running.
     pub(super) fn brokers(&self) -> Vec<NodeId> {
         self.image
             .borrow()

@@ -59,7 +59,7 @@ async fn consume(mut caller: Caller) {
     }
 }
 
-/// Requests a producer ID, which must be one that the cluster has never assigned.
+/// Requests a producer ID and checks that the cluster has never assigned it before.
 pub(super) async fn init_producer(caller: &mut Caller) -> Option<record::Producer> {
     let request = init_producer_id::Request {
         transactional_id: None,
@@ -85,7 +85,7 @@ struct Producer {
     /// The sequence number of the next batch.
     sequence: i32,
     leader: Option<NodeId>,
-    /// Keys that have a value, the oldest first.
+    /// The keys that have a value, oldest first.
     keys: Vec<u32>,
     records_made: u32,
 }
@@ -125,7 +125,7 @@ impl Producer {
         }
     }
 
-    /// Creates a key, overwrites one or deletes one.
+    /// Returns a record that creates, overwrites or deletes a key.
     fn next_record(&mut self, timestamp: TimestampMs) -> Record {
         let number = self.records_made;
         self.records_made += 1;
