@@ -1,7 +1,7 @@
 //! Creates the topics that a Metadata or FindCoordinator request needs.
 //!
-//! The client retries anyway, and its other requests wait behind this one. So there is one short wait for all
-//! topics together.
+//! All topics share one short timeout, because the client retries anyway and its other requests are
+//! queued behind this one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,14 @@ use crate::config::{NodeConfig, OFFSETS_TOPIC};
 use crate::controller::forwarding;
 use crate::shard::Shard;
 
-/// Long enough for an election of the controller.
+/// Long enough to cover a controller election.
 const TIMEOUT_MS: u16 = 2_000;
 
 /// The error code and message for each topic that was not created.
 pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 
-/// Creates topics with the default settings. A topic that another request has just created is no failure.
+/// Creates topics with the default settings. It is not a failure if a concurrent request has
+/// already created a topic.
 pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (offsets, others): (Vec<&str>, Vec<&str>) =
@@ -41,7 +42,8 @@ pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
         for topic in response.topics {
             let code = match ErrorCode::from_wire(topic.error_code) {
                 Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => continue,
-                // Clients retry after this code, and do not expect the other two in a Metadata response.
+                // Clients retry on LEADER_NOT_AVAILABLE, and do not expect these two codes in a
+                // Metadata response.
                 Some(ErrorCode::NotController | ErrorCode::RequestTimedOut) => {
                     ErrorCode::LeaderNotAvailable
                 }
@@ -66,8 +68,9 @@ fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
     }
 }
 
-/// What the topic is created with. Clients may alter it: neither retention nor durability follows
-/// ([`crate::config::TopicConfig`]). Small segments, since the last one is not compacted.
+/// The initial configs of the offsets topic. Clients may alter them, but cannot change its
+/// retention or durability that way (see [`crate::config::TopicConfig`]). Segments are small
+/// because the active segment is never compacted.
 const OFFSETS_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("segment.bytes", "4194304"),
@@ -76,7 +79,6 @@ const OFFSETS_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("durability", "group"),
 ];
 
-/// Returns the topic as it is to be created.
 fn new_offsets_topic(config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
     let owned = |&(name, value): &(&str, &str)| create_topics::Config {
         name: name.to_owned(),

@@ -29,10 +29,10 @@ use crate::config::{
 use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
 
-/// ListConfigResources of version 0 asks for this type alone (KIP-1142).
+/// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
 const LIST_ALL_TYPES_VERSION: i16 = 1;
 
-/// Answers the configurations of resources.
+/// Handles DescribeConfigs.
 pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let shard = context.shard;
     let mut body: Body = decode(request)?;
@@ -64,7 +64,7 @@ fn describe(shard: &Shard, body: &Body, asked: &Resource) -> ResourceResult {
             return result;
         }
     };
-    // No key named, like null, means all of them.
+    // An empty list, like null, selects all keys.
     let keys = asked
         .configuration_keys
         .as_deref()
@@ -85,7 +85,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Refu
         RESOURCE_GROUP | RESOURCE_CLIENT_METRICS if name.is_empty() => {
             return Err((ErrorCode::InvalidRequest, "the name is empty".to_owned()));
         }
-        // Kafka has some for every name; here none would have an effect.
+        // Kafka returns defaults for any name. None of those configs would have an effect here.
         RESOURCE_GROUP | RESOURCE_CLIENT_METRICS => return Ok(Vec::new()),
         RESOURCE_BROKER_LOGGER if name == shard.node().to_string() => {
             return Ok(describe_loggers(&shard.config));
@@ -129,7 +129,8 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
     }
 }
 
-/// Returns the configurations of a topic that was just created, or would be, with some of them set.
+/// Describes the configs of a new topic for the CreateTopics response. `set` holds those that the
+/// request specified.
 pub(super) fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topics::ConfigResult> {
     describe_topic(&shard.config, &shard.image(), set)
         .into_iter()
@@ -143,7 +144,7 @@ pub(super) fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topic
         .collect()
 }
 
-/// Answers which resources have configurations.
+/// Handles ListConfigResources.
 pub(crate) fn list_config_resources(
     context: &RequestContext<'_>,
     request: &Request,
@@ -179,7 +180,7 @@ pub(crate) fn list_config_resources(
                     add(node.to_string(), kind);
                 }
             }
-            // Nothing of these kinds is kept: there are none.
+            // The broker stores no configs for these resource types.
             RESOURCE_CLIENT_METRICS | RESOURCE_GROUP => {}
             _ => response.error_code = ErrorCode::UnsupportedVersion.code(),
         }
@@ -188,7 +189,7 @@ pub(crate) fn list_config_resources(
     respond(&response, request.version, codes)
 }
 
-/// Replaces all configurations of resources.
+/// Handles AlterConfigs, which replaces all configs of each resource.
 pub(crate) async fn alter_configs(
     context: &RequestContext<'_>,
     request: &Request,
@@ -237,7 +238,7 @@ pub(crate) async fn alter_configs(
     respond(&response, request.version, codes)
 }
 
-/// Changes single configurations of resources.
+/// Handles IncrementalAlterConfigs, which changes only the configs that the request names.
 pub(crate) async fn incremental_alter_configs(
     context: &RequestContext<'_>,
     request: &Request,
@@ -283,7 +284,7 @@ pub(crate) async fn incremental_alter_configs(
     respond(&response, request.version, codes)
 }
 
-/// What a request names more than once: types and names of resources.
+/// The type and name of each resource that appears more than once in a request.
 type Repeated<'a> = BTreeSet<(i8, &'a String)>;
 
 fn repeated<T>(resources: &[T], name: impl Fn(&T) -> (i8, &String)) -> Repeated<'_> {
@@ -303,7 +304,8 @@ fn once(twice: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Returns the resource that is to be changed. There are no configs of all topics.
+/// Resolves the resource to alter. Unlike an empty broker name, an empty topic name does not select
+/// a cluster-wide default.
 fn alterable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     if kind == RESOURCE_TOPIC && name.is_empty() {
         let text = "the topic name is empty".to_owned();
@@ -326,7 +328,7 @@ fn operation(change: &edit::Change) -> Result<ConfigOperation, Refused> {
     }
 }
 
-/// Refuses a request that names a config twice, before it is asked whose.
+/// Fails if a config name appears twice. This is checked before the resource is resolved.
 fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Refused> {
     let mut seen = BTreeSet::new();
     for name in names {
@@ -348,7 +350,8 @@ fn value(name: &str, value: Option<&String>) -> Result<String, Refused> {
     value.cloned().ok_or_else(missing)
 }
 
-/// Sends what could be planned to the controller; results in the order asked.
+/// Sends the valid alterations to the controller, and returns one result per resource in request
+/// order.
 async fn execute(
     shard: &Rc<Shard>,
     request: &Request,
@@ -391,8 +394,8 @@ async fn execute(
         .collect()
 }
 
-/// Returns the code of what was refused. Of a broker's value, Kafka does not say that it is the config
-/// that is wrong.
+/// Maps a controller error to its error code. For an invalid broker config, Kafka returns
+/// INVALID_REQUEST rather than INVALID_CONFIG.
 fn code(resource: &ConfigResource, error: &DecideError) -> ErrorCode {
     match (resource, error) {
         (
@@ -410,10 +413,10 @@ fn told(result: Result<(), Refused>) -> (i16, Option<String>) {
     }
 }
 
-/// Why a resource has no configurations here: a code, and the reason in words.
+/// The error code and message for one resource.
 type Refused = (ErrorCode, String);
 
-/// Finds the resource of a type and name, which there must be.
+/// Resolves a resource to describe. Fails if it is a topic that does not exist.
 fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     let resource = named(shard, kind, name)?;
     if kind == RESOURCE_TOPIC && shard.image().topic_named(name).is_none() {
@@ -423,7 +426,8 @@ fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> 
     Ok(resource)
 }
 
-/// Returns the resource whose configurations are to be changed: the controller keeps those of all brokers.
+/// Resolves a resource to alter. Any registered broker is accepted, because the controller stores
+/// the configs of all brokers.
 fn changeable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     let node = name.parse().map(NodeId).ok();
     let broker = node.filter(|&node| shard.image().broker(node).is_some());
@@ -433,7 +437,7 @@ fn changeable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Ref
     }
 }
 
-/// Returns the resource of a type and name, whether there is such a topic or not.
+/// Parses a resource type and name, without checking that a topic exists.
 fn named(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     match kind {
         RESOURCE_TOPIC => {

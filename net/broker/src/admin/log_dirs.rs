@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (34), DescribeLogDirs (35): where partitions lie, and what they take on disk.
+//! AlterReplicaLogDirs (34) and DescribeLogDirs (35): the directory and size of each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ use crate::api::{
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
 
-/// Answers every data directory with the partitions that it serves.
+/// Handles DescribeLogDirs: lists each data directory with its partitions.
 ///
-/// One that is out of service has an error, and its partitions are nowhere.
+/// An offline directory is listed with an error and without partitions.
 pub(crate) async fn describe_log_dirs(
     context: &RequestContext<'_>,
     request: &Request,
@@ -67,7 +67,7 @@ pub(crate) async fn describe_log_dirs(
 /// The partitions of one directory, by topic.
 type Topics = BTreeMap<String, Vec<PartitionResult>>;
 
-/// Returns what the partitions take, by the directory that they are in.
+/// Returns the sizes of the requested partitions, grouped by data directory.
 async fn sizes(shard: &Rc<Shard>, topics: Option<&[Topic]>) -> BTreeMap<PathBuf, Topics> {
     let asked = asked(shard, topics);
     let planned = asked
@@ -77,7 +77,7 @@ async fn sizes(shard: &Rc<Shard>, topics: Option<&[Topic]>) -> BTreeMap<PathBuf,
     let op_results = execute_all(shard, planned).await;
     let mut sizes: BTreeMap<PathBuf, Topics> = BTreeMap::new();
     for ((name, partition), op_result) in asked.into_iter().zip(op_results) {
-        // A partition that vanished meanwhile takes nothing, nor does one out of service.
+        // Skip a partition that is offline or has been deleted in the meantime.
         let Ok(PartitionOpResult::Size { directory, size }) = op_result else {
             continue;
         };
@@ -91,7 +91,7 @@ async fn sizes(shard: &Rc<Shard>, topics: Option<&[Topic]>) -> BTreeMap<PathBuf,
     sizes
 }
 
-/// Returns the data directories that are out of service, be it on one shard.
+/// Returns the data directories that are offline on at least one shard.
 async fn offline(shard: &Shard) -> BTreeSet<PathBuf> {
     let reports = shard.reports().await;
     let stores = reports.into_iter().flat_map(|report| report.stores);
@@ -99,7 +99,7 @@ async fn offline(shard: &Shard) -> BTreeSet<PathBuf> {
     offline.map(|store| store.directory).collect()
 }
 
-/// The known partitions among those asked for; all of them if none is named.
+/// Returns the requested partitions that exist, or all partitions if `topics` is `None`.
 fn asked(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition)> {
     let image = shard.image();
     let mut asked = Vec::new();
@@ -139,15 +139,15 @@ fn asked(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition
     asked
 }
 
-/// A directory as clients name it.
+/// Returns the absolute path, by which clients identify a directory.
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
 }
 
-/// Answers which partitions lie where they shall. No partition is moved: another directory is
-/// refused as POLICY_VIOLATION.
+/// Handles AlterReplicaLogDirs. Moving a replica is not supported: the request succeeds for a
+/// partition that is already in the target directory, and fails with POLICY_VIOLATION otherwise.
 ///
-/// *Layout*: a partition that is named twice goes to the directory that names it last.
+/// If a partition is listed twice, the last directory wins.
 pub(crate) async fn alter_replica_log_dirs(
     context: &RequestContext<'_>,
     request: &Request,
@@ -193,10 +193,11 @@ pub(crate) async fn alter_replica_log_dirs(
     respond(&response, request.version, codes)
 }
 
-/// A partition and the directory that it is to be in; else why that cannot be.
+/// A partition and its target directory, or the error that makes the move invalid.
 type Move = Result<(TopicPartition, PathBuf), ErrorCode>;
 
-/// Reads what is wanted, by topic and partition. A directory accuses before a partition does.
+/// Collects the requested moves by topic and partition. A directory error takes precedence over a
+/// partition error.
 fn moves(
     shard: &Shard,
     body: &alter::Request,
@@ -205,7 +206,7 @@ fn moves(
     let image = shard.image();
     let mut moves = BTreeMap::new();
     for dir in &body.dirs {
-        // As text: Kafka takes a path with a slash at its end for another one.
+        // Compare as strings: Kafka treats a path with a trailing slash as a different directory.
         let is_it = |own: &&PathBuf| absolute(own).as_os_str() == dir.path.as_str();
         let to = match shard.config.data_dirs.iter().find(is_it) {
             None => Err(ErrorCode::LogDirNotFound),

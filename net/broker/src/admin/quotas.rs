@@ -1,4 +1,5 @@
-//! DescribeClientQuotas (48), AlterClientQuotas (49): the image tells, the controller decides.
+//! DescribeClientQuotas (48) and AlterClientQuotas (49). Quotas are read from the image and altered
+//! by the controller.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, res
 use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
 
-/// Tells the quotas of the entities that are asked for.
+/// Handles DescribeClientQuotas.
 pub(crate) fn describe_client_quotas(
     context: &RequestContext<'_>,
     request: &Request,
@@ -78,8 +79,8 @@ fn filter_refused(refusal: &FilterRefusal) -> describe_client_quotas::Response {
     }
 }
 
-/// Changes quotas. As in Kafka, an entity that occurs again is answered once, with its last result,
-/// and of two parts of one kind the later counts.
+/// Handles AlterClientQuotas. As in Kafka, a repeated entity appears once in the response, with its
+/// last result, and if an entity has two components of the same type, the later one wins.
 pub(crate) async fn alter_client_quotas(
     context: &RequestContext<'_>,
     request: &Request,
@@ -119,7 +120,7 @@ pub(crate) async fn alter_client_quotas(
     respond(&response, request.version, codes)
 }
 
-/// Why an entity's quotas were not changed, if so.
+/// The error code and message for one entity, or `None` on success.
 type Refused = Option<(ErrorCode, String)>;
 
 fn refused(error: &controller::DecideError) -> (ErrorCode, String) {
@@ -155,7 +156,7 @@ fn entry_result(result: (EntityParts, Refused)) -> alter_client_quotas::EntryRes
     }
 }
 
-/// Returns the code of a filter of quotas that cannot be.
+/// Returns the error code for an invalid quota filter.
 fn filter_code(refusal: &FilterRefusal) -> ErrorCode {
     match refusal {
         FilterRefusal::UnknownKind { .. } => ErrorCode::UnsupportedVersion,

@@ -1,11 +1,7 @@
-//! ElectLeaders (43), AlterPartitionReassignments (45), ListPartitionReassignments (46): who holds a
-//! partition, and who leads it.
+//! ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46).
 //!
-//! On a lone node each partition has one replica, which leads: nothing is elected, nothing moves, and
-//! what is asked for is either so already or cannot be.
-//!
-//! ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46) where there are
-//! several brokers: the controller decides.
+//! In a cluster, the controller executes elections and reassignments. On a standalone node, each
+//! partition's only replica is its leader, so a request is either already satisfied or invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -24,13 +20,13 @@ use crate::api::{Budget, HandlerResult, RequestContext, decode, error_text, outc
 use crate::controller::{control_code, control_until, deadline, decide_code};
 use crate::shard::Shard;
 
-/// From this version on the response to ElectLeaders has an error code of its own.
+/// The first version in which the ElectLeaders response has a top-level error code.
 const WHOLE_CODE_VERSION: i16 = 1;
 
-/// Why something stays as it is.
+/// The error code and message for one partition.
 type Refusal = (ErrorCode, Option<String>);
 
-/// Elects leaders, and answers for each partition that was named.
+/// Handles ElectLeaders.
 pub(crate) async fn elect_leaders(
     context: &RequestContext<'_>,
     request: &Request,
@@ -81,7 +77,7 @@ pub(crate) async fn elect_leaders(
     respond(&response, request.version, codes)
 }
 
-/// Every topic, with the partitions that needed an election.
+/// Lists every topic, with the partitions that needed an election.
 fn every_topic(image: &Image, elected: &Elected) -> Vec<elect_leaders::Topic> {
     let indexes = |name: &str| elected.get(name).into_iter().flat_map(BTreeMap::keys);
     let topics = image.topics().map(|topic| elect_leaders::Topic {
@@ -103,7 +99,7 @@ fn not_elected(image: &Image, topic: &str, index: i32) -> (ErrorCode, String) {
     (ErrorCode::ElectionNotNeeded, reason.to_owned())
 }
 
-/// Returns of a name what can be one.
+/// Truncates a name to the maximum length of a topic name, for use in an error message.
 fn shown(topic: &str) -> &str {
     let end = topic.floor_char_boundary(TOPIC_NAME_LENGTH_MAX);
     topic.get(..end).unwrap_or_default()
@@ -113,7 +109,7 @@ fn has_partition(topic: &Topic, index: i32) -> bool {
     PartitionIndex::new(index).is_some_and(|index| topic.partition(index).is_some())
 }
 
-/// Answers which partitions are where they shall be, and why the others cannot go there.
+/// Handles AlterPartitionReassignments.
 pub(crate) async fn alter_partition_reassignments(
     context: &RequestContext<'_>,
     request: &Request,
@@ -149,10 +145,10 @@ pub(crate) async fn alter_partition_reassignments(
     let partitions = responses.iter().flat_map(|topic| &topic.partitions);
     let codes = outcome(partitions.map(|partition| partition.error_code));
     let response = alter::Response {
-        // Kafka answers a request without topics without having looked at it.
+        // If the request has no topics, Kafka returns true instead of echoing the flag.
         allow_replication_factor_change: body.allow_replication_factor_change
             || responses.is_empty(),
-        // Kafka says nothing in so many words.
+        // In that case Kafka also returns an empty message instead of null.
         error_message: responses.is_empty().then(String::new),
         responses,
         ..Default::default()
@@ -160,7 +156,8 @@ pub(crate) async fn alter_partition_reassignments(
     respond(&response, request.version, codes)
 }
 
-/// *Source*: the order of Kafka's checks, in `ReplicationControlManager`.
+/// Validates a reassignment on a standalone node, in the same order as Kafka's
+/// `ReplicationControlManager`.
 fn reassigned(image: &Image, topic: &str, partition: &alter::Partition) -> Result<(), Refusal> {
     let unknown = |reason| Err((ErrorCode::UnknownTopicOrPartition, Some(reason)));
     let index = partition.partition_index;
@@ -177,7 +174,7 @@ fn reassigned(image: &Image, topic: &str, partition: &alter::Partition) -> Resul
         .map_err(|reason| (ErrorCode::InvalidReplicaAssignment, Some(reason)))
 }
 
-/// Checks where a partition is to go. On a lone node what passes is where it is.
+/// Validates the target replicas. On a standalone node, only the current assignment passes.
 fn check_replicas(image: &Image, replicas: &[i32]) -> Result<(), String> {
     const ASSIGNMENT: &str = "The manual partition assignment includes";
     if replicas.is_empty() {
@@ -200,7 +197,7 @@ fn check_replicas(image: &Image, replicas: &[i32]) -> Result<(), String> {
     Ok(())
 }
 
-/// Answers that nothing moves.
+/// Handles ListPartitionReassignments. A standalone node never has a reassignment in progress.
 pub(crate) fn list_partition_reassignments(
     context: &RequestContext<'_>,
     request: &Request,
@@ -213,14 +210,14 @@ pub(crate) fn list_partition_reassignments(
     respond(&list::Response::default(), request.version, outcome([]))
 }
 
-/// What became of one partition.
+/// The result for one partition.
 type Outcome = Result<(), (ErrorCode, String)>;
 
 fn refused(error: &DecideError) -> (ErrorCode, String) {
     (decide_code(error), error_text(error))
 }
 
-/// Names a partition; a topic that no name can have is one that nobody has.
+/// Parses a partition's name. An invalid topic name is reported as an unknown topic.
 fn name(topic: &str, index: i32) -> Result<PartitionName, (ErrorCode, String)> {
     let parsed = topic.parse();
     let topic = parsed.map_err(|_| {
@@ -230,10 +227,11 @@ fn name(topic: &str, index: i32) -> Result<PartitionName, (ErrorCode, String)> {
     Ok(PartitionName { topic, index })
 }
 
-/// What became of elections, by topic and partition.
+/// Election results by topic and partition.
 type Elected = BTreeMap<String, BTreeMap<i32, Outcome>>;
 
-/// Elects leaders. Of all partitions, only those that needed an election are in the result.
+/// Runs elections on the controller. If the request covers all partitions, the result has only
+/// those that needed an election.
 async fn elect_in_cluster(
     shard: &Shard,
     request: &Request,
@@ -241,7 +239,7 @@ async fn elect_in_cluster(
 ) -> Result<Elected, (ErrorCode, String)> {
     let election = match body.election_type {
         elect_leaders::ELECTION_PREFERRED => Election::Preferred,
-        // The controller knows how far logs reach.
+        // The controller fills in the log end offsets.
         elect_leaders::ELECTION_UNCLEAN => Election::Unclean(LogEnds::default()),
         other => {
             return Err((
@@ -278,7 +276,7 @@ async fn elect_in_cluster(
     Ok(elected)
 }
 
-/// Moves partitions.
+/// Submits the reassignments to the controller.
 async fn reassign_in_cluster(
     shard: &Rc<Shard>,
     request: &Request,
@@ -349,7 +347,7 @@ async fn reassign_in_cluster(
     respond(&response, request.version, codes)
 }
 
-/// Tells which partitions are on their way.
+/// Lists the reassignments in progress.
 fn list_in_cluster(shard: &Shard, request: &Request, body: &list::Request) -> HandlerResult {
     let image = shard.image();
     let mut named = BTreeSet::new();

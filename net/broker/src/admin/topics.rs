@@ -1,4 +1,4 @@
-//! CreateTopics (19), DeleteTopics (20), CreatePartitions (37): the controller decides.
+//! CreateTopics (19), DeleteTopics (20) and CreatePartitions (37), all executed by the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::config::OFFSETS_TOPIC;
 use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
 use crate::shard::Shard;
 
-/// An item that was not carried out: its code and the reason in words.
+/// The error code and message for one topic.
 type Failure = (ErrorCode, Option<String>);
 
 fn mode(validate_only: bool) -> Mode {
@@ -25,7 +25,7 @@ fn mode(validate_only: bool) -> Mode {
     }
 }
 
-/// The results of a request item by item; if the whole failed, that failure for each item.
+/// Returns one result per item. If the whole request failed, every item gets that failure.
 fn each<T, E>(
     whole: Result<Vec<Result<T, E>>, Failure>,
     count: usize,
@@ -44,7 +44,7 @@ fn refused(error: &controller::DecideError) -> Failure {
     (decide_code(error), Some(error_text(error)))
 }
 
-/// Carries out a request and picks the one kind of reply that answers it.
+/// Sends a request to the controller. `pick` extracts the expected variant from the reply.
 async fn execute<T>(
     shard: &Shard,
     request: Control,
@@ -57,13 +57,13 @@ async fn execute<T>(
     }
 }
 
-/// Returns what is named more than once.
+/// Returns the names that occur more than once.
 fn repeated<T: Ord + Copy>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     names.filter(|&name| !seen.insert(name)).collect()
 }
 
-/// Refuses an item that is named more than once.
+/// Fails if `name` appears more than once in the request.
 fn once<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
     if repeated.contains(name) {
         let text = "appears more than once in the request".to_owned();
@@ -72,7 +72,8 @@ fn once<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses what would take their offsets from all groups.
+/// Fails if `topic` is the offsets topic. Deleting it or adding partitions would lose the offsets
+/// of all groups.
 fn spare_offsets(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
     if topic == Some(OFFSETS_TOPIC) {
         let text = format!("{OFFSETS_TOPIC} {reason}");
@@ -92,13 +93,13 @@ pub(crate) async fn create_topics(
     respond(&response, request.version, codes)
 }
 
-/// Has this node's controller create topics.
+/// Creates topics through this node's controller.
 pub(super) async fn create(
     shard: &Shard,
     body: &create_topics::Request,
     deadline: Monotonic,
 ) -> create_topics::Response {
-    // Bad names never reach the controller: its nouns are parsed.
+    // Invalid names are rejected here, because the controller accepts only parsed ones.
     let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_topics::Topic| {
         once(&twice, &topic.name.as_str())?;
@@ -142,7 +143,7 @@ pub(super) async fn create(
 fn new_topic(topic: &create_topics::Topic) -> Result<NewTopic, Failure> {
     let name = parse_name(&topic.name)?;
     let nodes = |ids: &[i32]| ids.iter().map(|&id| NodeId(id)).collect();
-    // Of a config that is given twice, the last counts.
+    // If a config is given twice, the last value wins.
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
         let value = config.value.clone().ok_or_else(|| {
@@ -263,7 +264,7 @@ pub(crate) async fn delete_topics(
     respond(&response, request.version, codes)
 }
 
-/// Returns the topics of a request of any version.
+/// Returns the topics to delete. Older versions of the request list only names.
 fn to_delete(body: delete_topics::Request) -> Vec<delete_topics::Topic> {
     if body.topic_names.is_empty() {
         return body.topics;
@@ -275,7 +276,7 @@ fn to_delete(body: delete_topics::Request) -> Vec<delete_topics::Topic> {
     body.topic_names.into_iter().map(named).collect()
 }
 
-/// By what a topic is named in a request.
+/// Returns the name and ID by which the request identifies a topic.
 fn key(topic: &delete_topics::Topic) -> (Option<&str>, TopicId) {
     (topic.name.as_deref(), topic.topic_id)
 }
@@ -285,7 +286,7 @@ fn reference(topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
     match (&topic.name, topic.topic_id) {
         (None, TopicId::ZERO) => refuse("the topic has neither a name nor an ID"),
         (None, id) => Ok(TopicReference::Id(id)),
-        // A name that no topic can have is a topic that nobody has.
+        // An invalid name is reported as an unknown topic.
         (Some(name), TopicId::ZERO) => name
             .parse()
             .map(TopicReference::Name)
@@ -294,7 +295,7 @@ fn reference(topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
     }
 }
 
-/// Adds partitions to topics.
+/// Handles CreatePartitions.
 pub(crate) async fn create_partitions(
     context: &RequestContext<'_>,
     request: &Request,

@@ -1,10 +1,9 @@
-//! Addresses as people write them: `host:port`, or with Kafka's name for a connection in the clear,
-//! `PLAINTEXT://host:port`.
+//! Parses addresses of the form `host:port` or, as in Kafka, `PLAINTEXT://host:port`.
 
 use std::fmt;
 use std::net::IpAddr;
 
-/// A host and a port; the host is a name, an IPv4 address, or an IPv6 address in brackets.
+/// A host and a port. The host is a name, an IPv4 address, or an IPv6 address in brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     host: String,
@@ -13,31 +12,28 @@ pub struct Address {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressUse {
-    /// Listening: on any address of the machine, if it says so, and on any free port, if that is 0.
+    /// An address to bind. It may be a wildcard address, and port 0 selects a free port.
     Listen,
-    /// Telling clients where to connect to.
+    /// An address that clients or other nodes connect to.
     Tell,
 }
 
-/// Why a text is no address for its use.
+/// An error from [`Address::parse`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddress {
-    /// It has another form.
+    /// The text is not `host:port`.
     #[error("expected an address: host:port")]
     Form,
-    /// A port alone.
+    /// The text has a port but no host.
     #[error(
         "the host is missing; use host:{port}, or 0.0.0.0:{port} to listen on all addresses of this \
          machine"
     )]
     PortAlone { port: u16 },
-    /// A connection that is not in the clear.
+    /// The protocol is not `PLAINTEXT`.
     #[error("{protocol} is not supported; use host:port, for connections without TLS and SASL")]
-    Protocol {
-        /// Its name.
-        protocol: String,
-    },
-    /// Any address, where clients are to connect.
+    Protocol { protocol: String },
+    /// A wildcard address cannot be advertised.
     #[error(
         "clients cannot connect to this address; use the name or address at which they reach this \
          node, as host:port"
@@ -45,11 +41,11 @@ pub enum InvalidAddress {
     Any,
 }
 
-/// What Kafka calls a connection in the clear.
+/// Kafka's name for a connection without TLS or SASL.
 pub(super) const PLAINTEXT: &str = "PLAINTEXT";
 
 impl Address {
-    /// Reads an address for a use.
+    /// Parses an address and checks that it is valid for `purpose`.
     pub fn parse(text: &str, purpose: AddressUse) -> Result<Self, InvalidAddress> {
         let text = text.trim();
         let address = match text.split_once("://") {
@@ -76,23 +72,24 @@ impl Address {
         }
     }
 
-    /// Returns the host, an IPv6 address without its brackets.
+    /// Returns the host. An IPv6 address is returned without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Returns the port; 0 asks for any that is free.
+    /// Returns the port. Port 0 selects a free port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Returns whether it stands for every address of the machine.
+    /// Returns whether the host is a wildcard address, such as `0.0.0.0`.
     pub(super) fn is_any(&self) -> bool {
         is_any(&self.host)
     }
 }
 
-/// Takes the brackets off an IPv6 address, which must have them, and only it.
+/// Validates a host and strips its brackets. IPv6 addresses must have brackets, and other hosts
+/// must not.
 fn bare(host: &str) -> Option<&str> {
     let strange = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']' | '/');
     let bracketed = host
@@ -106,7 +103,7 @@ fn bare(host: &str) -> Option<&str> {
 fn is_any(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(address) => address.to_canonical().is_unspecified(),
-        // The system's resolver takes `0` and `0.0` for `0.0.0.0`.
+        // The system resolver treats `0` and `0.0` as `0.0.0.0`.
         Err(_) => host.bytes().all(|it| matches!(it, b'0' | b'.')),
     }
 }

@@ -1,11 +1,12 @@
-//! What to write instead of a key that there is not: Kafka's keys, keys of topics, other units.
+//! Suggests replacements for unknown keys, such as Kafka's keys, topic configs, and keys in another
+//! unit.
 
 use super::kafka_names::{self, Fact, NO_ENCRYPTION};
 use super::key::{Key, nearest};
 use super::kind::{Kind, Unit};
 use super::{node, topic_keys};
 
-/// Words at the end of a key that say its unit, and the unit as a value has it.
+/// Unit suffixes of key names, each with the matching suffix for a value.
 const UNITS: &[(&str, &str)] = &[
     ("ms", "ms"),
     ("seconds", "s"),
@@ -22,7 +23,7 @@ const UNITS: &[(&str, &str)] = &[
     ("gib", "GiB"),
 ];
 
-/// Beginnings of Kafka's keys that have no equivalent, and why.
+/// Prefixes of Kafka keys that have no equivalent, each with the reason.
 const WITHOUT: &[(&str, &str)] = &[
     ("zookeeper.", "there is no ZooKeeper"),
     ("controller.", "each node is a broker and a controller"),
@@ -87,7 +88,7 @@ const WITHOUT: &[(&str, &str)] = &[
     ("share.coordinator.", "there are no share groups"),
 ];
 
-/// Says what to write instead of `name`, set to `typed`; `None`: nothing is known of it.
+/// Suggests what to write instead of `name = typed`. Returns `None` if the name is not recognized.
 pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
     if let Some(row) = kafka_names::find(name) {
         return match row.fact {
@@ -104,7 +105,8 @@ pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
     no_effect(name).map(|why| format!("remove it: {why}"))
 }
 
-/// Says why one of Kafka's keys changes nothing here; `None`: nothing is known of it, or it has an equivalent.
+/// Explains why a Kafka key has no effect. Returns `None` if the key has an equivalent or is not
+/// recognized.
 pub(super) fn no_effect(name: &str) -> Option<String> {
     let of_kafka = || match kafka_names::find(name)?.fact {
         Fact::Shards => Some("each core runs one thread for everything; `cores` sets their number"),
@@ -127,7 +129,8 @@ pub(super) fn no_effect(name: &str) -> Option<String> {
     Some(format!("{}{rest}", first.to_lowercase()))
 }
 
-/// Returns a number with its unit. A negative one says the same in every unit.
+/// Appends a unit to a number. Negative numbers are left alone, because they mean the same in every
+/// unit.
 pub(super) fn with_unit(typed: &str, unit: &str) -> String {
     let number = typed.trim().parse::<f64>();
     let unit = if number.is_ok_and(|it| it >= 0.0) {
@@ -138,13 +141,13 @@ pub(super) fn with_unit(typed: &str, unit: &str) -> String {
     format!("{typed}{unit}")
 }
 
-/// Returns the place of a unit among all: smaller ones come first.
+/// Returns a sort key that orders smaller units first.
 pub(super) fn rank(unit: &str) -> usize {
     let known = UNITS.iter().position(|&(_, it)| it == unit);
     known.unwrap_or(UNITS.len())
 }
 
-/// Says how to set a key to what was typed, if the key takes it.
+/// Suggests setting `key`, and includes the value if it is valid for that key.
 fn set(key: &'static str, typed: &str) -> String {
     let row = node::find(key).expect("the table names keys");
     let Ok(value) = row.read(typed) else {
@@ -156,7 +159,7 @@ fn set(key: &'static str, typed: &str) -> String {
     }
 }
 
-/// Returns the unit that a word names, perhaps in the singular.
+/// Returns the unit for a word in its singular or plural form.
 fn unit_of(word: &str) -> Option<&'static str> {
     let is_it =
         |known: &str| known == word || known.len() > 2 && known.strip_suffix('s') == Some(word);
@@ -164,7 +167,8 @@ fn unit_of(word: &str) -> Option<&'static str> {
     found.map(|&(_, unit)| unit)
 }
 
-/// Finds the key that says the same in another unit, and the unit that `name` has.
+/// Finds the key that differs from `name` only in its unit. Returns that key and the unit of
+/// `name`.
 pub(super) fn in_another_unit(name: &str) -> Option<(&'static Key, &'static str)> {
     let (stem, word) = name.rsplit_once('.')?;
     let unit = unit_of(word)?;
@@ -176,7 +180,7 @@ pub(super) fn in_another_unit(name: &str) -> Option<(&'static Key, &'static str)
     node::keys().find(is_the_same).map(|key| (key, unit))
 }
 
-/// Returns whether a key counts what a unit does: bytes, or time.
+/// Returns whether a key and a unit measure the same quantity, size or time.
 fn measures(key: &Key, unit: &str) -> bool {
     let is_size = unit.ends_with('B');
     match key.unit {
@@ -186,7 +190,7 @@ fn measures(key: &Key, unit: &str) -> bool {
     }
 }
 
-/// Returns the key that is spelt most like `name`, unless the two end in different units.
+/// Returns the key with the closest spelling to `name`, ignoring keys that end in a different unit.
 pub(super) fn nearest_key(name: &str) -> Option<&'static str> {
     let last = |name: &str| {
         name.rsplit('.')

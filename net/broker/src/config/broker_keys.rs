@@ -1,9 +1,8 @@
-//! Configs of brokers that are no default of a topic's: they change at runtime alone.
+//! Broker configs that can only be set at runtime and are not topic defaults: draining, quorum
+//! membership and replication throttles.
 //!
-//! How fast replicas are copied, as Kafka's tools limit it: a rate for each broker, and for each topic the replicas
-//! that it applies to.
-//!
-//! *Source*: KIP-73.
+//! As in Kafka (KIP-73), a throttle consists of a rate for each broker and a list of throttled
+//! replicas for each topic.
 
 use controller::Image;
 use controller::image::{DRAINED, VOTE};
@@ -35,22 +34,20 @@ const VOTE_KEY: TopicKey = TopicKey {
     },
 };
 
-/// The rows, in the order in which people read them.
+/// Returns all of these configs, in documentation order.
 pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
     THROTTLE_KEYS.iter().chain([&DRAINED_KEY, &VOTE_KEY])
 }
 
-/// Finds one of them.
 pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
     rows().find(|row| row.name == name)
 }
 
-/// The topic's config that lists replicas whose leader gives records no faster than the broker's rate.
+/// The topic config that lists the replicas to which the leader's throttle applies.
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 
-/// The configs of brokers.
 const THROTTLE_KEYS: &[TopicKey] = &[
     rate(
         LEADER_RATE,
@@ -78,8 +75,8 @@ const fn rate(name: &'static str, doc: &'static str) -> TopicKey {
     TopicKey { name, key }
 }
 
-/// Returns how many bytes per second a leader may read for followers of a partition that are not in sync; `None`: as
-/// many as it can.
+/// Returns the rate, in bytes per second, at which a leader may read a partition for followers
+/// outside the ISR. Returns `None` if the partition is not throttled.
 pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
     let listed = image.topic(id.topic)?.configs.get(LEADER_REPLICAS)?;
     if !lists(listed, id.partition.get(), leader) {
@@ -91,7 +88,7 @@ pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> 
     rate.parse().ok()
 }
 
-/// Returns whether a list of replicas has one: `partition:broker`, or `*` for all.
+/// Returns whether a list of `partition:broker` pairs contains a replica. `*` matches all replicas.
 fn lists(replicas: &str, partition: i32, node: NodeId) -> bool {
     let wanted = format!("{partition}:{node}");
     replicas == "*" || replicas.split(',').any(|replica| replica.trim() == wanted)

@@ -1,4 +1,4 @@
-//! Rows of an answer to DescribeConfigs.
+//! Builds the entries of a DescribeConfigs response.
 
 use std::collections::BTreeMap;
 
@@ -13,35 +13,32 @@ use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
 use super::topic_keys::{self, TOPIC_KEYS};
 
-/// One config of a resource. No value of ours is secret, so none is marked sensitive.
+/// One config of a resource. No config holds a secret, so none is marked as sensitive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigEntry {
     pub(crate) name: &'static str,
-    /// The value in force; `None`: it has none.
+    /// The effective value, if there is one.
     pub(crate) value: Option<String>,
-    /// Where that value comes from.
+    /// The source of the effective value.
     pub(crate) source: ConfigSource,
-    /// The value's type.
     pub(crate) kind: ConfigType,
-    /// Whether it changes only at a restart.
+    /// Whether changing the config requires a restart.
     pub(crate) read_only: bool,
-    /// All values it has or would have, the one in force first.
+    /// The value from each source, in order of precedence.
     pub(crate) synonyms: Vec<ConfigSynonym>,
-    /// What it does.
     pub(crate) documentation: &'static str,
 }
 
-/// A value of a config, and who set it.
+/// The value of a config in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigSynonym {
-    /// The name under which it is set there.
+    /// The name of the config in that source.
     pub(crate) name: &'static str,
     pub(crate) value: String,
-    /// Where it comes from.
     pub(crate) source: ConfigSource,
 }
 
-/// Describes every config of a topic for which some are `set`.
+/// Describes every config of a topic whose overrides are `set`.
 pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
         let mut entry = live(row.name, &row.key, &layers(row, Some(set), node, image));
@@ -54,8 +51,7 @@ pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) ->
     topic_keys::rows().map(describe).collect()
 }
 
-/// Describes every config of this node that runs so many shards, then what Kafka's tools ask for under
-/// other names.
+/// Describes every config of this node, followed by the Kafka names that tools look for.
 pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| match topic_keys::find_by_key(key.name) {
         Some(row) => live(key.name, key, &layers(row, None, node, image)),
@@ -68,7 +64,7 @@ pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> 
     own.chain(at_runtime).chain(kafkas).collect()
 }
 
-/// Describes the loggers of this node: there is one level for all of them.
+/// Describes the loggers of this node, which all share one level.
 pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
     vec![ConfigEntry {
         name: "root",
@@ -81,7 +77,7 @@ pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
     }]
 }
 
-/// Describes what is set for all brokers together: only that, as Kafka does.
+/// Describes the cluster-wide defaults. As in Kafka, only configs that have been set are listed.
 pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let set: &BTreeMap<String, String> = image.all_brokers_configs();
     let describe = |row: &'static TopicKey| {
@@ -120,7 +116,7 @@ fn live(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
     }
 }
 
-/// Describes a config under Kafka's name.
+/// Describes a config under its Kafka name.
 fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
     let entry = |name| fixed(node::find(name).expect("the table names keys"), node);
     let described = match row.fact {
@@ -130,7 +126,8 @@ fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
             ..entry("cores")
         },
         Fact::Listener(key) => {
-            // Clients are told the address that they dialled: the one to listen on, if it is one.
+            // If `advertised` is not set, clients get the address that they connected to. That is
+            // the listen address, unless it is a wildcard.
             let is_any = node.listen.iter().any(|it| it.address.is_any());
             let is_dialled = entry(key).value.is_none() && !is_any;
             let mut entry = entry(if is_dialled { "listen" } else { key });
@@ -157,7 +154,7 @@ fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
     }
 }
 
-/// Describes what nobody sets.
+/// Describes a config whose value cannot be set.
 fn computed(
     name: &'static str,
     kind: ConfigType,

@@ -1,11 +1,9 @@
-//! The table of keys as text, for `riverrun config explain`.
+//! Formats the descriptions of keys for `riverrun config explain`.
 
 use super::key::{Key, UnknownKey, nearest};
 use super::{advice, broker_keys, node, topic_keys};
 
-/// Explains one key of the node, or one topic config.
-///
-/// *Errors*: there is none of this name.
+/// Explains a node key, topic config or broker config. Fails if the name is unknown.
 pub fn explain(name: &str) -> Result<String, UnknownKey> {
     if let Some(key) = node::find(name) {
         return Ok(explain_key(key));
@@ -34,7 +32,7 @@ pub fn explain(name: &str) -> Result<String, UnknownKey> {
     Err(UnknownKey { name, nearest })
 }
 
-/// Explains every key of the node.
+/// Explains every node key.
 pub fn explain_all() -> String {
     let texts: Vec<String> = node::keys().map(explain_key).collect();
     texts.join("\n")

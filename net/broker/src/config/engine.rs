@@ -1,4 +1,4 @@
-//! What the storage engine is told of the configuration.
+//! Derives the storage engine's options from the configuration.
 
 use storage::{CompactionLimits, LogConfig, StoreOptions};
 use types::ByteCount;
@@ -6,11 +6,11 @@ use types::ByteCount;
 use super::node::NodeConfig;
 use super::topic::TopicConfig;
 
-/// The journal is a ring of at least so many files.
+/// The minimum number of files in the journal's ring.
 const JOURNAL_FILES_MIN: u64 = 4;
 
 impl TopicConfig {
-    /// Returns the settings of the logs of this topic.
+    /// Returns the settings for this topic's logs.
     pub(crate) fn log(&self) -> LogConfig {
         LogConfig {
             segment_size_max: self.segment_size_max(),
@@ -27,8 +27,8 @@ impl TopicConfig {
 }
 
 impl NodeConfig {
-    /// Returns the bounds of each store: a shard has one in every data directory, and what they may
-    /// take together of memory and descriptors is the shard's.
+    /// Returns the options for each store. A shard has one store per data directory, and divides
+    /// its memory and file descriptors among them.
     pub(crate) fn store_options(&self) -> StoreOptions {
         let journal_file_size_max = ByteCount(self.journal_size_max.0 / JOURNAL_FILES_MIN);
         let stores = self.data_dirs.len();
@@ -50,7 +50,7 @@ impl NodeConfig {
 }
 
 impl NodeConfig {
-    /// Returns what compaction may take of one of so many shards, each of which compacts one log at a time.
+    /// Returns one shard's share of the compaction limits. Each shard compacts one log at a time.
     pub(crate) fn compaction_limits(&self, shards: u16) -> CompactionLimits {
         let shards = u64::from(shards.max(1));
         let per_second = self.compaction_bytes_per_second;

@@ -1,7 +1,8 @@
-//! Reading keys: a TOML file, or `key=value` from the command line. Every error says where it is.
+//! Reads keys from a TOML file and from `key=value` settings. Errors include their location.
 //!
-//! What people type from habit is taken where it has one meaning: names in any case and with `_` or `-`,
-//! values without quotes, numbers in quotes. Then every value goes through [`Key::read`].
+//! The parser is lenient where the meaning is unambiguous: names may be in any case and use `_` or
+//! `-`, strings may be unquoted, and numbers may be quoted. [`Key::read`] then validates each
+//! value.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,14 +16,14 @@ use super::key::{Key, UnknownKey};
 use super::kind::{InvalidValue, Kind, Unit};
 use super::node::{self, NodeConfig};
 
-/// Where a key was set.
+/// The location at which a key was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// On this line of the file, counted from 1.
+    /// A line of the file, counted from 1.
     Line(usize),
-    /// In a variable of the environment.
+    /// An environment variable.
     Environment,
-    /// On the command line.
+    /// A `--set` argument.
     Setting,
 }
 
@@ -36,57 +37,54 @@ impl fmt::Display for Location {
     }
 }
 
-/// Why a configuration is refused.
+/// An error in the configuration.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum NodeConfigError {
-    /// The file is no text.
+    /// The file's encoding is invalid or unsupported.
     #[error(transparent)]
     NotText(#[from] NotText),
-    /// The file is not TOML.
+    /// The file is not valid TOML.
     #[error("line {line}: {}", .error.message())]
     Syntax {
-        /// Where, counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// What the parser found. Shown above, so that it is not a source.
+        /// The parser's error. It is part of the message, so it is not also exposed as the source.
         error: Box<toml::de::Error>,
     },
-    /// No such key.
+    /// The key is unknown.
     #[error("{place}: {unknown}")]
     Unknown {
         place: Location,
-        /// What was meant, perhaps.
         unknown: UnknownKey,
     },
-    /// A key that is not ours, of which we know what stands for it.
+    /// The key is unknown, but there is a known replacement or a reason to remove it.
     #[error("{place}: riverrun has no key {name}; {advice}")]
     Foreign {
         place: Location,
-        /// The key.
         name: String,
-        /// What to write instead.
+        /// The suggested fix.
         advice: String,
     },
-    /// A file that sets one key in two places.
+    /// The file sets the same key twice.
     #[error("{place}: {key} is already set on {first}")]
     Twice {
         place: Location,
         key: &'static str,
-        /// Where it was set first.
+        /// The location of the first occurrence.
         first: Location,
     },
-    /// A value that the key cannot have.
+    /// The value is invalid for the key.
     #[error("{place}: {key} = {typed}: {refusal}{}", way_out(*.unit, .refusal))]
     Refused {
         place: Location,
         key: &'static str,
         /// The value as it was typed.
         typed: String,
-        /// Why.
         refusal: InvalidValue,
-        /// What the key counts.
+        /// The key's unit, used to suggest a valid format.
         unit: Unit,
     },
-    /// A list where one value is wanted, or one inside a list.
+    /// A list was given for a single-valued key, or a list is nested in another.
     #[error("{place}: {key} takes {}", if *.is_list { "a list of values" } else { "one value, not a list" })]
     Nested {
         place: Location,
@@ -94,7 +92,7 @@ pub enum NodeConfigError {
         /// Whether the key takes a list.
         is_list: bool,
     },
-    /// Something that protects data, and that there is not.
+    /// The file requires a security feature that is not supported.
     #[error("{place}: {name} = {typed}: {why}")]
     Unprotected {
         place: Location,
@@ -102,19 +100,19 @@ pub enum NodeConfigError {
         typed: String,
         why: String,
     },
-    /// An address to tell that no listener has.
+    /// An advertised address refers to a listener that does not exist.
     #[error("advertised = {name}://...: listen has no listener called {name}; it has {known}")]
     NoListener {
         name: String,
-        /// The listeners that there are.
+        /// The names of the configured listeners.
         known: String,
     },
-    /// A setting that is not `key=value`.
+    /// A setting is not of the form `key=value`.
     #[error("--set expects key=value, found {text:?}")]
     NotKeyValue { text: String },
 }
 
-/// Says how a number may be written.
+/// Returns a hint about the accepted formats if a number could not be parsed.
 fn way_out(unit: Unit, refusal: &InvalidValue) -> &'static str {
     match (refusal, unit) {
         (InvalidValue::Config(ConfigRefusal::NotANumber { .. }), Unit::Bytes) => {
@@ -130,26 +128,26 @@ fn way_out(unit: Unit, refusal: &InvalidValue) -> &'static str {
     }
 }
 
-/// What somebody set, as Kafka's text, by key.
+/// The explicitly set values, by key, in Kafka's text format.
 pub(super) type Given = BTreeMap<&'static str, String>;
 
 impl NodeConfig {
-    /// Reads the bytes of a configuration file, as [`NodeConfig::parse`] its text.
+    /// Decodes a configuration file and parses it with [`NodeConfig::parse`].
     pub fn read<S: AsRef<str>>(file: &[u8], settings: &[S]) -> Result<Self, NodeConfigError> {
         Self::parse(&decode(file)?, settings)
     }
 
-    /// Reads a configuration file, and lets `key=value` settings override it, later ones earlier
-    /// ones.
+    /// Parses a configuration file and applies `key=value` settings on top. Later settings override
+    /// earlier ones.
     ///
-    /// *Errors*: the first one in the file, else the first one of the settings.
+    /// Returns the first error in the file or, if there is none, the first error in the settings.
     pub fn parse<S: AsRef<str>>(toml: &str, settings: &[S]) -> Result<Self, NodeConfigError> {
         let mut given = read(toml)?;
         self::settings(&mut given, settings)?;
         Self::from_checked(given)
     }
 
-    /// Makes a configuration of values that are right each by itself.
+    /// Builds a configuration from individually valid values, and checks that they are consistent.
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
         let config = Self::from_given(given);
         let is_known = |name: &str| config.listen.iter().any(|it| it.name == name);
@@ -164,7 +162,7 @@ impl NodeConfig {
     }
 }
 
-/// Adds `key=value` settings, which override what is there.
+/// Applies `key=value` settings, overriding existing values.
 pub(super) fn settings<S: AsRef<str>>(
     given: &mut Given,
     settings: &[S],
@@ -176,7 +174,7 @@ pub(super) fn settings<S: AsRef<str>>(
     Ok(())
 }
 
-/// Reads a file.
+/// Parses a TOML file.
 pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     let toml = with_quotes(toml)?;
     let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, error))?;
@@ -194,7 +192,7 @@ pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     Ok(given)
 }
 
-/// Reads `key=value` of the command line.
+/// Parses one `key=value` setting from the command line.
 fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError> {
     let Some((name, text)) = setting.split_once('=') else {
         let text = setting.to_owned();
@@ -206,16 +204,16 @@ fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError
     Ok((key.name, check(Location::Setting, key, text)?))
 }
 
-/// Takes off the quotes that a value needs in the file, and not behind `--set`.
+/// Strips surrounding quotes, which TOML needs but `--set` does not.
 pub(super) fn unquoted(text: &str) -> &str {
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or_else(|| inside('\'')).unwrap_or(text)
 }
 
-/// Puts quotes around the values of a file that lack them, one at each error of the parser.
+/// Adds the missing quotes to a file's values, fixing one parse error at a time.
 fn with_quotes(toml: &str) -> Result<Cow<'_, str>, NodeConfigError> {
     let mut toml = Cow::Borrowed(toml);
-    // A file with more such lines than keys sets one twice.
+    // The loop is bounded: a file with more unquoted values than there are keys is invalid anyway.
     for _ in node::keys() {
         let Err(error) = DeTable::parse(&toml) else {
             break;
@@ -236,7 +234,7 @@ fn syntax(toml: &str, error: toml::de::Error) -> NodeConfigError {
     }
 }
 
-/// Returns a name as the tables have it.
+/// Converts a key name to lower case, with dots as separators.
 pub(super) fn folded(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
@@ -270,14 +268,14 @@ pub(super) fn check(place: Location, key: &Key, typed: &str) -> Result<String, N
     })
 }
 
-/// A value that is no table, with the dotted name that leads to it.
+/// A TOML value other than a table, with its full dotted name.
 struct Leaf<'a> {
     name: String,
     position: usize,
     value: &'a DeValue<'a>,
 }
 
-/// Lists what a document sets, in the order of the file.
+/// Returns the values of a document in file order.
 fn leaves<'a>(document: &'a DeTable<'a>) -> Vec<Leaf<'a>> {
     let mut leaves = Vec::new();
     let mut tables = vec![(String::new(), document)];
@@ -298,7 +296,7 @@ fn leaves<'a>(document: &'a DeTable<'a>) -> Vec<Leaf<'a>> {
     leaves
 }
 
-/// Returns a TOML value as the text that `--set` would have.
+/// Converts a TOML value to the text that `--set` would take.
 fn text<'a>(
     place: Location,
     key: &'static Key,
@@ -311,7 +309,7 @@ fn text<'a>(
     let one = match value {
         DeValue::Array(items) if is_list => {
             let items = items.iter().map(|item| scalar(item.get_ref()));
-            // A comma inside an item would make two of it.
+            // A comma inside an item would split it in two.
             let items = items.map(|item| item.filter(|item| !item.contains(',')));
             let items: Option<Vec<_>> = items.collect();
             items.map(|items| items.join(",").into())
@@ -326,7 +324,7 @@ fn text<'a>(
     })
 }
 
-/// Returns the text of a TOML value that is no array and no table.
+/// Returns a TOML value as text, or `None` for an array or table.
 fn scalar<'a>(value: &'a DeValue<'_>) -> Option<Cow<'a, str>> {
     match value {
         DeValue::String(text) => Some(text.as_ref().into()),
@@ -341,20 +339,20 @@ fn scalar<'a>(value: &'a DeValue<'_>) -> Option<Cow<'a, str>> {
     }
 }
 
-/// Returns the line of a byte position, counted from 1.
+/// Returns the line number of a byte position, counted from 1.
 fn line(text: &str, position: usize) -> usize {
     let before = text.as_bytes().iter().take(position);
     1 + before.filter(|&&byte| byte == b'\n').count()
 }
 
-/// Puts quotes around the value on the line of a position, if it is text without any; `None`: it is
-/// something else.
+/// Quotes the value on the line that contains `position`. Returns `None` if that line has no bare
+/// value.
 fn quoted(toml: &str, position: usize) -> Option<String> {
     let before = toml.get(..position)?;
     let start = before.rfind('\n').map_or(0, |newline| newline + 1);
     let line = toml.get(start..)?.lines().next()?;
     let (key, rest) = line.split_once('=')?;
-    // A comment follows a blank: an address may hold a `#`.
+    // A comment must follow a space, because an address may contain `#`.
     let value = rest.split(" #").next().unwrap_or(rest).trim();
     if value.is_empty() || key.contains('#') || !value.chars().all(is_bare) {
         return None;
@@ -364,30 +362,30 @@ fn quoted(toml: &str, position: usize) -> Option<String> {
     Some(format!("{before}{key}= '{value}'{behind}"))
 }
 
-/// Whether a letter may stand in a value without quotes. Quotes of any kind may not, nor what opens a
-/// list, a table or an escape.
+/// Returns whether a character is allowed in an unquoted value. Quotes and the characters that
+/// start a list, a table or an escape are not.
 fn is_bare(letter: char) -> bool {
     letter.is_alphanumeric() || " ./:_-+*,;@%$~#()&=".contains(letter)
 }
 
-/// Why a file is no text that we read.
+/// An error in the encoding of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// Some bytes are not UTF-8.
+    /// The file contains invalid UTF-8.
     #[error("line {line} is not UTF-8: save the file as UTF-8")]
     NotUtf8 {
-        /// Where the first ones are, counted from 1.
+        /// The line of the first invalid byte, counted from 1.
         line: usize,
     },
-    /// It begins as UTF-16 and goes on as something else.
+    /// The file has a UTF-16 byte-order mark but is not valid UTF-16.
     #[error("the file is broken UTF-16: save it as UTF-8")]
     BrokenUtf16,
-    /// Every other byte is zero, or three of four.
+    /// The file contains NUL characters, as UTF-32 or UTF-16 without a byte-order mark does.
     #[error("the file looks like UTF-16 or UTF-32: save it as UTF-8")]
     Wide,
 }
 
-/// Returns the text of a file without its byte-order mark.
+/// Decodes a file as UTF-8 or UTF-16, and strips its byte-order mark.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, []) = bytes.as_chunks::<2>() else {
@@ -419,11 +417,11 @@ fn utf8(bytes: &[u8]) -> Result<String, NotText> {
     }
 }
 
-/// Something that was said and has no effect.
+/// A setting that was accepted but has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ignored {
     pub place: Location,
-    /// What somebody wanted to set.
+    /// The name of the property or environment variable.
     pub name: String,
     pub why: String,
 }

@@ -1,30 +1,28 @@
-//! Kafka's names for what has another name here, or a fixed value: tools ask a broker for them, and people
-//! write them into the file from habit.
+//! Kafka broker configs that have a different name or a fixed value here. Tools request them with
+//! DescribeConfigs, and users put them in configuration files out of habit.
 
 use super::address::PLAINTEXT;
 use super::key::ConfigType;
 
-/// A config of a Kafka broker.
+/// A Kafka broker config.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KafkaName {
-    /// Kafka's name.
     pub(super) name: &'static str,
-    /// What stands for it here.
     pub(super) fact: Fact,
 }
 
-/// What stands for a config of Kafka's.
+/// The source of the value that is reported for a Kafka config.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
     /// The value of this key.
     Key(&'static str),
-    /// The addresses in this key, as Kafka writes listeners.
+    /// The addresses in this key, in Kafka's listener format.
     Listener(&'static str),
-    /// What is spoken on each listener.
+    /// The security protocol of each listener.
     Protocols,
-    /// How many shards run.
+    /// The number of shards.
     Shards,
-    /// Always the same.
+    /// A constant.
     Fixed {
         kind: ConfigType,
         value: &'static str,
@@ -32,20 +30,20 @@ pub(super) enum Fact {
     },
 }
 
-/// Why every listener speaks the same.
+/// The reason why every listener uses `PLAINTEXT`.
 pub(super) const NO_ENCRYPTION: &str = "There is no TLS or SASL yet.";
 
-/// Finds a config of Kafka's by its name.
 pub(super) fn find(name: &str) -> Option<&'static KafkaName> {
     KAFKA_NAMES.iter().find(|row| row.name == name)
 }
 
-/// Returns whether a config of a broker says again under Kafka's name what another one says.
+/// Returns whether `name` is a Kafka broker config that is only reported for compatibility, and is
+/// not a riverrun key.
 pub fn is_kafkas_name(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// Returns addresses as Kafka writes listeners: each with its name.
+/// Formats addresses as Kafka listeners, each prefixed with its name.
 pub(super) fn listeners(addresses: &str) -> String {
     let named = |address: &str| {
         if address.contains("://") {
@@ -61,10 +59,10 @@ pub(super) fn listeners(addresses: &str) -> String {
         .join(",")
 }
 
-/// What tools ask a broker for: kafka-configs, Connect, MirrorMaker 2, Debezium, Cruise Control and the
-/// consoles. Of the rest of Kafka's configs nothing here would be true.
+/// The broker configs that kafka-configs, Connect, MirrorMaker 2, Debezium, Cruise Control and web
+/// consoles request. Kafka's other configs have no meaningful value here.
 ///
-/// *Source*: names and types as a Kafka 4.3 broker describes them.
+/// Names and types match those that a Kafka 4.3 broker reports.
 pub(super) const KAFKA_NAMES: &[KafkaName] = &[
     row("broker.id", Fact::Key("node.id")),
     row("broker.rack", Fact::Key("rack")),

@@ -1,8 +1,8 @@
-//! Configs of topics that Kafka has and for which no node has a default. Most change nothing here: tools and
-//! applications set them and read them back, so they are checked, kept and told as Kafka does it, and each says why
-//! it has no effect.
+//! Kafka topic configs that have no node-level default. Most have no effect, and their descriptions
+//! explain why. Tools and applications set them and read them back, so they are validated, stored
+//! and reported as in Kafka.
 //!
-//! *Source*: names, types, ranges and defaults as a Kafka 4.3 broker describes them.
+//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports.
 
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
@@ -11,7 +11,7 @@ const ANY_TIME: Kind = Kind::Integer {
     min: 0,
     max: i64::MAX,
 };
-/// `-2` means: as the topic's other retention.
+/// `-2` means that `retention.ms` or `retention.bytes` applies.
 const LOCAL_RETENTION: Kind = Kind::Integer {
     min: -2,
     max: i64::MAX,
@@ -26,7 +26,7 @@ const SYNCS: &str = "No effect: `durability` determines when records are synced,
                      they are acknowledged.";
 const LEVELS: &str = "No effect: the broker recompresses at the default level of the codec.";
 
-/// The rows; the key's name is that of Kafka's default for all topics, which no node has here.
+/// In each row, `key.name` is the name of Kafka's broker-level default, which cannot be set here.
 pub(super) const KEPT_KEYS: &[TopicKey] = &[
     kept(
         ["flush.messages", "log.flush.interval.messages"],
@@ -157,12 +157,12 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
     ),
 ];
 
-/// Returns whether a config belongs to topics alone: a Kafka broker names no source of its default.
+/// Returns whether Kafka reports no broker-level synonym for a topic config.
 pub(super) fn is_of_topics_alone(name: &str) -> bool {
     name.starts_with("remote.") || name.ends_with(".throttled.replicas") || name == "flush.ms"
 }
 
-/// Makes a row of the config's name and its default's name.
+/// Builds a row from the names of a topic config and of its broker-level default.
 const fn kept(
     [name, default_name]: [&'static str; 2],
     kind: Kind,

@@ -1,29 +1,27 @@
-//! A row of the table of keys, and finding the row that somebody meant.
+//! The definition of a configuration key, and suggestions for misspelled names.
 
 use super::kind::{InvalidValue, Kind, Unit, Value};
 
 /// One configuration key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Key {
-    /// Its name, words joined by dots.
+    /// The name, with words separated by dots.
     pub(super) name: &'static str,
-    /// What values it takes.
+    /// The type and range of the value.
     pub(super) kind: Kind,
-    /// What its number counts.
     pub(super) unit: Unit,
-    /// Its value if nobody sets it; `None`: it has no value then.
+    /// The default value, or `None` if the key is unset by default.
     pub(super) default: Option<&'static str>,
-    /// What it does, in sentences.
+    /// The description in `config explain`, DescribeConfigs and docs/config.md.
     pub(super) doc: &'static str,
 }
 
-/// No key has this name.
+/// The error for a name that matches no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown configuration key {name:?}{}", did_you_mean(*.nearest))]
 pub struct UnknownKey {
-    /// What was asked for.
     pub name: String,
-    /// The key that is spelt most alike, if one is close.
+    /// The key with the closest spelling, if any is close.
     pub(super) nearest: Option<&'static str>,
 }
 
@@ -32,26 +30,27 @@ fn did_you_mean(nearest: Option<&str>) -> String {
 }
 
 impl Key {
-    /// Checks a value for this key, written as Kafka has it.
+    /// Parses and validates a value in Kafka's text format.
     pub(super) fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         self.kind.parse(text)
     }
 
-    /// Returns the checked default.
+    /// Returns the parsed default.
     ///
-    /// *Panics*: if the table's default is not one of its own kind, which a test rules out.
+    /// Panics if the default is invalid for the key, which a test rules out.
     pub(super) fn default_value(&self) -> Option<Value> {
         let value = |text| self.parse(text).expect("a default is of its key's kind");
         self.default.map(value)
     }
 }
 
-/// Returns the name that is spelt most like `wanted`: at most a third of it differs.
+/// Returns the name with the closest spelling to `wanted`, if at most a third of it (or two
+/// characters) differs.
 pub(super) fn nearest(
     wanted: &str,
     names: impl Iterator<Item = &'static str>,
 ) -> Option<&'static str> {
-    /// Longer texts are not names, and comparing costs the product of the lengths.
+    /// No key is this long, and computing the edit distance takes quadratic time.
     const LENGTH_MAX: usize = 64;
     if wanted.len() > LENGTH_MAX {
         return None;
@@ -64,44 +63,38 @@ pub(super) fn nearest(
         .map(|(_, name)| name)
 }
 
-/// The largest value of configs that Kafka keeps in 32 bits.
+/// The maximum value of configs that Kafka stores in 32 bits.
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
-/// A topic config, and the node's key that is its default.
+/// A topic config and the node key that supplies its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TopicKey {
     /// The topic config's name.
     pub(super) name: &'static str,
-    /// The node's key; kind, unit, default and text are the topic config's too.
+    /// The node key. The topic config shares its kind, unit, default and description.
     pub(super) key: Key,
 }
 
-/// The type of a value. Numbered as on the wire.
-///
-/// *Source*: `DescribeConfigsResponse.ConfigType`, KIP-569.
+/// The type of a config, numbered as in Kafka's `DescribeConfigsResponse.ConfigType` (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum ConfigType {
-    /// Not told: that of a level of a logger.
+    /// Used for logger levels.
     Unknown = 0,
-    /// `true` or `false`.
     Boolean = 1,
-    /// Text.
     String = 2,
-    /// A number of 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// A number of 64 bits.
+    /// A 64-bit integer.
     Long = 5,
-    /// A number with a fraction.
     Double = 6,
-    /// Words with commas between them.
+    /// A comma-separated list.
     List = 7,
 }
 
 impl ConfigType {
-    /// Returns the number on the wire.
+    /// Returns the value used on the wire.
     pub(crate) fn code(self) -> i8 {
-        // The enum's representation is the wire's int8.
         self as i8
     }
 

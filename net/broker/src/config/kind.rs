@@ -1,4 +1,4 @@
-//! Kinds of values: a text goes in, a checked value or the reason of its refusal comes out.
+//! The types of config values, and how each is parsed and validated.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,10 +10,10 @@ use super::listeners::{self, InvalidListeners, ListenerAddress};
 use super::paths::{self, InvalidPaths};
 use super::voters::{self, InvalidVoters, Voter};
 
-/// What a number counts.
+/// The unit of a numeric config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Nothing that needs a name.
+    /// A plain count, or a value that is not a number.
     None,
     Bytes,
     Milliseconds,
@@ -21,7 +21,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Returns the unit's name for people; nothing for [`Unit::None`].
+    /// Returns the unit's display name, or `None` for [`Unit::None`].
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self::None => None,
@@ -32,105 +32,80 @@ impl Unit {
     }
 }
 
-/// A kind of value, with its range.
+/// The type of a value, with its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A whole number in `[min, max]`, both included.
-    Integer {
-        /// The least.
-        min: i64,
-        /// The most.
-        max: i64,
-    },
-    /// A whole number in `[min, max]`, or this one.
-    IntegerOr {
-        /// The one outside.
-        other: i64,
-        /// The least.
-        min: i64,
-        /// The most.
-        max: i64,
-    },
+    /// An integer in `min..=max`.
+    Integer { min: i64, max: i64 },
+    /// An integer in `min..=max`, or the special value `other`.
+    IntegerOr { other: i64, min: i64, max: i64 },
     /// A number from 0 to 1.
     Fraction,
     /// `true` or `false`.
     Boolean,
-    /// The switch of something that is not there: `false`.
+    /// A switch for an unsupported feature. Only `false` is accepted.
     Off {
-        /// What is not there.
+        /// The name of the feature.
         missing: &'static str,
     },
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// Any of these words, with commas between them, each kept once; or none.
+    /// A comma-separated list of these words, possibly empty. Duplicates are dropped.
     List(&'static [&'static str]),
-    /// Replicas as `partition:broker`, with commas between them; or `*` for all; or none.
+    /// A comma-separated list of `partition:broker` pairs, possibly empty, or `*` for all replicas.
     Replicas,
-    /// `host:port`, for this use.
+    /// `host:port`.
     Address(AddressUse),
-    /// `host:port`, or `name://host:port` with commas between them, for this use.
+    /// `host:port`, or a comma-separated list of `name://host:port`.
     Listeners(AddressUse),
-    /// Paths with commas between them, at least one, none of them twice.
-    Paths {
-        /// The most.
-        count_max: usize,
-    },
-    /// `id@host:port` with commas between them, at least one, no node twice.
+    /// A non-empty, comma-separated list of distinct paths.
+    Paths { count_max: usize },
+    /// A non-empty, comma-separated list of `id@host:port` with distinct IDs.
     Voters,
-    /// Any text but an empty one.
+    /// Any non-empty string.
     Text,
 }
 
-/// Why a text is no value of a kind.
+/// An error from parsing a config value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidValue {
-    /// As the controller has it too.
+    /// An error that the controller can also return for a dynamic config.
     #[error(transparent)]
     Config(#[from] ConfigRefusal),
     #[error(transparent)]
     Address(#[from] InvalidAddress),
-    /// It is no list of listeners.
     #[error(transparent)]
     Listeners(#[from] InvalidListeners),
-    /// It is no list of paths.
     #[error(transparent)]
     Paths(#[from] InvalidPaths),
-    /// It is no list of voters.
     #[error(transparent)]
     Voters(#[from] InvalidVoters),
 }
 
-/// A checked value.
+/// A parsed and validated value. Lists keep the order in which they were written.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
-    /// Of [`Kind::Integer`] and [`Kind::IntegerOr`].
+    /// A value of [`Kind::Integer`] or [`Kind::IntegerOr`].
     Integer(i64),
-    /// Of [`Kind::Fraction`].
     Fraction(f64),
-    /// Of [`Kind::Boolean`] and [`Kind::Off`].
+    /// A value of [`Kind::Boolean`] or [`Kind::Off`].
     Boolean(bool),
-    /// Of [`Kind::Choice`].
     Choice(&'static str),
-    /// Of [`Kind::List`], in the order given.
     List(Vec<&'static str>),
-    /// Of [`Kind::Address`].
     Address(Address),
-    /// Of [`Kind::Listeners`], in their order.
     Listeners(Vec<ListenerAddress>),
-    /// Of [`Kind::Paths`], in their order.
     Paths(Vec<PathBuf>),
-    /// Of [`Kind::Voters`], in their order.
     Voters(Vec<Voter>),
-    /// Of [`Kind::Text`] and [`Kind::Replicas`].
+    /// A value of [`Kind::Text`] or [`Kind::Replicas`].
     Text(String),
 }
 
-/// Writes the text that is kept of a value, and told: Kafka's, where the kind is Kafka's.
+/// Formats the value as it is stored and reported. Types that Kafka also has use Kafka's format.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Integer(number) => number.fmt(f),
-            // With a decimal point always, as Java has it.
+            // Always print a decimal point, as Java does.
             Self::Fraction(number) => write!(f, "{number:?}"),
             Self::Boolean(value) => value.fmt(f),
             Self::Choice(word) => f.write_str(word),
@@ -153,7 +128,7 @@ fn with_commas(items: &[impl ToString]) -> String {
 }
 
 impl Kind {
-    /// Checks a text as Kafka does, which ignores blanks around it.
+    /// Parses and validates a value. As in Kafka, surrounding white space is ignored.
     pub(crate) fn parse(self, text: &str) -> Result<Value, InvalidValue> {
         let text = text.trim();
         match self {
@@ -202,7 +177,7 @@ impl Kind {
         matches!(self, Self::Integer { max, .. } if max > i64::from(i32::MAX))
     }
 
-    /// Returns what is allowed, for people.
+    /// Describes the valid values, for documentation.
     pub(crate) fn range(self) -> String {
         match self {
             Self::Integer {
@@ -262,7 +237,7 @@ fn replicas(text: &str) -> Result<String, ConfigRefusal> {
         let (partition, broker) = item.split_once(':').unwrap_or_default();
         is_number(partition) && is_number(broker)
     };
-    // Kafka's reader drops what is empty at the end.
+    // Kafka's parser drops trailing empty items.
     let text = text.trim_end_matches([',', ' ']);
     let items: Vec<&str> = text.split(',').map(str::trim).collect();
     if text.is_empty() || text == "*" || items.iter().all(is_replica) {

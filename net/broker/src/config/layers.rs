@@ -1,4 +1,5 @@
-//! Who set a topic's config: the topic, this broker, all brokers, the file, or nobody.
+//! The precedence of config sources: the topic, this broker, all brokers, the file, and the
+//! default.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +10,17 @@ use super::key::TopicKey;
 use super::node::NodeConfig;
 use crate::mutants::{self, Mutant};
 
-/// Where a value comes from. Numbered as on the wire.
-///
-/// *Source*: `DescribeConfigsResponse.ConfigSource`, KIP-226.
+/// The source of a value, numbered as in Kafka's `DescribeConfigsResponse.ConfigSource` (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum ConfigSource {
     /// Set for this topic.
     Topic = 1,
-    /// Set for this broker while it ran.
+    /// Set at runtime for this broker.
     Broker = 2,
-    /// Set for all brokers while they ran.
+    /// Set at runtime for all brokers.
     AllBrokers = 3,
-    /// In the file, or by `--set`.
+    /// Set in the file, in the environment or with `--set`.
     File = 4,
     Default = 5,
     /// The level of a logger.
@@ -29,14 +28,13 @@ pub(crate) enum ConfigSource {
 }
 
 impl ConfigSource {
-    /// Returns the number on the wire.
+    /// Returns the value used on the wire.
     pub(crate) fn code(self) -> i8 {
-        // The enum's representation is the wire's int8.
         self as i8
     }
 }
 
-/// One value that a config has, or would have if those before it were not there.
+/// The value of a config in one source. A source with higher precedence may override it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layer<'a> {
     pub(super) source: ConfigSource,
@@ -44,10 +42,11 @@ pub(super) struct Layer<'a> {
     pub(super) value: &'a str,
 }
 
-/// Returns where a key can be set, if it has no effect when it is set at `source`; `None` if it has one.
+/// If `key` has no effect when set in `source`, returns the scopes in which it can be set instead.
 ///
-/// In a cluster, all leaders and the controller must agree on `min.insync.replicas`, so they only read the value
-/// of the topic and that of all brokers. The file supplies the first value for all brokers.
+/// In a cluster, all leaders and the controller must agree on `min.insync.replicas`, so they read
+/// only the topic's value and the cluster-wide default. The file supplies the initial cluster-wide
+/// default.
 pub(super) fn restriction(
     node: &NodeConfig,
     key: &str,
@@ -66,11 +65,12 @@ pub(super) fn restriction(
     }
 }
 
-/// Returns every layer of a topic's config that has a value, the one in force first.
+/// Returns the values of a topic config in order of precedence. The last one is always the default.
 ///
-/// A stored value that this version would refuse counts as not set: a node that starts with the
-/// metadata of another version must not stop at it. The last layer is always the default.
-/// *Layout*: `overrides` are the topic's; `None` asks for the broker's key alone.
+/// `overrides` holds the topic's own configs. Pass `None` to look up only the broker's key.
+///
+/// A stored value that this version cannot parse is treated as unset, so that a node can start with
+/// metadata written by another version.
 pub(super) fn layers<'a>(
     row: &'static TopicKey,
     overrides: Option<&'a BTreeMap<String, String>>,

@@ -1,7 +1,7 @@
-//! Listeners as people write them: `host:port`, or several as `name://host:port` with commas between them.
+//! Parses listeners: `host:port`, or a comma-separated list of `name://host:port`.
 //!
-//! A client is told the address that has the name of the listener it came through, so that clients inside and
-//! outside of a network each get one that they can reach.
+//! Each client gets the advertised address of the listener that it connected through, so that
+//! clients inside and outside a network both get an address that they can reach.
 
 use std::fmt;
 
@@ -9,18 +9,18 @@ use types::limits::BROKER_ENDPOINTS_MAX;
 
 use super::address::{Address, AddressUse, InvalidAddress, PLAINTEXT};
 
-/// What may stand before an address and is no name: protocols that are not spoken there.
+/// Unsupported protocols, which must not be mistaken for listener names.
 const PROTOCOLS: &[&str] = &["SSL", "SASL_PLAINTEXT", "SASL_SSL", "HTTP", "HTTPS", "TCP"];
 
-/// An address for clients.
+/// A named address for client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerAddress {
-    /// The listener's name, in capitals; `PLAINTEXT` if nobody gave it one.
+    /// The listener's name in upper case, `PLAINTEXT` by default.
     pub name: String,
     pub address: Address,
 }
 
-/// Shows the name only if somebody gave it one.
+/// Omits the name if it is the default.
 impl fmt::Display for ListenerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name != PLAINTEXT {
@@ -30,7 +30,7 @@ impl fmt::Display for ListenerAddress {
     }
 }
 
-/// Why a text is no list of listeners.
+/// An error from parsing a list of listeners.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidListeners {
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum InvalidListeners {
     TooMany { count: usize },
 }
 
-/// Reads a list of listeners: at least one, no name twice.
+/// Parses a non-empty list of listeners with distinct names.
 pub(super) fn parse(
     text: &str,
     purpose: AddressUse,
@@ -61,7 +61,7 @@ pub(super) fn parse(
                 let name = listener.name;
                 return Err(InvalidListeners::Repeated { name });
             }
-            // By its port a connection is known to be the listener's.
+            // Ports must be distinct, because the port identifies a connection's listener.
             if purpose == AddressUse::Listen && known.address.port() == port {
                 return Err(InvalidListeners::SamePort { port });
             }
@@ -112,7 +112,7 @@ mod tests {
         ] {
             assert_eq!(shown(text, AddressUse::Listen).as_deref(), Ok(want));
         }
-        // Behind a proxy all brokers may have one port, and one broker one port at two names.
+        // Advertised addresses may share a port, for example behind a proxy.
         let told = shown("in://a:1,out://b:1", AddressUse::Tell);
         assert_eq!(told.as_deref(), Ok("IN://a:1,OUT://b:1"));
     }

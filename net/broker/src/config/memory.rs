@@ -4,13 +4,15 @@ use types::ByteCount;
 
 use super::node::{FULL_SCALE, NodeConfig};
 
-/// No pool shrinks below this scale: a shard could not serve batches of the usual size with less.
+/// The minimum pool scale, in thousandths. With smaller pools, a shard could not serve batches of a
+/// typical size.
 const SCALE_MIN: u64 = 80;
 
-/// The memory of an idempotent producer in its partition, and in a snapshot that waits to be written.
+/// The memory of one idempotent producer, counting its state in the partition and its copy in a
+/// pending snapshot.
 const PRODUCER_SIZE: u64 = 600;
 
-/// Memory that each shard has for one purpose.
+/// A part of each shard's memory that is reserved for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pool {
     Requests,
@@ -35,7 +37,7 @@ impl Pool {
         Self::Compaction,
     ];
 
-    /// Returns its name in metrics.
+    /// Returns the value of the `pool` label in metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -49,7 +51,7 @@ impl Pool {
         }
     }
 
-    /// Returns the memory that this many producers count for.
+    /// Returns the memory accounted to `count` producers.
     pub(crate) fn of_producers(count: u64) -> ByteCount {
         ByteCount(count * PRODUCER_SIZE)
     }
@@ -60,13 +62,14 @@ impl NodeConfig {
     pub(crate) fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
         match pool {
             Pool::Requests => self.request_memory_max,
-            // Journalled batches, batches too large for the journal, and a quarter for the latest large writes.
+            // One share for journaled batches, one for batches too large for the journal, and a
+            // quarter for the latest large writes.
             Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9),
             Pool::Indexes => self.index_cache_max,
             Pool::Reads => self.read_buffers_max(),
             Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
             Pool::Producers => Pool::of_producers(ByteCount::from(self.producers_max).0),
-            // The key map holds a part of its former table while it grows.
+            // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
         }
     }
@@ -75,7 +78,7 @@ impl NodeConfig {
         self.scaled(ByteCount::mib(24))
     }
 
-    /// Returns the size of all pools of all shards.
+    /// Returns the total size of all pools on all shards.
     pub(super) fn pools_size(&self, shards: u16) -> ByteCount {
         let of_shard: u64 = Pool::ALL
             .iter()
@@ -84,8 +87,9 @@ impl NodeConfig {
         ByteCount(of_shard.saturating_mul(u64::from(shards)))
     }
 
-    /// Settles the budget for a process that may use `limit`, and shrinks the pools whose keys are not set until all
-    /// of them take half of it. The other half is for partitions, connections and the process itself.
+    /// Sets the memory budget for a process that may use `limit`, and shrinks the pools that are
+    /// not explicitly configured until all pools fit in half of the budget. The other half is for
+    /// partitions, connections and the process itself.
     pub fn fit_memory(&mut self, shards: u16, limit: Option<ByteCount>) {
         // The kernel charges socket buffers and its own structures to the same limit.
         let of_limit = limit.map(|limit| ByteCount(limit.0 / 8 * 7));
@@ -100,7 +104,7 @@ impl NodeConfig {
         *self = self.with_scale(scale.clamp(SCALE_MIN, FULL_SCALE));
     }
 
-    /// Logs the budget that [`NodeConfig::fit_memory`] has settled.
+    /// Logs the budget that [`NodeConfig::fit_memory`] has set.
     pub fn log_memory(&self, shards: u16) {
         let Some(budget) = self.memory_max else {
             tracing::warn!("the memory limit of the process is not known: set memory.max.bytes");

@@ -1,8 +1,9 @@
-//! Configuration: one table of keys, from which everything else follows.
+//! Configuration, driven by tables of keys.
 //!
-//! A row gives a key its name, kind, range, unit, default and text. Reading the file, `--set`,
-//! `config explain`, docs/config.md and the answers to DescribeConfigs all look at the same rows.
-//! Where a key means what one of Kafka's means, it has Kafka's name.
+//! Each row defines a key's name, type, range, unit, default and description. The file parser,
+//! `--set`, `config explain`, docs/config.md and DescribeConfigs all use the same rows. A key with
+//! a Kafka equivalent generally has Kafka's name. To add a key, start in `node.rs` or
+//! `topic_keys.rs`.
 
 mod address;
 mod advice;

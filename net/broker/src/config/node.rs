@@ -1,4 +1,4 @@
-//! What one node is told at start: a field for each key that is not a default of topics.
+//! The static configuration of a node, with a field for each key that is not a topic default.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,20 +16,20 @@ use super::listeners::ListenerAddress;
 use super::topic_keys::TOPIC_KEYS;
 use super::voters::Voter;
 
-/// How log lines are written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Who may use the console.
+/// The clients that may use the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsoleUse {
     Nobody,
-    /// Clients on this machine.
+    /// Only clients on this machine.
     Local,
     All,
 }
@@ -42,7 +42,7 @@ const COUNT_MAX: i64 = i32::MAX as i64;
 const MIB: i64 = 1 << 20;
 const FRAME_BYTES_MAX: i64 = FRAME_SIZE_MAX.0.cast_signed();
 const SHARD_COUNT_MAX: i64 = SHARDS_MAX as i64;
-/// The longest text that a record of `__consumer_offsets` can hold.
+/// The longest string that a `__consumer_offsets` record can hold.
 const OFFSET_METADATA_MAX: i64 = i16::MAX as i64;
 const REPLICAS_MAX: i64 = BROKERS_MAX.cast_signed() as i64;
 const PARTITION_COUNT_MAX: i64 = REQUEST_PARTITIONS_MAX.cast_signed() as i64;
@@ -50,14 +50,14 @@ const PARTITION_COUNT_MAX: i64 = REQUEST_PARTITIONS_MAX.cast_signed() as i64;
 /// The scale of a memory pool at its default size.
 pub(super) const FULL_SCALE: u64 = 1_000;
 
-/// Makes the rows and the struct of one list: a field's text is its key's text.
+/// Generates the table of keys and [`NodeConfig`] from one list. A field's doc comment is also its
+/// key's description.
 macro_rules! node_keys {
     ($(
         $(#[doc = $doc:literal])+
         $field:ident: $type:ty = $name:literal, $kind:expr, $unit:ident, $default:expr;
     )+) => {
-        /// The keys of the node that are not defaults of topics, in the order in which people read
-        /// them.
+        /// The node keys that are not topic defaults, in documentation order.
         const NODE_KEYS: &[Key] = &[$(Key {
             name: $name,
             kind: $kind,
@@ -66,15 +66,17 @@ macro_rules! node_keys {
             doc: concat!($($doc),+),
         }),+];
 
-        /// The configuration of one node.
+        /// The validated configuration of one node.
         ///
-        /// Made from a file and from `--set`, checked; every key that nobody sets has its default.
+        /// It is built from a file, the environment and `--set`. Keys that are not set have their
+        /// defaults.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct NodeConfig {
             $($(#[doc = $doc])+ pub $field: $type,)+
-            /// How far the memory pools are shrunk to fit the budget, in thousandths of their defaults.
+            /// The size of the memory pools after fitting them to the budget, in thousandths of
+            /// their defaults.
             pub(super) pool_scale: u64,
-            /// What somebody set, as text, for all keys.
+            /// The text of every explicitly set key, including topic defaults.
             given: BTreeMap<&'static str, String>,
         }
 
@@ -92,162 +94,176 @@ macro_rules! node_keys {
 }
 
 node_keys! {
-    /// The ID of this broker in the cluster. It is written to the data directory and cannot be
-    /// changed later.
+    /// The ID of this node, unique within the cluster. It is stored in the data directory and
+    /// cannot be changed later.
     node_id: NodeId = "node.id", Kind::Integer { min: 0, max: COUNT_MAX }, None, Some("1");
-    /// The broker's rack, which clients see in the metadata.
+    /// The rack of this broker, reported to clients in Metadata responses.
     rack: Option<String> = "rack", Kind::Text, None, None;
-    /// The address on which clients connect. Port 0 selects a free port. Several addresses have names:
+    /// The address on which the broker accepts client connections. Port 0 selects a free port. To
+    /// listen on several addresses, give each a name:
     /// `inside://0.0.0.0:9092,outside://0.0.0.0:9094`.
     listen: Vec<ListenerAddress> = "listen", Kind::Listeners(AddressUse::Listen), None, Some("127.0.0.1:9092");
-    /// The address that clients are told to connect to. If not set, the address that they have
-    /// connected to. With several listeners, each client is told the address with the name of its listener.
+    /// The address that the broker advertises to clients. If not set, each client gets the address
+    /// that it connected to. With several listeners, each client gets the advertised address with
+    /// the same name as its listener.
     advertised: Vec<ListenerAddress> = "advertised", Kind::Listeners(AddressUse::Tell), None, None;
-    /// The address that serves metrics and health checks over HTTP. If not set, they are not
-    /// served.
+    /// The address of the HTTP admin port, which serves metrics, health checks and the web console.
+    /// If not set, the admin port is disabled.
     admin_listen: Option<Address> = "admin.listen", Kind::Address(AddressUse::Listen), None, None;
-    /// Who may use the console at the address in `admin.listen`, which shows records too. local: clients on this
-    /// machine. all: everybody who reaches the address. off: nobody.
+    /// The clients that may use the web console on `admin.listen`: `local` for clients on this
+    /// machine, `all` for any client that can reach the port, or `off` for none. The console shows
+    /// the contents of records.
     admin_console: ConsoleUse = "admin.console", Kind::Choice(CONSOLE_USES), None, Some("local");
-    /// The voters of the controller quorum: the same list on every node of a cluster. The address of each is
-    /// that on which the other nodes connect. If not set, the node is a cluster of its own.
+    /// The voters of the controller quorum, each with the address at which other nodes reach it.
+    /// Use the same list on every node of a cluster. If not set, the node runs standalone.
     quorum_voters: Vec<Voter> = "quorum.voters", Kind::Voters, None, None;
-    /// The address on which the other nodes of the cluster connect. If not set, the address of this node in
-    /// `quorum.voters`.
+    /// The address on which this node accepts connections from other nodes. If not set, this node's
+    /// address in `quorum.voters` is used.
     cluster_listen: Option<Address> = "cluster.listen", Kind::Address(AddressUse::Listen), None, None;
-    /// A file with the shared secret of the cluster, by which its nodes recognize each other. Required if
-    /// `quorum.voters` is set.
+    /// The path of a file with the shared secret that the nodes of a cluster use to authenticate
+    /// each other. Required if `quorum.voters` is set.
     cluster_secret_file: Option<PathBuf> = "cluster.secret.file",
         Kind::Paths { count_max: 1 }, None, None;
-    /// A broker that the controller has not heard from for this long is replaced as a leader.
+    /// If the controller receives no heartbeat from a broker for this long, it fences the broker
+    /// and elects new leaders for its partitions.
     session_timeout: Duration = "broker.session.timeout.ms",
         Kind::Integer { min: 500, max: COUNT_MAX }, Milliseconds, Some("2000");
-    /// A follower that has not caught up with its leader for this long leaves the in-sync replicas. Slow
-    /// ones leave earlier.
+    /// A follower that has not caught up with its leader for this long is removed from the in-sync
+    /// replicas (ISR). A follower that is much slower than the others is removed sooner.
     replica_lag_max: Duration = "replica.lag.time.max.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("30000");
-    /// Whether preferred replicas become leaders again by themselves, for example after a restart.
+    /// Whether the controller automatically moves leadership back to preferred replicas, for
+    /// example after a restart.
     balances_leaders: bool = "auto.leader.rebalance.enable", Kind::Boolean, None, Some("true");
-    /// How often they do.
+    /// How often the controller moves leadership back to preferred replicas, if
+    /// `auto.leader.rebalance.enable` is true.
     leader_balance_interval: Duration = "leader.imbalance.check.interval.ms",
         Kind::Integer { min: 1000, max: COUNT_MAX }, Milliseconds, Some("300000");
-    /// The data directories, separated by commas. The first one also stores the metadata. If
-    /// another one fails, only its partitions go offline. A new partition goes to the directory
-    /// with the fewest. The limits of a shard on memory and open files are divided evenly among the
-    /// directories; each directory has its own journals and disk reserves.
+    /// The data directories, separated by commas. The first also stores the cluster metadata. If
+    /// any other directory fails, only its partitions go offline. A new partition is placed in the
+    /// directory with the fewest partitions. A shard's limits on memory and open files are divided
+    /// evenly among the directories, but each directory has its own journals and disk reserves.
     data_dirs: Vec<PathBuf> = "data.dir",
         Kind::Paths { count_max: DATA_DIRS_MAX }, None, Some("./riverrun-data");
-    /// Whether the node refuses to start if a data directory is not on a file system of its own:
-    /// the directory or its parent must be a mount point other than `/`.
+    /// Whether the node refuses to start unless each data directory is on a separately mounted file
+    /// system. The directory or its parent must be a mount point other than `/`.
     data_mount_required: bool = "data.mount.required", Kind::Boolean, None, Some("false");
-    /// The number of shards, one per core. If not set, one for each core that the process may use.
+    /// The number of shards. Each shard is a thread that uses one core. If not set, there is one
+    /// shard for each core available to the process.
     cores: Option<u16> = "cores", Kind::Integer { min: 1, max: SHARD_COUNT_MAX }, None, None;
-    /// Whether each shard is bound to one core. If not set, it is when there is a shard for every core that the
-    /// process can run on, and not when `cores` or a CPU quota leave some over. Set it to false for nodes that share cores.
+    /// Whether each shard is pinned to a core. If not set, shards are pinned only if they cover
+    /// every core that the process can run on, so not if `cores` or a CPU quota leaves cores
+    /// unused. Set it to false for nodes that share cores.
     shards_pinned: Option<bool> = "shards.pinned", Kind::Boolean, None, None;
-    /// Whether a metadata request for a topic that does not exist creates it.
+    /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
-    /// The number of partitions of a new topic, unless its creator specifies one.
+    /// The default number of partitions for a new topic.
     num_partitions: usize = "num.partitions",
         Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("1");
-    /// The number of replicas of a new topic, unless its creator specifies one.
+    /// The default replication factor for a new topic.
     default_replication_factor: usize = "default.replication.factor",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("1");
-    /// The maximum size of a request. A larger request closes the connection. It also limits record
-    /// batches, whatever `max.message.bytes` says.
+    /// The maximum size of a request. The broker closes a connection that sends a larger one. This
+    /// also limits the size of record batches, regardless of `max.message.bytes`.
     frame_size_max: ByteCount = "socket.request.max.bytes",
         Kind::Integer { min: 4 * MIB, max: FRAME_BYTES_MAX }, Bytes, Some("104857600");
-    /// The memory budget of the node. If not set, seven eighths of its cgroup's limit or of the machine's memory.
-    /// Memory pools whose keys are not set shrink until all pools take at most half of it.
+    /// The memory budget of the node. If not set, it is seven eighths of the cgroup's memory limit
+    /// or of the machine's memory. Memory pools that are not explicitly configured shrink until all
+    /// pools fit in half of the budget.
     memory_max: Option<ByteCount> = "memory.max.bytes",
         Kind::Integer { min: 64 * MIB, max: BYTES_MAX }, Bytes, None;
-    /// The memory of one shard for requests and queued responses. When it is used up, the shard
-    /// reads no further requests. A request larger than a quarter of it waits until no other large
-    /// request is in memory.
+    /// The memory per shard for requests and queued responses. While it is exhausted, the shard
+    /// stops reading requests. A request larger than a quarter of this size waits until no other
+    /// large request is in memory.
     request_memory_max: ByteCount = "request.memory.max.bytes",
         Kind::Integer { min: 4 * MIB, max: BYTES_MAX }, Bytes, Some("134217728");
-    /// The maximum number of client connections. Further connections are closed at once. It is
-    /// lowered if the limit on open files is too low for it.
+    /// The maximum number of client connections. Additional connections are closed immediately. The
+    /// broker lowers this value if the limit on open files is too low for it.
     connections_max: usize = "connections.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("20000");
-    /// The maximum number of client connections from one address. If not set, there is no limit per
-    /// address.
+    /// The maximum number of client connections from one IP address. If not set, there is no limit
+    /// per address.
     connections_per_address_max: Option<usize> = "connections.per.address.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, None;
-    /// A connection without a request for this long is closed.
+    /// The broker closes a client connection that has sent no request for this long.
     connection_idle_max: Duration = "connections.idle.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("600000");
-    /// The TCP congestion control algorithm of client connections, by its kernel name. If not set,
-    /// the system default.
+    /// The TCP congestion control algorithm for client connections, as the kernel names it. If not
+    /// set, the system default is used.
     tcp_congestion: Option<String> = "tcp.congestion", Kind::Text, None, None;
-    /// The memory for direct I/O that each shard registers with the kernel.
+    /// The size of the direct I/O buffers that each shard registers with the kernel.
     io_memory: ByteCount = "io.memory.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("2097152");
-    /// The maximum size of one shard's journal in each data directory. It limits how much data a
-    /// restart replays.
+    /// The maximum size of each shard's journal in each data directory. This limits how much data
+    /// is replayed after a restart.
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 16 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
-    /// The memory of one shard for batches that are not yet written to their segments. A quarter
-    /// more keeps the latest large writes for consumers.
+    /// The memory per shard for record batches that have not yet been written to their segments. An
+    /// additional quarter of this size caches the latest large writes for consumers.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",
         Kind::Integer { min: 8 * MIB, max: BYTES_MAX }, Bytes, Some("33554432");
-    /// The maximum number of segment files that one shard keeps open. It is lowered if the limit on
-    /// open files is too low for it.
+    /// The maximum number of segment files that each shard keeps open. The broker lowers this value
+    /// if the limit on open files is too low for it.
     segment_files_max: usize = "segment.files.max",
         Kind::Integer { min: 16, max: COUNT_MAX }, None, Some("1024");
-    /// The memory of one shard for segment indexes.
+    /// The memory per shard for cached segment indexes.
     index_cache_max: ByteCount = "index.cache.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("8388608");
-    /// Disk space that each shard reserves in each data directory, to write out accepted data when
-    /// the disk is full.
+    /// The disk space that each shard reserves in each data directory, so that it can still write
+    /// the data that it has accepted when the disk fills up.
     disk_reserve: ByteCount = "disk.reserve.bytes",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, Some("16777216");
-    /// The maximum number of incremental fetch sessions. Further clients fetch without a session.
+    /// The maximum number of incremental fetch sessions. Additional clients fetch without a
+    /// session.
     fetch_sessions_max: usize = "fetch.sessions.max",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, Some("1000");
-    /// An idempotent producer that was inactive for this long is forgotten.
+    /// The state of an idempotent producer expires after it has been inactive for this long.
     producer_expiry: Duration = "producer.id.expiration.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("86400000");
-    /// The maximum number of idempotent producers that the partitions of one shard remember
-    /// together, about 300 bytes each. Beyond it, the partition with the most producers forgets the
-    /// one that has been inactive longest.
+    /// The maximum number of idempotent producers tracked per shard, summed over its partitions.
+    /// Each takes about 300 bytes. At the limit, the partition with the most producers evicts its
+    /// least recently active one.
     producers_max: usize = "producer.ids.max",
         Kind::Integer { min: 1000, max: COUNT_MAX }, None, Some("200000");
-    /// How often the broker checks for segments to delete.
+    /// How often the broker checks for segments that retention can delete.
     retention_interval: Duration = "log.retention.check.interval.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("300000");
-    /// Whether topics with `cleanup.policy=compact` are compacted. `__consumer_offsets` always is.
+    /// Whether topics with `cleanup.policy=compact` are compacted. `__consumer_offsets` is always
+    /// compacted.
     compaction_enabled: bool = "log.cleaner.enable", Kind::Boolean, None, Some("true");
     /// How often the broker checks for partitions to compact.
     compaction_interval: Duration = "log.cleaner.backoff.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("15000");
-    /// The memory for the keys of partitions that are being compacted, 32 bytes per key. It is divided
-    /// evenly among the shards. A partition with more new keys takes several passes.
+    /// The memory for the keys of partitions being compacted, at 32 bytes per key. It is divided
+    /// evenly among the shards. A partition whose new keys do not fit is compacted in several
+    /// passes.
     compaction_keys_max: ByteCount = "log.cleaner.dedupe.buffer.size",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("134217728");
-    /// The maximum rate at which compaction reads and writes. It is divided evenly among the shards. If
-    /// not set, there is no maximum, but compaction always leaves most of the time to other work.
+    /// The maximum number of bytes per second that compaction reads and writes, divided evenly
+    /// among the shards. If not set, the rate is unlimited, but compaction still leaves most of a
+    /// shard's time to other work.
     compaction_bytes_per_second: Option<usize> = "log.cleaner.io.max.bytes.per.second",
         Kind::Integer { min: 1, max: i64::MAX }, Bytes, None;
     /// No effect: each shard compacts its own partitions, one at a time.
     compaction_threads: usize = "log.cleaner.threads",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, Some("1");
-    /// The number of partitions of `__consumer_offsets` when it is created. Groups are distributed
-    /// over them, and each has its own coordinator.
+    /// The number of partitions that `__consumer_offsets` is created with. Consumer groups are
+    /// spread over these partitions, and each partition has its own coordinator.
     offsets_partitions: usize = "offsets.topic.num.partitions",
         Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("50");
-    /// The number of replicas of `__consumer_offsets`. In a new cluster, groups are available once this many
-    /// brokers are. A node without a cluster has 1; when it has grown to this many brokers, the controller adds the others.
+    /// The replication factor of `__consumer_offsets`. In a new cluster, consumer groups become
+    /// available once this many brokers are up. A standalone node uses 1, and if it grows into a
+    /// cluster of this many brokers, the controller adds the missing replicas.
     offsets_replication_factor: usize = "offsets.topic.replication.factor",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("3");
-    /// How long offsets are kept after their group has lost its last member or no longer reads the
+    /// How long committed offsets are kept after their group becomes empty or stops consuming the
     /// partition.
     offsets_retention_minutes: u32 = "offsets.retention.minutes",
         Kind::Integer { min: 1, max: COUNT_MAX }, Minutes, Some("10080");
-    /// How often the broker checks for expired offsets.
+    /// How often the broker checks for expired consumer group offsets.
     offsets_retention_interval: Duration = "offsets.retention.check.interval.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("600000");
-    /// The maximum size of the metadata that a consumer can store with an offset.
+    /// The maximum size of the metadata that a consumer can commit with an offset.
     offset_metadata_max: usize = "offset.metadata.max.bytes",
         Kind::Integer { min: 0, max: OFFSET_METADATA_MAX }, Bytes, Some("4096");
     /// The minimum session timeout that a group member can request.
@@ -259,39 +275,38 @@ node_keys! {
     /// How long an empty group waits for more members before its first rebalance.
     group_initial_delay: Duration = "group.initial.rebalance.delay.ms",
         Kind::Integer { min: 0, max: COUNT_MAX }, Milliseconds, Some("3000");
-    /// The maximum number of members in a group.
+    /// The maximum number of members in a consumer group.
     group_size_max: usize = "group.max.size",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("5000");
-    /// The maximum number of groups in one partition of `__consumer_offsets`.
+    /// The maximum number of consumer groups per partition of `__consumer_offsets`.
     groups_max: usize = "groups.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("10000");
-    /// The maximum number of offsets in one partition of `__consumer_offsets`, over all groups.
-    /// Each 256 bytes of offset metadata count as one more.
+    /// The maximum number of committed offsets per partition of `__consumer_offsets`, summed over
+    /// all groups. Every 256 bytes of offset metadata count as one more offset.
     group_offsets_max: usize = "group.offsets.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("1000000");
-    /// The memory for the members of all groups in one partition of `__consumer_offsets`: what they
-    /// sent when they joined, and their assignments.
+    /// The maximum memory for the subscription metadata and assignments of group members, per
+    /// partition of `__consumer_offsets`.
     group_members_memory_max: ByteCount = "group.members.memory.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("33554432");
-    /// The lowest severity of log messages that are written.
+    /// The minimum severity of the messages that the node logs.
     log_level: &'static str = "logging.level", Kind::Choice(LOG_LEVELS), None, Some("info");
-    /// The format of log messages.
+    /// The format of log messages: `human` for plain text, or `json` for one JSON object per line.
     log_format: LogFormat = "logging.format", Kind::Choice(LOG_FORMATS), None, Some("human");
 }
 
-/// Returns every key of a node: its own, then the defaults of topics.
+/// Returns every node key, with the topic defaults last.
 pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
     NODE_KEYS
         .iter()
         .chain(TOPIC_KEYS.iter().map(|row| &row.key))
 }
 
-/// Finds a key of a node by its name.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     keys().find(|key| key.name == name)
 }
 
-/// Returns the value in force of a key, from texts that were checked when they were given.
+/// Returns the effective value of a key. The values in `given` must already be validated.
 fn value(given: &BTreeMap<&'static str, String>, name: &str) -> Option<Value> {
     let key = find(name).expect("the list that made the rows made the names");
     let parse = |text: &String| key.parse(text).expect("given values were checked");
@@ -299,46 +314,46 @@ fn value(given: &BTreeMap<&'static str, String>, name: &str) -> Option<Value> {
 }
 
 impl NodeConfig {
-    /// Returns the data directory that holds the metadata, and those beside it.
+    /// Returns the data directory that holds the metadata, and the remaining ones.
     ///
-    /// *Panics*: without any, which the key does not take.
+    /// Panics if there is no data directory, which `data.dir` does not allow.
     pub fn first_data_dir(&self) -> (&Path, &[PathBuf]) {
         let (first, others) = self.data_dirs.split_first().expect("there is one at least");
         (first, others)
     }
 
-    /// Returns the name of the listener that has a port.
+    /// Returns the name of the listener that is bound to `port`.
     pub(crate) fn listener_at(&self, port: u16) -> &str {
         let with = |port| self.listen.iter().find(|it| it.address.port() == port);
-        // No other than the one with port 0 has a port that the system chose.
+        // A port that is not configured must be the one that the kernel chose for port 0.
         let listener = with(port)
             .or_else(|| with(0))
             .or_else(|| self.listen.first());
         listener.map_or(PLAINTEXT, |it| &it.name)
     }
 
-    /// Returns what somebody set, each key with its text.
+    /// Returns each explicitly set key with its value.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(&key, text)| (key, text.as_str()))
     }
 
-    /// Returns the text that somebody set a key to.
+    /// Returns the value of a key if it was explicitly set.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.given.get(name).map(String::as_str)
     }
 }
 
 impl Default for NodeConfig {
-    /// What `riverrun dev` starts from.
+    /// Returns the configuration with no keys set, which `riverrun dev` starts from.
     fn default() -> Self {
         Self::from_given(BTreeMap::new())
     }
 }
 
-/// A field's type, made from its key's value.
+/// Converts a key's value to the type of its field.
 trait Setting {
-    /// *Panics*: if the key's kind does not go with the field's type, or the field must have a value
-    /// and the key has no default; a test makes every field.
+    /// Panics if the key's kind does not match the field's type, or if a required field has no
+    /// default. A test constructs every field to rule this out.
     fn from_value(value: Option<Value>) -> Self;
 }
 
@@ -504,7 +519,7 @@ mod tests {
 
     #[test]
     fn no_key_is_the_beginning_of_another() {
-        // In TOML a name cannot be both a value and a table.
+        // In TOML, a name cannot be both a value and a table.
         for long in keys() {
             for short in keys() {
                 let inside = long.name.strip_prefix(short.name);

@@ -1,37 +1,30 @@
-//! Lists of paths as people write them: with commas between them, `~` for the home directory.
+//! Parses comma-separated lists of paths, expanding `~` to the home directory.
 
 use std::path::{Path, PathBuf};
 
-/// Why a text is no list of paths.
+/// An error from parsing a list of paths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPaths {
     #[error("a path is empty")]
     Empty,
-    /// One comes twice.
     #[error("{} is listed twice", .path.display())]
     Repeated { path: PathBuf },
-    /// There are too many.
     #[error("there are {count} paths; the maximum is {max}")]
-    TooMany {
-        /// How many there are.
-        count: usize,
-        /// How many are allowed.
-        max: usize,
-    },
-    /// What a shell would put in place of `~` or a variable is not known here.
+    TooMany { count: usize, max: usize },
+    /// The path has a variable or a `~` that only a shell could expand.
     #[error("riverrun does not expand {path}; use the full path")]
     ForAShell { path: String },
-    /// An address instead of a path.
+    /// The path is a URL.
     #[error("{path} is a URL; use a path such as /var/lib/riverrun")]
     Address { path: String },
 }
 
-/// Reads a list of paths: at least one, none of them twice.
+/// Parses a non-empty list of distinct paths.
 pub(super) fn parse(text: &str, max: usize) -> Result<Vec<PathBuf>, InvalidPaths> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in text.split(',').map(str::trim) {
         let path = opened(path, std::env::home_dir().as_deref())?;
-        // Compared part by part: `a/` and `a` are one.
+        // Paths are compared by component, so `a/` equals `a`.
         if paths.contains(&path) {
             return Err(InvalidPaths::Repeated { path });
         }
@@ -44,7 +37,7 @@ pub(super) fn parse(text: &str, max: usize) -> Result<Vec<PathBuf>, InvalidPaths
     Ok(paths)
 }
 
-/// Puts the home directory in place of a leading `~`.
+/// Validates a path and expands a leading `~` to the home directory.
 fn opened(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
     if path.is_empty() {
         return Err(InvalidPaths::Empty);
@@ -62,14 +55,15 @@ fn opened(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
     match path.strip_prefix('~') {
         None => Ok(path.into()),
         Some(rest) if rest.is_empty() || rest.starts_with('/') => {
-            // A list of paths is kept as text.
+            // The list is stored as comma-separated text, so the home directory must be UTF-8
+            // without commas.
             let is_usable = |home: &&Path| {
                 home.is_absolute() && home.to_str().is_some_and(|home| !home.contains(','))
             };
             let home = home.filter(is_usable).ok_or_else(for_a_shell)?;
             Ok(home.join(rest.trim_start_matches('/')))
         }
-        // Somebody else's home.
+        // `~user` is not supported.
         Some(_) => Err(for_a_shell()),
     }
 }

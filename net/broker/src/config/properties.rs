@@ -1,23 +1,21 @@
-//! The format of Java's property files.
-//!
-//! *Source*: `java.util.Properties.load`.
+//! Parses Java properties files, following `java.util.Properties.load`.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// What one line, with those that continue it, sets.
+/// A name and value from one logical line, which may span several physical lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Property {
-    /// Its first line, counted from 1.
+    /// The number of the first line, counted from 1.
     pub(super) line: usize,
     pub(super) name: String,
-    /// Without blanks at its end, which nobody means.
+    /// The value without trailing white space, which Java keeps but is never intended.
     pub(super) value: String,
 }
 
-/// Reads a file. Every text is one.
+/// Parses a file. Any text is a valid properties file.
 pub(super) fn parse(text: &str) -> Vec<Property> {
-    // A carriage return alone ends a line too.
+    // A lone carriage return also ends a line.
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.split('\n').zip(1..);
     let mut properties = Vec::new();
@@ -42,13 +40,13 @@ fn is_blank(letter: char) -> bool {
     matches!(letter, ' ' | '\t' | '\u{c}')
 }
 
-/// Whether a line ends in a backslash that no other one escapes.
+/// Returns whether a line ends in an unescaped backslash.
 fn is_continued(line: &str) -> bool {
     let backslashes = line.len() - line.trim_end_matches('\\').len();
     backslashes % 2 == 1
 }
 
-/// Cuts a line at its first `=`, `:` or blank.
+/// Splits a line at its first `=`, `:` or white space.
 fn property(line: usize, text: &str) -> Property {
     let mut letters = text.chars().peekable();
     let name = unescaped(&mut letters, |it| is_blank(it) || matches!(it, '=' | ':'));
@@ -64,7 +62,7 @@ fn skip_blanks(letters: &mut Peekable<Chars<'_>>) {
     while letters.next_if(|&it| is_blank(it)).is_some() {}
 }
 
-/// Reads up to the first letter that ends it and is not escaped.
+/// Reads and unescapes text up to the first unescaped character for which `ends` is true.
 fn unescaped(letters: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> String {
     let mut text = String::new();
     while let Some(letter) = letters.next_if(|&it| !ends(it)) {
@@ -87,7 +85,7 @@ fn unescaped(letters: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Strin
     text
 }
 
-/// Reads up to four hexadecimal digits. A half of a pair stands for no letter.
+/// Reads up to four hexadecimal digits. A surrogate becomes the replacement character.
 fn code_point(letters: &mut Peekable<Chars<'_>>) -> char {
     let mut code = 0;
     for _ in 0..4 {
@@ -140,7 +138,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is written with the escapes of `Properties.store` comes back.
+        /// Properties escaped as by `Properties.store` are read back unchanged.
         #[test]
         fn what_is_escaped_comes_back(pairs in proptest::collection::vec(("\\PC{1,9}", "\\PC{0,9}"), 0..5)) {
             let escaped = |text: &str| -> String {

@@ -1,14 +1,14 @@
-//! Times and sizes as people write them: `7d`, `1h30m`, `1.5 hours`, `PT1H30M`; `256MiB`, `1.5GB`.
+//! Parses durations (`7d`, `1h30m`, `1.5 hours`, `PT1H30M`) and sizes (`256MiB`, `1.5GB`).
 //!
-//! *Source*: ISO 8601-1, 5.5.2.2, without years and months, whose length is not fixed; IEC 80000-13 and
-//! the SI for sizes: 1 MiB is 1024 KiB, 1 MB is 1000 kB.
+//! ISO durations follow ISO 8601-1, 5.5.2.2, without years and months, whose length varies. Sizes
+//! follow IEC 80000-13 and the SI: 1 MiB is 1024 KiB, and 1 MB is 1000 kB.
 
 use std::time::Duration;
 
-/// The names of a unit, and how many of the smallest one it is.
+/// The names of each unit, and its size as a multiple of the smallest unit.
 type Units = [(&'static [&'static str], u64)];
 
-/// In milliseconds, from the longest to the shortest; ISO 8601 has the first two before its `T`.
+/// Time units in milliseconds, longest first. In ISO 8601, the first two come before the `T`.
 const TIMES: &Units = &[
     (&["w", "week", "weeks"], 604_800_000),
     (&["d", "day", "days"], 86_400_000),
@@ -19,7 +19,7 @@ const TIMES: &Units = &[
 ];
 const ISO_DATE_UNITS: usize = 2;
 
-/// In bytes, from the largest to the smallest.
+/// Size units in bytes, largest first.
 const SIZES: &Units = &[
     (&["TiB"], 1 << 40),
     (&["TB"], 1_000_000_000_000),
@@ -32,7 +32,7 @@ const SIZES: &Units = &[
     (&["B", "byte", "bytes"], 1),
 ];
 
-/// Reads a duration; less than a millisecond is cut off.
+/// Parses a duration, rounding down to whole milliseconds.
 pub fn duration(text: &str) -> Option<Duration> {
     let text = text.trim();
     let (dates, times) = TIMES.split_at(ISO_DATE_UNITS);
@@ -47,12 +47,12 @@ pub fn duration(text: &str) -> Option<Duration> {
     milliseconds.map(Duration::from_millis)
 }
 
-/// Reads a size in bytes; less than a byte is cut off.
+/// Parses a size, rounding down to whole bytes.
 pub(super) fn size(text: &str) -> Option<u64> {
     sum(text.trim(), SIZES)
 }
 
-/// Reads a whole number, perhaps with a sign, and with `_` between digits.
+/// Parses an integer with an optional sign and optional `_` separators.
 pub(super) fn whole(text: &str) -> Option<i64> {
     let text = text.trim();
     let sign = text.len() - text.trim_start_matches(['+', '-']).len();
@@ -60,7 +60,7 @@ pub(super) fn whole(text: &str) -> Option<i64> {
     format!("{sign}{}", digits(number)?).parse().ok()
 }
 
-/// Adds up numbers with units, larger units first and each at most once.
+/// Sums a sequence of numbers with units. The units must be in strictly descending order.
 fn sum(text: &str, mut units: &Units) -> Option<u64> {
     let (mut total, mut rest) = (None, text);
     while !rest.is_empty() {
@@ -75,12 +75,12 @@ fn sum(text: &str, mut units: &Units) -> Option<u64> {
     total
 }
 
-/// Splits a text behind the letters that are wanted.
+/// Splits `text` after the longest prefix whose characters satisfy `is_wanted`.
 fn cut(text: &str, is_wanted: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|it| !is_wanted(it)).unwrap_or(text.len()))
 }
 
-/// Multiplies a decimal number, without rounding before the end.
+/// Multiplies a decimal number by `unit`, rounding only the result.
 fn times(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let whole: u128 = digits(whole)?.parse().ok()?;
@@ -91,7 +91,8 @@ fn times(number: &str, unit: u64) -> Option<u64> {
     product.try_into().ok()
 }
 
-/// Returns the digits of a number that may have a `_` between two of them.
+/// Returns the digits of a number without its `_` separators, each of which must be between two
+/// digits.
 fn digits(text: &str) -> Option<String> {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
     text.split('_')

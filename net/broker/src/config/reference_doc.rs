@@ -7,7 +7,7 @@ use super::kafka_names::{Fact, KAFKA_NAMES, NO_ENCRYPTION};
 use super::key::Key;
 use super::{broker_keys, node, topic_keys};
 
-/// Returns docs/config.md.
+/// Renders the contents of docs/config.md.
 fn markdown() -> String {
     let mut text = String::from(INTRODUCTION);
     for key in node::keys() {

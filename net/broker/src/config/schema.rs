@@ -1,4 +1,4 @@
-//! What the controller asks before it writes a config.
+//! Validates dynamic configs for the controller before it commits them.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
 use super::{broker_keys, kafka_names};
 
-/// The table of keys, as the controller needs it.
+/// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Schema {
     node: Arc<NodeConfig>,
 }
 
 impl Schema {
-    /// Makes the schema of one node: its file holds defaults of lists.
+    /// Creates the schema. The node's static configuration supplies the defaults of list configs.
     pub(crate) fn new(node: Arc<NodeConfig>) -> Self {
         Self { node }
     }
@@ -34,7 +34,7 @@ impl ConfigSchema for Schema {
         match row.key.parse(value) {
             Ok(value) => Ok(value.to_string()),
             Err(InvalidValue::Config(refusal)) => Err(refusal),
-            // Addresses and paths are fixed when the node starts.
+            // Addresses and paths cannot change while the node runs.
             Err(
                 InvalidValue::Address(_)
                 | InvalidValue::Listeners(_)
@@ -54,7 +54,8 @@ impl ConfigSchema for Schema {
         allowed.map_or(Ok(()), |allowed| Err(ConfigRefusal::Scope { allowed }))
     }
 
-    /// As in Kafka, only topics are looked at: with what they take from the broker.
+    /// Checks constraints between configs. As in Kafka, only topics are checked, including the
+    /// values that they inherit from the broker.
     fn check_together(
         &self,
         image: &Image,
@@ -90,7 +91,7 @@ impl ConfigSchema for Schema {
     }
 }
 
-/// Finds a config that may change while the node runs.
+/// Finds a config that can be changed at runtime.
 fn find(kind: ResourceKind, name: &str) -> Option<&'static TopicKey> {
     match kind {
         ResourceKind::Topic => topic_keys::find(name),
@@ -110,7 +111,7 @@ fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
     ConfigRefusal::Unknown { nearest }
 }
 
-/// Whether a broker tells the config and takes no other value while it runs.
+/// Returns whether `name` is a static broker config, which can be described but not altered.
 fn is_fixed(name: &str) -> bool {
     node::find(name).is_some() || kafka_names::find(name).is_some()
 }

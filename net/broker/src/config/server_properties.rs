@@ -1,7 +1,8 @@
-//! Kafka's `server.properties`, taken as it is: what it says is set under riverrun's names, and what has no
-//! effect is listed with the reason.
+//! Reads an unmodified Kafka `server.properties`. Properties are translated to riverrun's keys, and
+//! those without an effect are listed with a reason.
 //!
-//! Nothing that protects data is dropped: a file that asks for encryption or access control is refused.
+//! Security settings are never ignored: a file that requires encryption or access control is
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +12,18 @@ use super::kafka_names::{Fact, KAFKA_NAMES};
 use super::properties::{self, Property};
 use super::{advice, node};
 
-/// What protects connections in Kafka.
+/// Kafka's security protocols other than `PLAINTEXT`.
 const PROTOCOLS: &[&str] = &["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
-/// Reads the text of a file.
+/// Translates a file, and returns the resulting values and the ignored properties.
 pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
     let properties = properties::parse(text).into_iter().map(|mut property| {
-        // To Kafka both would matter; nobody means them to.
+        // Kafka would keep quotes and the spaces inside them, but they are never intended.
         property.value = unquoted(&property.value).trim().to_owned();
         (folded(&property.name), property)
     });
     let mut reader = Reader {
-        // As in Java, the last line of a name counts.
+        // As in Java, the last occurrence of a name wins.
         properties: properties.collect(),
         given: Given::new(),
         ignored: Vec::new(),
@@ -51,7 +52,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
 }
 
 struct Reader {
-    /// What is not dealt with yet.
+    /// The properties that have not been processed yet.
     properties: BTreeMap<String, Property>,
     given: Given,
     ignored: Vec<Ignored>,
@@ -63,7 +64,8 @@ impl Reader {
         found.filter(|property| !property.value.is_empty())
     }
 
-    /// Returns the words of a list, which may be missing.
+    /// Removes a list property and returns its items in upper case. A missing property is an empty
+    /// list.
     fn take_words(&mut self, name: &str) -> Vec<String> {
         let value = self.take(name).map(|property| property.value);
         let value = value.unwrap_or_default();
@@ -81,7 +83,7 @@ impl Reader {
         });
     }
 
-    /// Sets a key to what a property says, unless another one did.
+    /// Sets a key from a property. If the key is already set, the property is ignored.
     fn set(&mut self, key: &str, property: Property, typed: &str) -> Result<(), NodeConfigError> {
         let key = node::find(key).expect("the tables name keys");
         if self.given.contains_key(key.name) {
@@ -93,7 +95,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes the addresses for clients; those for controllers are in the list of voters.
+    /// Translates the client listeners. Controller listeners are skipped, because the list of
+    /// voters has their addresses.
     fn listeners(&mut self) -> Result<(), NodeConfigError> {
         let controllers = self.take_words("controller.listener.names");
         let protocols = self.take_words("listener.security.protocol.map");
@@ -102,7 +105,7 @@ impl Reader {
             .filter_map(|it| it.split_once(':'))
             .collect();
         if !self.properties.contains_key("listeners") {
-            // Kafka's default.
+            // Use Kafka's default.
             self.given.insert("listen", "0.0.0.0:9092".to_owned());
         }
         for (name, key) in [
@@ -136,7 +139,7 @@ impl Reader {
                     Some(port) if key == "listen" => {
                         kept.push(format!("{listener}://0.0.0.0:{port}"));
                     }
-                    // Clients are told what they dialled.
+                    // With no advertised host, clients get the address that they connected to.
                     Some(_) => {}
                     None => kept.push(format!("{listener}://{address}")),
                 }
@@ -148,7 +151,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes the voters, if there are several: a node alone needs no list.
+    /// Translates the voters if there are several. A standalone node needs no quorum.
     fn quorum(&mut self) -> Result<(), NodeConfigError> {
         const ALONE: &str = "a node without others needs no list of them";
         if let Some(property) = self.take("controller.quorum.voters") {
@@ -173,7 +176,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Refuses to serve everybody what was for some.
+    /// Rejects a file that configures an authorizer, since ignoring it would give every client full
+    /// access.
     fn access(&mut self) -> Result<(), NodeConfigError> {
         match self.take("authorizer.class.name") {
             Some(property) => {
@@ -184,7 +188,7 @@ impl Reader {
         }
     }
 
-    /// Takes the keys that both have.
+    /// Copies the properties that have the same name as a riverrun key.
     fn same_names(&mut self) -> Result<(), NodeConfigError> {
         for key in node::keys() {
             if let Some(property) = self.take(key.name) {
@@ -195,7 +199,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes the keys that have another name here.
+    /// Translates the properties that have a different name in riverrun.
     fn kafkas_names(&mut self) -> Result<(), NodeConfigError> {
         for row in KAFKA_NAMES {
             let Some(property) = self.take(row.name) else {
@@ -217,7 +221,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes times in hours and the like. Of several, Kafka heeds the one in the smallest unit.
+    /// Translates properties in other units, such as `log.retention.hours`. As in Kafka, the
+    /// smallest unit wins if there are several.
     fn other_units(&mut self) -> Result<(), NodeConfigError> {
         let found = self.properties.keys().filter_map(|name| {
             let (key, unit) = advice::in_another_unit(name)?;
@@ -253,7 +258,7 @@ mod tests {
         read(text).unwrap_or_else(|error| panic!("{text}: {error}"))
     }
 
-    /// What the file that comes with Kafka 4 sets.
+    /// The settings in the default `server.properties` of Kafka 4.
     const STOCK: &str = "\
 process.roles=broker,controller
 node.id=1
@@ -345,7 +350,7 @@ log.retention.check.interval.ms=300000
                 "listen",
                 Some("IN://0.0.0.0:1,OUT://0.0.0.0:2"),
             ),
-            // As people type them.
+            // Lenient spellings.
             ("Log.Dirs = \"/a\"", "data.dir", Some("/a")),
             (
                 "log.retention.ms='7d'",
@@ -353,7 +358,7 @@ log.retention.check.interval.ms=300000
                 Some("604800000"),
             ),
             ("num_partitions\t3", "num.partitions", Some("3")),
-            // Riverrun's own keys may stand beside Kafka's.
+            // Riverrun's own keys may be mixed with Kafka's.
             ("admin.listen=h:1", "admin.listen", Some("h:1")),
         ] {
             let (given, _) = read_ok(text);

@@ -1,25 +1,27 @@
-//! From where a configuration comes: a file, then variables of the environment, then `--set`; later ones win.
+//! Loads the configuration from a file, environment variables and `--set`, in increasing order of
+//! precedence.
 
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::node::{self, NodeConfig};
 use super::{advice, server_properties};
 
-/// What the names of the variables begin with.
+/// The prefix of environment variables that set keys.
 pub const VARIABLE_PREFIX: &str = "RIVERRUN_";
 
-/// The bytes of a configuration file, by its format.
+/// The contents of a configuration file, tagged with its format.
 #[derive(Clone, Copy, Debug)]
 pub enum ConfigText<'a> {
-    /// Riverrun's own.
+    /// Riverrun's native format.
     Toml(&'a [u8]),
     /// Kafka's `server.properties`.
     Properties(&'a [u8]),
 }
 
 impl NodeConfig {
-    /// Reads a file, then variables of the environment, then `key=value` settings; later ones override earlier ones.
+    /// Reads a file, then environment variables, then `key=value` settings. Later sources override
+    /// earlier ones.
     ///
-    /// *Errors*: the first one in the file, else the first one of the variables, else of the settings.
+    /// Returns the first error in that order.
     pub fn load<S: AsRef<str>>(
         text: ConfigText<'_>,
         environment: &[(String, String)],
@@ -29,14 +31,14 @@ impl NodeConfig {
             ConfigText::Toml(bytes) => {
                 let mut text = file::decode(bytes)?;
                 if !text.contains('\n') {
-                    // Old editors end lines so.
+                    // Classic Mac OS editors end lines with a lone carriage return.
                     text = text.replace('\r', "\n");
                 }
                 (file::read(&text)?, Vec::new())
             }
             ConfigText::Properties(bytes) => {
                 let text = file::decode(bytes);
-                // Java's files were in Latin-1 for long.
+                // Fall back to Latin-1, the traditional encoding of properties files.
                 let latin = |_| bytes.iter().copied().map(char::from).collect();
                 server_properties::read(&text.unwrap_or_else(latin))?
             }
@@ -49,8 +51,8 @@ impl NodeConfig {
     }
 }
 
-/// Takes a variable that names a key. Other variables may begin alike: whoever runs containers sets
-/// `RIVERRUN_SERVICE_HOST` for a service of this name.
+/// Applies an environment variable if it names a key. Other variables with the prefix are not
+/// errors, because Kubernetes sets `RIVERRUN_SERVICE_HOST` and others for a service named riverrun.
 fn variables(
     variable: &str,
     value: &str,

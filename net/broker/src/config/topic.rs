@@ -1,7 +1,6 @@
-//! What is in force for one topic: its own configs over the broker's over the defaults.
+//! The effective configuration of a topic, and the list of internal topics.
 //!
-//! The topics that are the broker's own: clients do not write to them, and what is deleted there is not
-//! for their configs to say.
+//! A topic's own configs override the broker's, which override the defaults.
 
 use std::time::Duration;
 
@@ -16,10 +15,10 @@ use super::layers::layers;
 use super::node::NodeConfig;
 use super::topic_keys;
 
-/// The configuration in force for one topic.
+/// The effective configuration of one topic.
 ///
-/// An internal topic is compacted, never shortened, and durable, whatever its configs say: the last record
-/// of each key is the broker's state.
+/// Regardless of its configs, an internal topic is always compacted, exempt from retention, and
+/// synced before writes are acknowledged, because its records are the broker's own state.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct TopicConfig {
     retention_age: Option<Duration>,
@@ -41,9 +40,9 @@ pub(crate) struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Works out what is in force for `topic`.
+    /// Computes the effective configuration of `topic`.
     ///
-    /// *Cost*: reads every config's text; keep the result until the image changes it.
+    /// This parses every config, so cache the result until the image changes.
     pub(crate) fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
         let sources = Sources { node, image, topic };
         let is_internal = is_internal(topic.name.as_str());
@@ -89,62 +88,59 @@ impl TopicConfig {
         }
     }
 
-    /// Returns how old a segment's newest record may become; `None`: as old as it likes.
+    /// Returns the age of its newest record at which a segment is deleted, or `None` for no limit.
     pub(super) fn retention_age(&self) -> Option<Duration> {
         self.retention_age
     }
 
-    /// Returns how much a partition keeps; `None`: all of it.
+    /// Returns the size that retention keeps per partition, or `None` for no limit.
     pub(super) fn retention_size(&self) -> Option<ByteCount> {
         self.retention_size
     }
 
-    /// Returns the size beyond which no segment grows.
     pub(super) fn segment_size_max(&self) -> ByteCount {
         self.segment_size_max
     }
 
-    /// Returns how old a segment's first batch may become before the segment is closed.
+    /// Returns the age of its first batch at which a segment is rolled.
     pub(super) fn segment_age_max(&self) -> Duration {
         self.segment_age_max
     }
 
-    /// Returns how much earlier a partition may close its segments.
+    /// Returns the maximum random time by which a segment is rolled early.
     pub(super) fn segment_jitter_max(&self) -> Duration {
         self.segment_jitter_max
     }
 
-    /// Returns how many bytes of log one index entry stands for.
+    /// Returns the number of log bytes between index entries.
     pub(super) fn index_interval(&self) -> ByteCount {
         self.index_interval
     }
 
-    /// Returns the size of the largest batch that is accepted.
     pub(crate) fn batch_size_max(&self) -> ByteCount {
         self.batch_size_max
     }
 
-    /// Returns how batches are to be compressed; `None`: as the producer sent them.
+    /// Returns the codec for stored batches, or `None` to keep the producer's.
     pub(crate) fn compression(&self) -> Option<Compression> {
         self.compression
     }
 
-    /// Returns whose clock timestamps are.
     pub(crate) fn timestamp_type(&self) -> TimestampType {
         self.timestamp_type
     }
 
-    /// Returns how far in the past a timestamp may lie, in milliseconds.
+    /// Returns how far in the past a record's timestamp may be.
     pub(crate) fn timestamp_before_max_ms(&self) -> u64 {
         self.timestamp_before_max_ms
     }
 
-    /// Returns how far in the future a timestamp may lie, in milliseconds.
+    /// Returns how far in the future a record's timestamp may be.
     pub(crate) fn timestamp_after_max_ms(&self) -> u64 {
         self.timestamp_after_max_ms
     }
 
-    /// Returns how many replicas must be in sync for a write with acks=all.
+    /// Returns the minimum ISR size for a write with `acks=all`.
     pub(crate) fn min_insync_replicas(&self) -> usize {
         self.min_insync_replicas
     }
@@ -154,23 +150,22 @@ impl TopicConfig {
         self.keys
     }
 
-    /// Returns whether clients may delete the oldest records: not where records are only compacted.
+    /// Returns whether DeleteRecords is allowed. It is not if the only cleanup policy is `compact`.
     pub(crate) fn takes_deletions(&self) -> bool {
         self.takes_deletions
     }
 
-    /// Returns when the topic's logs are compacted; `None`: never.
+    /// Returns the compaction settings, or `None` if the topic is not compacted.
     pub(crate) fn compaction(&self) -> Option<Compaction> {
         self.compaction
     }
 
-    /// Returns what an acknowledgement promises.
     pub(crate) fn durability(&self) -> Durability {
         self.durability
     }
 }
 
-/// Where the values of one topic come from.
+/// Looks up the effective values of one topic's configs.
 struct Sources<'a> {
     node: &'a NodeConfig,
     image: &'a Image,
@@ -187,7 +182,7 @@ impl Sources<'_> {
             .expect("layers hold values that were checked")
     }
 
-    /// Returns a number; `None` if it is negative, which means "no bound".
+    /// Returns a number, or `None` if it is negative, which means unlimited.
     fn unsigned(&self, name: &str) -> Option<u64> {
         match self.value(name) {
             Value::Integer(number) => u64::try_from(number).ok(),
@@ -212,7 +207,7 @@ impl Sources<'_> {
                 _ => 0.0,
             },
             lag_min,
-            // The broker's value may have changed under the topic's.
+            // The broker's maximum may have been lowered below the topic's minimum.
             lag_max: self.duration("max.compaction.lag.ms").max(lag_min),
             delete_retention: self.duration("delete.retention.ms"),
         }
@@ -242,13 +237,13 @@ impl Sources<'_> {
     }
 }
 
-/// The topic of the groups, as in Kafka.
+/// The topic that stores consumer groups and their offsets, as in Kafka.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// *Source*: Kafka's `Topic.INTERNAL_TOPICS`.
+/// Matches Kafka's `Topic.INTERNAL_TOPICS`.
 const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, "__transaction_state"];
 
-/// Returns whether only the broker itself may write to a topic of this name, and delete from it.
+/// Returns whether a topic is internal. Clients may not write to it or delete its records.
 pub(crate) fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }

@@ -1,8 +1,8 @@
-//! The keys that are defaults of topics: each has a topic config that overrides it, and may be
-//! changed while the node runs.
+//! Node keys that supply topic defaults. Each can be changed at runtime and overridden by a topic
+//! config.
 //!
-//! *Source*: names, types, ranges and defaults as a Kafka 4.3 broker describes them, where the key is
-//! Kafka's; `durability` is riverrun's own.
+//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports. Only `durability`
+//! is specific to riverrun.
 
 use types::limits::BATCH_SIZE_MAX;
 
@@ -10,22 +10,22 @@ use super::kept_keys::KEPT_KEYS;
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
 
-/// Returns every topic config: those with a key of the node, then those that are kept only.
+/// Returns every topic config, starting with those that have a node key.
 pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
     TOPIC_KEYS.iter().chain(KEPT_KEYS)
 }
 
-/// Finds a topic config by its own name.
+/// Finds a topic config by name.
 pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
     rows().find(|row| row.name == name)
 }
 
-/// Finds a topic config by the name of the node's key.
+/// Finds a topic config by the name of its node key.
 pub(super) fn find_by_key(name: &str) -> Option<&'static TopicKey> {
     TOPIC_KEYS.iter().find(|row| row.key.name == name)
 }
 
-/// As in Kafka.
+/// The same minimum as in Kafka.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 const BATCH_BYTES_MAX: i64 = BATCH_SIZE_MAX.0.cast_signed();
 const ANY_TIME: Kind = Kind::Integer {
@@ -37,7 +37,7 @@ const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 const DURABILITIES: &[&str] = &["group", "os"];
 const CLEANUP_POLICIES: Kind = Kind::List(&["compact", "delete"]);
 
-/// The rows, in the order in which people read them.
+/// The topic configs that have a node key, in documentation order.
 pub(super) const TOPIC_KEYS: &[TopicKey] = &[
     TopicKey {
         name: "retention.ms",

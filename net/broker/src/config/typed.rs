@@ -1,12 +1,12 @@
-//! Values as people type them, in a file or on the command line: also `7d`, `256MiB`, `268_435_456`, and
-//! words in any case. What comes over the wire is Kafka's text, and read more strictly.
+//! Lenient parsing of values from a file or the command line, which accepts `7d`, `256MiB`,
+//! `268_435_456`, and keywords in any case. Values in Kafka requests are parsed strictly.
 
 use super::key::Key;
 use super::kind::{InvalidValue, Kind, Unit};
 use super::{broker_keys, node, quantity, topic_keys};
 
 impl Key {
-    /// Returns the text that Kafka has for what was typed.
+    /// Validates a user's input and converts it to Kafka's text format.
     pub(super) fn read(&self, typed: &str) -> Result<String, InvalidValue> {
         let text = match self.kind {
             Kind::Integer { .. } | Kind::IntegerOr { .. } => self.number(typed),
@@ -24,7 +24,8 @@ impl Key {
         Ok(value.to_string())
     }
 
-    /// Returns a time or a size as a number of the key's unit, if it is a whole number of them.
+    /// Converts a duration or size to a number in the key's unit. A duration for a key in minutes
+    /// must be a whole number of minutes.
     fn number(&self, typed: &str) -> Option<String> {
         if let Some(number) = quantity::whole(typed) {
             return Some(number.to_string());
@@ -42,8 +43,8 @@ impl Key {
     }
 }
 
-/// Returns what a person typed for a topic's or a broker's config as Kafka's text; as it is where it has
-/// no such meaning, or the config is not one of ours: the broker that is asked judges it.
+/// Converts a user's value for a topic or broker config to Kafka's text format. If the config is
+/// unknown or the value is invalid, the value is returned unchanged for the broker to validate.
 pub fn kafka_text(name: &str, typed: &str) -> String {
     let row = topic_keys::find(name).or_else(|| broker_keys::find(name));
     let text = row
@@ -73,7 +74,7 @@ mod tests {
             ("cleanup.policy", "", ""),
             ("message.timestamp.type", "logappendtime", "LogAppendTime"),
             ("preallocate", "True", "true"),
-            // Left to the broker: without a meaning here, out of range, or not ours.
+            // Passed through unchanged: wrong units, values out of range, and unknown configs.
             ("retention.ms", "256MiB", "256MiB"),
             ("num.partitions", "3d", "3d"),
             ("offsets.retention.minutes", "90s", "90s"),

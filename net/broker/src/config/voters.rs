@@ -1,4 +1,4 @@
-//! The voters of the controller quorum as people write them: `1@host:port`, with commas between them.
+//! Parses the voters of the controller quorum, a comma-separated list of `id@host:port`.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use types::limits::QUORUM_MEMBERS_MAX;
 
 use super::address::{Address, AddressUse, InvalidAddress};
 
-/// A node that votes on metadata, and where the others reach it.
+/// A voter of the controller quorum, and the address at which other nodes reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
     pub node: NodeId,
@@ -20,7 +20,7 @@ impl fmt::Display for Voter {
     }
 }
 
-/// Why a text is no list of voters.
+/// An error from parsing a list of voters.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVoters {
     #[error("expected id@host:port, separated by commas, not {text:?}")]
@@ -33,7 +33,7 @@ pub enum InvalidVoters {
     TooMany { count: usize, max: usize },
 }
 
-/// Reads a list of voters: at least one, none of them twice.
+/// Parses a non-empty list of distinct voters.
 pub(super) fn parse(text: &str) -> Result<Vec<Voter>, InvalidVoters> {
     let mut voters: Vec<Voter> = Vec::new();
     for item in text.split(',').map(str::trim) {
@@ -84,7 +84,7 @@ mod tests {
             let is_address = matches!(refused, InvalidVoters::Address { .. });
             assert!(is_form || is_address, "{text}: {refused}");
         }
-        // Nobody can reach a node there.
+        // Other nodes could not connect to these addresses.
         for text in ["1@0.0.0.0:1", "1@a:0", "1@a"] {
             let refused = parse(text).unwrap_err();
             assert!(matches!(refused, InvalidVoters::Address { .. }), "{text}");

@@ -1,4 +1,4 @@
-//! The console: its static files, its queries, and the live counters of this node.
+//! The web console's static files, its queries, and the live counters of this node.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -11,31 +11,32 @@ use super::protocol::{Part, Response};
 use crate::metrics::{NodeReport, ShardReport};
 use crate::shard::Shard;
 
-/// How long a browser may take to read a part of an answer.
+/// The timeout for each write of a response to the browser.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How many records one answer may have.
+/// The maximum number of records in one response.
 const RECORDS_MAX: usize = 500;
 
-/// How many it has if nobody says.
+/// The number of records if the query has no `count`.
 const RECORDS: usize = 50;
 
-/// Something that clients of the cluster can find out.
+/// A console query that is served by running a Kafka client against the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsoleQuery {
-    /// Its nodes, directories and problems.
+    /// The cluster's nodes, data directories and problems.
     Cluster,
-    /// What brokers have set.
+    /// The broker configs that differ from their defaults.
     Configs,
     Topics,
     Topic {
         name: String,
     },
-    /// Records of one partition, or of all.
+    /// Records from one partition, or from all partitions of a topic.
     Records {
         topic: String,
         partition: Option<i32>,
-        /// An offset or a time, as `riverrun consume --offset` takes it; nothing for the newest records.
+        /// An offset or a time in the format of `riverrun consume --offset`. `None` selects the
+        /// newest records.
         from: Option<String>,
         count: usize,
     },
@@ -45,24 +46,22 @@ pub enum ConsoleQuery {
     },
 }
 
-/// A question that was asked over a connection, which gets the answer.
+/// A console query, with the connection that is waiting for the response.
 pub struct ConsoleRequest {
     pub question: ConsoleQuery,
-    /// Where this node is reached as a broker.
+    /// The Kafka address of this node.
     pub broker: SocketAddr,
     pub reply: Reply,
 }
 
-/// A connection that waits for its answer, on no shard.
+/// An HTTP connection that has been detached from its shard and is waiting for a response.
 pub struct Reply {
     pub(super) stream: TcpStream,
     pub(crate) part: Part,
 }
 
 impl Reply {
-    /// Answers with a document, or with the reason why there is none.
-    ///
-    /// *Errors*: the connection failed.
+    /// Sends a JSON document, or an error message with status 502. Fails if the connection fails.
     pub fn send(mut self, answer: Result<&Value, &str>) -> std::io::Result<()> {
         use std::io::Write as _;
 
@@ -82,7 +81,8 @@ impl Reply {
 }
 
 impl ConsoleQuery {
-    /// Reads a question; `None`: there is none of this name, or something is missing.
+    /// Parses a query from a URL. Returns `None` if the path is unknown or a parameter is missing
+    /// or invalid.
     pub(crate) fn parse(path: &str, query: &str) -> Option<Self> {
         let values: Vec<_> = form_urlencoded::parse(query.as_bytes()).collect();
         let value = |name: &str| {
@@ -119,7 +119,7 @@ impl ConsoleQuery {
     }
 }
 
-/// Path, type and content of each.
+/// The path, content type and contents of each static file.
 const FILES: &[(&str, &str, &[u8])] = &[
     (
         "/",
@@ -138,7 +138,6 @@ const FILES: &[(&str, &str, &[u8])] = &[
     ),
 ];
 
-/// Returns the file of a path.
 pub(super) fn static_file(path: &str) -> Option<Response> {
     let (_, content_type, content) = FILES.iter().find(|(name, ..)| *name == path)?;
     Some(Response {
@@ -148,10 +147,10 @@ pub(super) fn static_file(path: &str) -> Option<Response> {
     })
 }
 
-/// So many faults are told in full.
+/// The maximum number of partition faults in the live document.
 const FAULTS_MAX: usize = 20;
 
-/// Makes the document.
+/// Builds the JSON document for `/api/live`.
 pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &Shard) -> Value {
     let mut server = server::Metrics::default();
     let mut syncs = Latencies::default();
@@ -218,7 +217,7 @@ fn of_shard(report: &ShardReport) -> Value {
     })
 }
 
-/// Returns the counts of a histogram; its buckets end at 1 µs, 2 µs, 4 µs and so on.
+/// Returns the bucket counts of a histogram. The upper bounds are 1 µs, 2 µs, 4 µs and so on.
 fn histogram(latencies: &Latencies) -> Value {
     json!(latencies.counts())
 }

@@ -1,7 +1,7 @@
-//! The facts of a node under the names that dashboards and alerts for Kafka look for: those of kafka_exporter,
-//! of Kafka Lag Exporter, and those that the JMX exporter's examples make of Kafka's own metrics.
+//! The node's metrics under the names that Kafka dashboards and alerts expect: those of
+//! kafka_exporter, Kafka Lag Exporter, and the JMX exporter's example rules.
 //!
-//! Each partition is told by the node that leads it, so that a sum over all nodes is right.
+//! Each partition is reported only by its leader, so that sums over all nodes are correct.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -21,7 +21,7 @@ macro_rules! aliases {
             alert: "",
         };)+
 
-        /// All of them, in the order of the page.
+        /// All aliases, in page order.
         #[cfg(test)]
         pub(super) const ALIASES: &[Family] = &[$($row),+];
     };
@@ -70,9 +70,9 @@ aliases! {
         "Age of the first record that the group has not read.";
 }
 
-/// Renders the page.
+/// Renders `/metrics/kafka`.
 ///
-/// *Cost*: linear in the partitions and the lags; others have their turn meanwhile.
+/// This takes time linear in the number of partitions and lags, so it yields to other tasks.
 pub(super) async fn render_as_kafka(
     node: &NodeReport,
     reports: &[ShardReport],
@@ -117,7 +117,7 @@ pub(super) async fn render_as_kafka(
     page.finish()
 }
 
-/// A family, and what of a partition it tells.
+/// A metric family, and the function that gets its value for a partition.
 type PartitionFamily = (&'static Family, fn(&PartitionReport) -> i64);
 
 const PARTITION_FAMILIES: &[PartitionFamily] = &[
@@ -153,7 +153,7 @@ async fn by_partition(page: &mut Exposition, led: &[&PartitionReport]) {
     }
 }
 
-/// A family, and what of a lag it tells, if it is known.
+/// A metric family, and the function that gets its value from a group's lag, if the value is known.
 type LagFamily = (&'static Family, fn(&GroupLag) -> Option<Box<dyn Display>>);
 
 const LAG_FAMILIES: &[LagFamily] = &[

@@ -1,4 +1,4 @@
-//! The listener of the admin port.
+//! Accepts and serves connections on the admin port.
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -11,22 +11,23 @@ use types::ByteCount;
 use super::pages::{Page, Pages};
 use super::protocol::{HttpRequest, Parsed, Part, REQUEST_SIZE_MAX, Response, parse};
 
-/// How many connections are open at a time; balancers keep some that they do not use.
+/// The maximum number of open connections. It allows for the idle ones that load balancers keep.
 pub(crate) const CONNECTIONS_MAX: u64 = 256;
 
-/// How long one connection may take.
+/// The time limit for a whole connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a client may take to hang up when it has its answer.
+/// The time that a client has to close the connection after the response is sent.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How many pages of one kind that go through all partitions are built at a time.
+/// The maximum number of metrics pages, and separately of health pages, that are built
+/// concurrently. Each build visits every partition.
 const BUILDS_MAX: u64 = 2;
 
-/// The memory for such pages until their clients have taken them.
+/// The memory limit for large response bodies that clients have not read yet.
 const BODIES_SIZE_MAX: ByteCount = ByteCount::mib(8);
 
-/// The pages, and the limits on those whose memory grows with the number of partitions.
+/// The pages, with limits on those whose size grows with the number of partitions.
 struct Site {
     pages: Pages,
     metrics: Semaphore,
@@ -35,7 +36,7 @@ struct Site {
 }
 
 impl Site {
-    /// Builds a page; also returns the memory for its body.
+    /// Builds a page. If the body is large, also returns the permit for its memory.
     async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> (Page, Option<Permit>) {
         let _turn = match asked.path.as_str() {
             "/metrics" | "/metrics/kafka" | "/api/live" => self.metrics.acquire(1).await,
@@ -54,7 +55,7 @@ impl Site {
     }
 }
 
-/// The admin port of a node; dropping it closes it.
+/// The admin port of a node. Dropping it closes the port.
 pub(crate) struct Admin {
     address: SocketAddr,
     _serving: Task<()>,
@@ -78,7 +79,6 @@ impl Admin {
         })
     }
 
-    /// Returns the address listened on.
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -146,8 +146,8 @@ async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
     }
     writer.close().await?;
     drop(memory);
-    // What was sent and is not read, such as a body, would cost the client its answer: the kernel
-    // resets a connection that is closed on it.
+    // Drain any unread input, such as a request body. Closing a socket with unread data makes the
+    // kernel reset the connection, and the client could lose the response.
     let hung_up = async { while let Ok(Some(_)) = reader.bytes().await {} };
     let _waited = runtime::timeout(FAREWELL, hung_up).await;
     Ok(())

@@ -14,9 +14,9 @@ use crate::shard::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
 };
 
-/// Renders the page.
+/// Renders `/metrics`.
 ///
-/// *Cost*: linear in the partitions and the lags; others have their turn meanwhile.
+/// This takes time linear in the number of partitions and lags, so it yields to other tasks.
 pub(super) async fn render(
     node: &NodeReport,
     reports: &[ShardReport],

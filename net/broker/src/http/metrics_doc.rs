@@ -1,4 +1,4 @@
-//! `docs/metrics.md`, written from the table of metrics and compared with it.
+//! Generates docs/metrics.md from the metric families, and checks that the file is up to date.
 
 use std::path::Path;
 
@@ -84,7 +84,7 @@ fn empty_page() -> String {
     Simulation::new(1).block_on(render(&node, &[], &[], AcceptorMetrics::default()))
 }
 
-/// Returns the families of all features, in the order of the page.
+/// Returns the families of all features, in page order.
 fn families() -> Vec<Family> {
     let page = empty_page();
     let mut all = [
@@ -101,7 +101,7 @@ fn families() -> Vec<Family> {
     all
 }
 
-/// Returns docs/metrics.md.
+/// Renders the contents of docs/metrics.md.
 fn markdown() -> String {
     let row = |family: &Family| {
         let labels = family.labels.iter().map(|label| format!("`{label}`"));

@@ -1,4 +1,5 @@
-//! The admin port: metrics, health and readiness checks, and the console. One request per connection.
+//! The admin port, which serves metrics, health and readiness checks, and the console. Each
+//! connection carries one request.
 
 mod console;
 mod kafka_metrics;

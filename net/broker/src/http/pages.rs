@@ -1,4 +1,4 @@
-//! What is behind each path.
+//! Routes the requests of the admin port, and builds the health and readiness pages.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -28,21 +28,21 @@ use crate::shard::Shard;
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable";
 
-/// How many partitions are named that something is wrong with; the others are counted.
+/// The maximum number of faulty partitions that a page lists. The rest are only counted.
 const PARTITIONS_NAMED_MAX: usize = 100;
 
-/// What becomes of a request.
+/// The result of routing a request.
 pub(crate) enum Page {
-    /// The answer is there.
+    /// The response is ready.
     Here(Response),
-    /// Clients of the cluster can find it out.
+    /// The query must be handed to a console thread, which runs it as a Kafka client.
     Elsewhere(ConsoleQuery),
 }
 
 /// Hands a console request to a thread that is not a shard.
 pub(crate) type ServeConsole = Box<dyn Fn(ConsoleRequest)>;
 
-/// The pages of a node.
+/// The state needed to build the admin port's pages.
 pub(crate) struct Pages {
     shard: Rc<Shard>,
     acceptor: Rc<Acceptor>,
@@ -53,7 +53,6 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// Makes the pages.
     pub(crate) fn new(
         shard: Rc<Shard>,
         acceptor: Rc<Acceptor>,
@@ -71,7 +70,7 @@ impl Pages {
         }
     }
 
-    /// Answers a request, or says what to ask the cluster for it.
+    /// Builds the response to a request, or returns the console query that will produce it.
     pub(crate) async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> Page {
         let path = asked.path.as_str();
         if let Some(file) = static_file(path) {
@@ -96,8 +95,10 @@ impl Pages {
         Page::Here(self.page_for_machines(path).await)
     }
 
-    /// Returns the answer to those who may not use the console. Pages of other servers are not to read it through a
-    /// browser on this machine: they know it by another name.
+    /// Returns a 403 response if the client may not use the console.
+    ///
+    /// A local client must also use `localhost` or an IP address as the host. This prevents DNS
+    /// rebinding, by which another site could read the console through a browser on this machine.
     fn refuses_console(&self, asked: &HttpRequest, peer: IpAddr) -> Option<Response> {
         let host = asked.host.as_str();
         let is_local = peer.to_canonical().is_loopback()
@@ -116,7 +117,7 @@ impl Pages {
         })
     }
 
-    /// Has the command line find out something about the cluster.
+    /// Hands a query and its connection to the console's worker threads.
     pub(crate) fn serve_console(&self, question: ConsoleQuery, stream: TcpStream, part: Part) {
         let inquiry = ConsoleRequest {
             question,
@@ -155,7 +156,7 @@ impl Pages {
         render(&node, &reports, &lags, self.acceptor.metrics()).await
     }
 
-    /// The same facts under the names that dashboards for Kafka look for.
+    /// Renders the metrics under the names that Kafka dashboards expect.
     async fn metrics_of_kafka(&self) -> String {
         let shard = &self.shard;
         let reports = shard.reports().await;
@@ -195,7 +196,8 @@ impl Pages {
         }
     }
 
-    /// Answers whether everything is in service: for alerts.
+    /// Builds `/healthz`, which fails if a directory is offline or a partition is faulty. It is
+    /// meant for alerts.
     async fn health(&self) -> Response {
         let problems = problems(&self.shard.reports().await);
         if problems.is_empty() {
@@ -205,7 +207,8 @@ impl Pages {
         }
     }
 
-    /// Tells of logs that were set aside: the node is well without them, its users may not be.
+    /// Lists the logs that were set aside because the metadata does not have their partitions. The
+    /// node is healthy without them, but users may be missing their data.
     async fn unknown_logs(&self) -> String {
         let directories = self.shard.config.data_dirs.clone();
         let notices = move || {
@@ -217,7 +220,8 @@ impl Pages {
         runtime::offload(notices).await
     }
 
-    /// Responds whether clients are served, if only for some partitions, and the next node may be restarted.
+    /// Builds `/readyz`, which succeeds if the node serves clients, even if only for some
+    /// partitions, and a rolling restart can move on to the next node.
     async fn readiness(&self) -> Response {
         let shard = &self.shard;
         let reports = shard.reports().await;
@@ -246,8 +250,8 @@ impl Pages {
     }
 }
 
-/// Names every data directory that is out of service, with the first reason that a shard has, and the
-/// partitions that cannot be read or written, or not all of them.
+/// Lists each offline data directory, with the first reason that a shard reports, and each
+/// partition that is wholly or partly unavailable.
 fn problems(reports: &[ShardReport]) -> String {
     let mut reasons = BTreeMap::new();
     for store in reports.iter().flat_map(|report| &report.stores) {
@@ -274,9 +278,10 @@ fn problems(reports: &[ShardReport]) -> String {
     text
 }
 
-/// Returns why a node that has started is not ready; `None` if it is.
+/// Returns the reason why a started node is not ready, or `None` if it is ready.
 ///
-/// `staleness` is the time since the node last had everything that the controller had committed.
+/// `staleness` is the time since the node was last caught up with the controller's committed
+/// metadata.
 fn readiness_obstacle(
     image: &Image,
     node: NodeId,
@@ -295,8 +300,10 @@ fn readiness_obstacle(
     (lagging > 0).then(|| format!("replicas that are not in sync: {lagging}"))
 }
 
-/// Returns whether a partition has less redundancy than usual because of this node. No replica can catch up without a
-/// leader, and one that a reassignment adds was never counted on.
+/// Returns whether a partition has reduced redundancy because this node's replica is out of sync.
+///
+/// A partition without a leader does not count, because no replica can catch up. Nor does a replica
+/// that a reassignment is adding, because the partition never relied on it.
 fn is_missed(partition: &Partition, node: NodeId) -> bool {
     let replica = partition.replica(node);
     partition.leader.is_some()
@@ -305,10 +312,11 @@ fn is_missed(partition: &Partition, node: NodeId) -> bool {
         })
 }
 
-/// Says how many logs a data directory keeps so, and what to do with them; `None` if there are none.
+/// Returns a notice about the logs in a data directory whose partitions are missing from the
+/// metadata, or `None` if there are none.
 pub fn unknown_logs_notice(data_dir: &Path) -> Option<String> {
     let directory = data_dir.join(storage::UNKNOWN_LOGS);
-    // Where it cannot be read there is nothing that could be told of it.
+    // If the directory is missing or unreadable, there is nothing to report.
     let count = std::fs::read_dir(&directory).ok()?.count();
     let place = directory.display();
     let how = storage::UNKNOWN_LOGS_HINT;

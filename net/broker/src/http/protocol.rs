@@ -1,55 +1,56 @@
-//! As much of HTTP/1.1 as a scraper and a load balancer need: one GET or HEAD, one answer, then the end.
+//! The subset of HTTP/1.1 that scrapers and load balancers need: one GET or HEAD request per
+//! connection.
 
 use bytes::Bytes;
 
-/// The longest request head that is read: browsers bring the cookies of everything on this machine.
+/// The maximum size of a request head. It is generous because browsers send the cookies of every
+/// service on the same host.
 pub(super) const REQUEST_SIZE_MAX: usize = 16 * 1024;
 
-/// A page may load what this port serves, and nothing else; no other page may hold it.
+/// The content security policy. Pages may load resources only from this port, and may not be
+/// framed.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                               connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// How many header fields a request may have.
+/// The maximum number of header fields in a request.
 const HEADERS_MAX: usize = 128;
 
-/// What to make of the bytes that have arrived.
+/// The result of parsing the bytes received so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
     /// The request is not complete yet.
     Partial,
-    /// A request for a path.
     Complete(HttpRequest),
-    /// A method that is not served.
+    /// The method is neither GET nor HEAD.
     Method,
-    /// The head is larger than what is read.
+    /// The head has too many bytes or too many fields.
     TooLarge,
-    /// Not HTTP.
+    /// The input is not HTTP.
     Bad,
 }
 
-/// What a request asks for.
+/// The parts of an HTTP request that the admin port uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HttpRequest {
-    /// The path, without a query.
+    /// The path, without the query string.
     pub(crate) path: String,
-    /// What stands behind the question mark.
+    /// The query string, without the `?`.
     pub(super) query: String,
-    /// The name of the server, as the client knows it, without its port.
+    /// The `Host` header, without the port.
     pub(crate) host: String,
-    /// What of the answer is wanted.
     pub(crate) part: Part,
 }
 
-/// What of an answer is wanted.
+/// The part of a response that the client requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// All of it: GET.
+    /// The head and the body, for GET.
     Whole,
-    /// What stands before the body: HEAD.
+    /// Only the head, for HEAD.
     Head,
 }
 
-/// Reads a request's head.
+/// Parses a request head.
 pub(super) fn parse(bytes: &[u8]) -> Parsed {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -79,7 +80,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
     }
 }
 
-/// Takes the port off a host, and the brackets off an IPv6 address.
+/// Strips the port from a host, and the brackets from an IPv6 address.
 fn without_port(host: &str) -> &str {
     if let Some(rest) = host.strip_prefix('[') {
         return rest.split(']').next().unwrap_or(rest);
@@ -87,7 +88,7 @@ fn without_port(host: &str) -> &str {
     host.split(':').next().unwrap_or(host)
 }
 
-/// Takes the path and the query out of a target, which names the server too if it came through a proxy.
+/// Returns the path and query of a request target. A proxy may send the target as an absolute URL.
 fn path_of(target: &str) -> &str {
     match target.strip_prefix("http://") {
         Some(rest) => rest.find('/').map_or("/", |start| &rest[start..]),
@@ -95,19 +96,17 @@ fn path_of(target: &str) -> &str {
     }
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Response {
-    /// The code and its name.
+    /// The status code and reason phrase.
     pub(crate) status: &'static str,
-    /// What the body is.
     pub(super) content_type: &'static str,
-    /// The body, which may be long.
     pub(crate) body: Bytes,
 }
 
 impl Response {
-    /// Makes one of text for people.
+    /// Creates a plain-text response.
     pub(crate) fn text(status: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             status,
@@ -124,14 +123,14 @@ impl Response {
         }
     }
 
-    /// Writes it: its head, and its body unless that is not wanted.
+    /// Serializes the head, followed by the body unless the request was HEAD.
     pub(super) fn into_pieces(self, part: Part) -> Vec<Bytes> {
         let Self {
             status,
             content_type,
             body,
         } = self;
-        // Required beside a method that is not served, and true beside anything else.
+        // `allow` is required in a 405 response and harmless in all others.
         let head = format!(
             "HTTP/1.1 {status}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\
              allow: GET, HEAD\r\ncache-control: no-store\r\nx-content-type-options: nosniff\r\n\

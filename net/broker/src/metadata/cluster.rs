@@ -1,4 +1,4 @@
-//! ApiVersions (18), DescribeCluster (60), DescribeQuorum (55).
+//! ApiVersions (18), DescribeCluster (60) and DescribeQuorum (55).
 
 use controller::image::Endpoint;
 use quorum::{Replica, Status, TICK};
@@ -11,29 +11,29 @@ use crate::api::{Address, HandlerResult, RequestContext, address, decode, outcom
 use crate::controller::{features, members, quorum_status};
 use crate::shard::Shard;
 
-/// The first version of ApiVersions in which a client says what it is made of.
+/// The first version of ApiVersions that has the client's software name and version.
 const SOFTWARE_VERSION: i16 = 3;
 
-/// The longest name or version of client software that is believed.
+/// The maximum length of a client's software name or version.
 const SOFTWARE_LENGTH_MAX: usize = 255;
 
-/// What a client may do to the cluster when nobody forbids anything: a bit per operation.
+/// The authorized operations on the cluster when there is no authorizer, one bit each.
 ///
-/// *Source*: Kafka's `AclEntry.supportedOperations`: create, alter, describe, cluster action,
-/// describe configs, alter configs, idempotent write.
+/// These match Kafka's `AclEntry.supportedOperations`: create, alter, describe, cluster action,
+/// describe configs, alter configs and idempotent write.
 pub(super) const CLUSTER_OPERATIONS: i32 =
     1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 
-/// DescribeQuorum tells the nodes' addresses and directories from this version on (KIP-853).
+/// The first version of DescribeQuorum that has node addresses and directory IDs (KIP-853).
 const NODES_VERSION: i16 = 2;
 
-/// Stands for no node.
+/// The node ID that the protocol uses for "none".
 const NO_NODE: i32 = -1;
 
-/// The name of the metadata log where Kafka's tools expect one.
+/// The topic name that Kafka's tools use for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Answers what is served.
+/// Handles ApiVersions.
 pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let version = request.version;
@@ -54,7 +54,7 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
         });
     }
     let mut response = api_versions::Response::advertising(version, features::supported(shard));
-    // What is in force is part of the metadata, and known once that is read.
+    // Finalized features are part of the metadata, so they are unknown until it is loaded.
     if shard.is_ready() {
         let revision = shard.image().revision();
         response.finalized_features_epoch = i64::try_from(revision).unwrap_or(i64::MAX);
@@ -63,7 +63,8 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
     respond(&response, version, Outcome::Served)
 }
 
-/// *Source*: KIP-511: letters, digits, dots and dashes, the first and last a letter or digit.
+/// Validates a client's software name or version. KIP-511 allows letters, digits, dots and dashes,
+/// and the first and last character must be a letter or digit.
 fn is_software(text: &str) -> bool {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
     let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
@@ -73,12 +74,12 @@ fn is_software(text: &str) -> bool {
         && text.chars().all(inner)
 }
 
-/// Returns the node whose controller decides, as the protocol says it.
+/// Returns the node ID of the active controller, or -1 if it is unknown.
 pub(super) fn controller_id(shard: &Shard) -> i32 {
     shard.controller_node.get().map_or(NO_NODE, |node| node.0)
 }
 
-/// Answers the cluster's id, controller and brokers.
+/// Handles DescribeCluster.
 pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let body: describe_cluster::Request = decode(request)?;
@@ -101,7 +102,8 @@ pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) 
             response.cluster_authorized_operations = CLUSTER_OPERATIONS;
         }
     } else {
-        // Controllers have no endpoint of their own here: the request belongs to a broker's listener.
+        // Controllers have no endpoint of their own, so the request always arrives on a broker
+        // listener.
         let code = if body.endpoint_type == ENDPOINT_CONTROLLERS {
             ErrorCode::MismatchedEndpointType
         } else {
@@ -114,15 +116,14 @@ pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) 
     respond(&response, request.version, outcome)
 }
 
-/// A broker as clients are told of it.
+/// A broker as it is described to one client.
 pub(super) struct KnownBroker {
     pub(super) node: NodeId,
-    /// Where this client reaches it.
+    /// The address that is advertised to this client.
     pub(super) address: Address,
-    /// What else it listens on.
+    /// The endpoints that are not for clients.
     internal: Vec<Endpoint>,
     pub(super) rack: Option<String>,
-    /// Whether it is not up.
     pub(super) is_fenced: bool,
 }
 
@@ -139,7 +140,7 @@ pub(super) fn brokers(shard: &Shard, session: &Session) -> impl Iterator<Item = 
     known.collect::<Vec<_>>().into_iter()
 }
 
-/// Answers who votes on metadata.
+/// Handles DescribeQuorum.
 pub(crate) async fn describe_quorum(
     context: &RequestContext<'_>,
     request: &Request,
@@ -198,7 +199,7 @@ pub(crate) async fn describe_quorum(
     respond(&response, request.version, outcome(codes))
 }
 
-/// Tells all addresses of a node, that for clients first.
+/// Returns all listeners of a node, starting with the client listener.
 fn listeners(broker: KnownBroker) -> Vec<describe_quorum::Listener> {
     let for_clients = describe_quorum::Listener {
         name: "PLAINTEXT".to_owned(),
@@ -214,7 +215,8 @@ fn listeners(broker: KnownBroker) -> Vec<describe_quorum::Listener> {
     std::iter::once(for_clients).chain(others).collect()
 }
 
-/// The one question that has an answer: about the one partition of metadata, and nothing beside.
+/// Returns whether the request names exactly the metadata partition, the only one that can be
+/// described.
 fn is_about_metadata(body: &describe_quorum::Request) -> bool {
     match body.topics.as_slice() {
         [topic] if topic.topic_name == METADATA_TOPIC => {
@@ -228,9 +230,9 @@ fn quorum(shard: &Shard, status: &Status, version: i16) -> describe_quorum::Part
     let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
     let now = runtime::wall_clock().0;
     let tick = i64::try_from(TICK.as_millis()).unwrap_or(i64::MAX);
-    // Kafka's -1: never.
+    // -1 means never, as in Kafka.
     let time = |ago: Option<u64>| ago.map_or(-1, |ago| now - offset(ago).saturating_mul(tick));
-    // As Kafka, which names none where the voters are fixed.
+    // Like Kafka with a static quorum, a standalone node reports no directory ID.
     let directory = |replica: &Replica| {
         if shard.is_clustered() && version >= NODES_VERSION {
             members::directory_of(shard, replica.id)

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (75): topics with their partitions, a page at a time.
+//! DescribeTopicPartitions (75), which returns topics and their partitions one page at a time.
 
 use controller::image::Topic;
 use server::{Outcome, Request};
@@ -12,19 +12,18 @@ use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 use crate::config::is_internal;
 use crate::shard::Shard;
 
-/// The most partitions on one page, whatever a client asks for.
-///
-/// *Source*: Kafka's `max.request.partition.size.limit`.
+/// The maximum number of partitions per page, regardless of the client's limit. This is the default
+/// of Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITIONS_MAX: usize = 2_000;
 
-/// One page in the making.
+/// A page that is being filled.
 struct Page {
     left: usize,
     topics: Vec<TopicResult>,
     next: Option<Cursor>,
 }
 
-/// Answers topics in name order, from the cursor on.
+/// Handles DescribeTopicPartitions: returns topics in name order, starting at the cursor.
 pub(crate) fn describe_topic_partitions(
     context: &RequestContext<'_>,
     request: &Request,
@@ -90,7 +89,7 @@ pub(crate) fn describe_topic_partitions(
     respond(&response, request.version, codes)
 }
 
-/// The answer to topics among which the cursor's is not.
+/// Returns an error response if the request lists topics and the cursor's topic is not among them.
 fn without_cursor(body: &Body) -> Option<Response> {
     let cursor = body.cursor.as_ref()?;
     let is_asked = body
@@ -112,7 +111,7 @@ fn without_cursor(body: &Body) -> Option<Response> {
 }
 
 impl Page {
-    /// Adds a topic from one of its partitions on; `false` if the page is full before its end.
+    /// Adds a topic's partitions, starting at `first`. Returns `false` if they did not all fit.
     fn add(&mut self, shard: &Shard, topic: &Topic, first: i32) -> bool {
         let name = topic.name.as_str();
         if self.left == 0 {

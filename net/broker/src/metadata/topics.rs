@@ -1,5 +1,5 @@
-//! Metadata (3): brokers, topics, partitions and their leaders; creates a topic by asking for it, if
-//! client and configuration allow that.
+//! Metadata (3), which describes brokers, topics, partitions and leaders. It also creates missing
+//! topics if both the client and the configuration allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +17,17 @@ use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 use crate::config::is_internal;
 use crate::shard::Shard;
 
-/// From this version on a topic that nobody knows by its id has no name.
+/// The first version in which an unknown topic ID gets a null name instead of an empty one.
 const NAMELESS_VERSION: i16 = 12;
 
-/// What a client may do to a topic when nobody forbids anything: a bit per operation.
+/// The authorized operations on a topic when there is no authorizer, one bit each.
 ///
-/// *Source*: Kafka's `AclEntry.supportedOperations`: read, write, create, delete, alter, describe,
-/// describe configs, alter configs.
+/// These match Kafka's `AclEntry.supportedOperations`: read, write, create, delete, alter,
+/// describe, describe configs and alter configs.
 pub(super) const TOPIC_OPERATIONS: i32 =
     1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// Answers brokers and topics.
+/// Handles Metadata.
 pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let body: Body = decode(request)?;
@@ -44,7 +44,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
             let mut topics = Vec::with_capacity(asked.len());
             let mut told = BTreeSet::new();
             for topic in asked {
-                // Who names a topic twice means it once.
+                // A topic that is requested twice is returned once.
                 if told.insert((&topic.name, topic.topic_id)) {
                     topics.push(one_topic(shard, topic, include, &creations));
                 }
@@ -85,7 +85,8 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
     respond(&response, version, codes)
 }
 
-/// The topics asked for; `None` for all: null, or in version 0 an empty list.
+/// Returns the requested topics, or `None` for all topics. A client requests all topics with null
+/// or, in version 0, with an empty list.
 fn asked(body: &Body, version: i16) -> Option<&[RequestTopic]> {
     let topics = body.topics.as_deref()?;
     if version == 0 && topics.is_empty() {
@@ -103,7 +104,8 @@ fn all_topics(shard: &Shard, include_operations: bool) -> Vec<Topic> {
         .collect()
 }
 
-/// Creates the topics that do not exist, and returns the error code for each in case it is still unknown.
+/// Creates the topics that do not exist. For each, returns the error code to use if it is still
+/// missing from the image.
 async fn create_missing<'a>(
     shard: &Shard,
     asked: &'a [RequestTopic],
@@ -188,30 +190,30 @@ fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic
     }
 }
 
-/// The leader of a partition that has none.
+/// The leader ID of a partition that has no leader.
 const NOBODY: NodeId = NodeId(-1);
 
-/// What Metadata and DescribeTopicPartitions tell of one partition, as their fields have it.
+/// The state of one partition, in the form that Metadata and DescribeTopicPartitions return.
 pub(super) struct PartitionState {
-    /// 5 if there is no leader.
+    /// LEADER_NOT_AVAILABLE if there is no leader, otherwise 0.
     pub(super) error_code: i16,
     pub(super) index: i32,
     pub(super) leader: i32,
     pub(super) leader_epoch: i32,
     pub(super) replicas: Vec<i32>,
     pub(super) in_sync: Vec<i32>,
-    /// The replicas that are out of service.
     pub(super) offline: Vec<i32>,
-    /// The replicas that may lead while none is in sync.
+    /// The eligible leader replicas (ELR), which may be elected while the ISR is empty.
     pub(super) eligible: Vec<i32>,
-    /// Those that could until they lost data.
+    /// The replicas that were eligible until they lost data.
     pub(super) last_known_eligible: Vec<i32>,
 }
 
 impl PartitionState {
-    /// Returns a topic's partitions in their order.
+    /// Returns the state of each partition of a topic, in index order.
     ///
-    /// Nobody leads one whose log is out of service here.
+    /// If this node leads a partition but its log is offline, the partition is reported as
+    /// leaderless.
     pub(super) fn of<'a>(
         shard: &'a Shard,
         topic: &'a image::Topic,

@@ -1,19 +1,15 @@
-//! The Prometheus text format, written line by line.
-//!
-//! *Source*: the exposition format 0.0.4: `# HELP`, `# TYPE`, then one sample a line.
+//! Writes the Prometheus text exposition format, version 0.0.4: `# HELP`, `# TYPE`, then one sample
+//! per line.
 
 use std::fmt::{self, Display, Write as _};
 
 use types::Latencies;
 
-/// How a sample behaves over time.
+/// The Prometheus type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It only grows.
     Counter,
-    /// It goes up and down.
     Gauge,
-    /// Buckets, a sum and a count.
     Histogram,
 }
 
@@ -27,18 +23,18 @@ impl Display for Kind {
     }
 }
 
-/// A metric with all its samples.
+/// The definition of a metric, shared by all of its samples.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Family {
-    /// Its name, with its unit.
+    /// The metric name, including its unit suffix.
     pub(crate) name: &'static str,
-    /// How its samples behave.
     pub(crate) kind: Kind,
-    /// The labels of each sample, in order.
+    /// The label names, in order.
     pub(crate) labels: &'static [&'static str],
-    /// What it means.
+    /// The description in `# HELP` and in docs/metrics.md.
     pub(crate) help: &'static str,
-    /// When somebody should look; empty if the metric alone does not tell.
+    /// The condition to alert on, phrased to follow "alert if it". Empty if the metric alone does
+    /// not indicate a problem.
     #[cfg_attr(
         not(test),
         expect(dead_code, reason = "for the documentation, which a test writes")
@@ -46,7 +42,7 @@ pub(crate) struct Family {
     pub(crate) alert: &'static str,
 }
 
-/// A page in the making.
+/// A metrics page that is being written.
 #[derive(Debug, Default)]
 pub(crate) struct Exposition {
     text: String,
@@ -90,7 +86,7 @@ impl Samples<'_> {
 }
 
 impl Exposition {
-    /// Starts a family, whose samples follow.
+    /// Writes a family's header, and returns a writer for its samples.
     pub(crate) fn family<'a>(&'a mut self, family: &'a Family) -> Samples<'a> {
         let Family { name, help, .. } = family;
         self.line(format_args!("# HELP {name} {help}"));
@@ -98,7 +94,7 @@ impl Exposition {
         Samples { page: self, family }
     }
 
-    /// Ends the page.
+    /// Returns the text of the page.
     pub(crate) fn finish(self) -> String {
         self.text
     }

@@ -7,7 +7,8 @@ use super::exposition::{Exposition, Family};
 use super::report::ShardReport;
 use crate::partition::Traffic;
 
-/// Declares a constant for each row, and the list `$all` of them. A row's doc comment is its help text.
+/// Declares a constant for each row, and `$all`, which lists them. A row's doc comment is its help
+/// text.
 macro_rules! families {
     ($all:ident; $(
         $(#[doc = $help:literal])+
@@ -24,7 +25,7 @@ macro_rules! families {
             };
         )+
 
-        /// All of them, for the generated documentation.
+        /// All families of this feature, for the generated documentation.
         #[cfg(test)]
         pub(crate) const $all: &[$crate::metrics::Family] = &[$($row),+];
     };
@@ -32,7 +33,7 @@ macro_rules! families {
 
 pub(crate) use families;
 
-/// A family with one sample, if its value is known.
+/// Writes a family with a single sample, which is omitted if the value is unknown.
 pub(super) fn single(page: &mut Exposition, family: &Family, value: Option<impl Display>) {
     let mut samples = page.family(family);
     if let Some(value) = value {
@@ -40,7 +41,7 @@ pub(super) fn single(page: &mut Exposition, family: &Family, value: Option<impl 
     }
 }
 
-/// A family with one sample for each shard.
+/// Writes a family with one sample per shard.
 pub(crate) fn by_shard<V: Display>(
     page: &mut Exposition,
     family: &Family,
@@ -53,7 +54,7 @@ pub(crate) fn by_shard<V: Display>(
     }
 }
 
-/// Writes how much each topic received and sent.
+/// Writes the bytes received and sent for each topic.
 pub(crate) fn traffic(
     page: &mut Exposition,
     reports: &[ShardReport],
@@ -76,5 +77,6 @@ pub(crate) fn traffic(
     }
 }
 
-/// How many rows about groups or partitions are made before the shard may turn: there may be a million.
+/// The number of group or partition rows to process before yielding to other tasks. There may be a
+/// million rows.
 pub(crate) const ROWS_AT_ONCE: usize = 1_000;

@@ -1,4 +1,5 @@
-//! The Prometheus text format, and the reports that shards make. Each feature declares its own metric families.
+//! The Prometheus text format, and the reports that metrics are built from. Each feature declares
+//! its own metric families.
 
 mod exposition;
 mod families;

@@ -1,8 +1,8 @@
-//! Reads a page of metrics back, for the command line.
+//! Parses a metrics page, for the command line.
 
 use std::str::Chars;
 
-/// One sample of a page.
+/// One sample from a metrics page.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample<'a> {
     pub name: &'a str,
@@ -11,14 +11,13 @@ pub struct Sample<'a> {
 }
 
 impl Sample<'_> {
-    /// Returns the value of a label.
     pub fn label(&self, name: &str) -> Option<&str> {
         let found = self.labels.iter().find(|(label, _)| label == name);
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// Returns the samples of a page; lines that are none are left out.
+/// Returns the samples on a page, skipping comments and malformed lines.
 pub fn samples(page: &str) -> impl Iterator<Item = Sample<'_>> {
     page.lines().filter_map(sample)
 }
@@ -36,7 +35,7 @@ fn sample(line: &str) -> Option<Sample<'_>> {
     } else {
         Vec::new()
     };
-    // Behind the value there may be a time.
+    // The value may be followed by a timestamp.
     let value = rest.as_str().split_whitespace().next()?.parse().ok()?;
     Some(Sample {
         name,
@@ -45,7 +44,7 @@ fn sample(line: &str) -> Option<Sample<'_>> {
     })
 }
 
-/// Reads labels up to the closing bracket.
+/// Parses labels up to the closing brace.
 fn labels(rest: &mut Chars<'_>) -> Option<Vec<(String, String)>> {
     let mut labels = Vec::new();
     loop {
@@ -60,7 +59,7 @@ fn labels(rest: &mut Chars<'_>) -> Option<Vec<(String, String)>> {
     }
 }
 
-/// Reads up to the quotation mark that ends a value.
+/// Reads and unescapes a label value, up to its closing quote.
 fn quoted(rest: &mut Chars<'_>) -> Option<String> {
     let mut text = String::new();
     loop {

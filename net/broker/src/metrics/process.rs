@@ -1,4 +1,4 @@
-//! Metrics of the process, its memory pools and its disks.
+//! Metrics for the process, its memory pools and its disks.
 
 use runtime::DiskSpace;
 use types::ByteCount;
@@ -10,9 +10,9 @@ use super::report::{NodeReport, PoolReport, ShardReport};
 families! {
     PROCESS_METRICS;
 
-    /// Always 1; the version is a label.
+    /// Always 1. The `version` label has the version of riverrun.
     BUILD_INFO = "riverrun_build_info", Gauge, ["version"], "";
-    /// CPU time of the process.
+    /// CPU time used by the process.
     PROCESS_CPU = "process_cpu_seconds_total", Counter, [], "";
     /// Resident memory of the process.
     PROCESS_MEMORY = "process_resident_memory_bytes", Gauge, [], "";
@@ -20,22 +20,22 @@ families! {
     PROCESS_FILES = "process_open_fds", Gauge, [], "stays near `process_max_fds`";
     /// Maximum number of open file descriptors.
     PROCESS_FILES_MAX = "process_max_fds", Gauge, [], "";
-    /// Start time of the process, in seconds since 1970.
+    /// Start time of the process, in seconds since the Unix epoch.
     PROCESS_START = "process_start_time_seconds", Gauge, [], "";
-    /// The same as `process_resident_memory_bytes`.
+    /// Resident memory of the process, equal to `process_resident_memory_bytes`.
     MEMORY_RESIDENT = "riverrun_memory_resident_bytes", Gauge, [], "";
-    /// The memory budget of the node: `memory.max.bytes`, or its default.
+    /// Memory budget of the node, from `memory.max.bytes` or its default.
     MEMORY_BUDGET = "riverrun_memory_budget_bytes", Gauge, [], "is below `process_resident_memory_bytes`";
-    /// Size of a memory pool.
+    /// Capacity of a memory pool.
     POOL_SIZE = "riverrun_memory_pool_size_bytes", Gauge, ["shard", "pool"], "";
-    /// Part of a memory pool that is in use.
+    /// Memory in use in a memory pool.
     POOL_USED = "riverrun_memory_pool_used_bytes", Gauge, ["shard", "pool"], "";
-    /// Log lines that were lost because standard error was blocked or its disk was full.
+    /// Log lines dropped because standard error was blocked or its disk was full.
     LOG_LINES_LOST = "riverrun_log_lines_lost_total", Counter, [], "increases";
 
-    /// Size of the file system of a data directory.
+    /// Size of the file system that holds a data directory.
     DISK_SIZE = "riverrun_disk_size_bytes", Gauge, ["directory"], "";
-    /// Free space on the file system of a data directory.
+    /// Free space on the file system that holds a data directory.
     DISK_FREE = "riverrun_disk_free_bytes", Gauge, ["directory"], "is below what the next days need";
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn write_disk_metrics(page: &mut Exposition, node: &NodeReport) {
     }
 }
 
-/// A family, and what of a file system it tells.
+/// A metric family, and the function that gets its value for a file system.
 type DiskFamily = (&'static Family, fn(&DiskSpace) -> ByteCount);
 
 const DISK_FAMILIES: &[DiskFamily] = &[(&DISK_SIZE, |it| it.total), (&DISK_FREE, |it| it.free)];

@@ -1,4 +1,4 @@
-//! What one shard reports.
+//! Snapshots of shard and node state, from which the metrics and health pages are built.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,27 +12,27 @@ use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, Topic
 use crate::config::Pool;
 use crate::partition::Traffic;
 
-/// What one shard counted since it started, and where its partitions stand.
+/// One shard's counters since it started, and the current state of its partitions.
 #[derive(Clone, Debug)]
 pub struct ShardReport {
     pub(crate) shard: ShardId,
-    /// Whether it serves its partitions.
+    /// Whether the shard is serving its partitions.
     pub(crate) ready: bool,
-    /// Its connections.
+    /// Connection and request metrics.
     pub(crate) server: server::Metrics,
-    /// Its stores, once they are open, in the order of the data directories.
+    /// The metrics of each store, in data directory order. Empty until the stores are open.
     pub(crate) stores: Vec<StoreMetrics>,
     pub(crate) fetch_sessions: usize,
     pub(crate) memory: MemoryReport,
-    /// How long clients with quotas were told to wait.
+    /// The throttle times of clients that exceeded a quota.
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
-    /// How often it stopped turning.
+    /// The times that a task blocked the shard.
     pub(crate) stalls: runtime::Stalls,
-    /// Its partitions in service.
+    /// The partitions that are online.
     pub(crate) partitions: Vec<PartitionReport>,
-    /// What is wrong with partitions, in service or not.
+    /// The faults of partitions, both online and offline.
     pub(crate) faults: Vec<PartitionFault>,
-    /// How often a partition with several replicas got another leader, as far as it has one here.
+    /// The number of leader changes of replicated partitions that have a replica on this shard.
     pub(crate) leader_changes: u64,
 }
 
@@ -46,7 +46,7 @@ impl ShardReport {
 /// The memory pools of one shard.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryReport {
-    /// The budget of the whole node, of which they are a part.
+    /// The memory budget of the whole node.
     pub(crate) budget: Option<ByteCount>,
     pub(crate) pools: [PoolReport; Pool::ALL.len()],
 }
@@ -58,37 +58,36 @@ pub(crate) struct PoolReport {
     pub(crate) size: ByteCount,
 }
 
-/// What a node tells as a whole.
+/// The state of the node that is not specific to a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeReport {
-    /// Its resident memory.
+    /// The resident memory of the process.
     pub(crate) memory_bytes: u64,
-    /// What else the process takes, if the kernel tells.
+    /// CPU time and file descriptor usage, if the kernel provides them.
     pub(crate) usage: Option<ProcessUsage>,
-    /// Lines of the log that could not be written.
+    /// The number of log lines that could not be written.
     pub(crate) log_lines_lost: u64,
-    /// The file systems of its data directories, as far as they answer.
+    /// The disk space of each data directory whose file system could be queried.
     pub(crate) disks: Vec<(PathBuf, DiskSpace)>,
     pub(crate) cluster: ClusterReport,
 }
 
-/// What a node knows of its cluster.
+/// This node's view of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterReport {
-    /// Whether the controller of this node decides.
+    /// Whether this node is the active controller.
     pub(crate) controls: bool,
     pub(crate) brokers_up: usize,
     pub(crate) brokers_down: usize,
     pub(crate) partitions_without_leader: usize,
 }
 
-/// Something that keeps a partition, or some of it, from being served.
+/// A problem that makes all or part of a partition unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionFault {
-    /// The topic's name.
     pub(crate) topic: String,
     pub(crate) partition: PartitionIndex,
-    /// The file and the cause.
+    /// The affected file and the cause.
     pub(crate) reason: String,
 }
 
@@ -99,44 +98,42 @@ impl fmt::Display for PartitionFault {
     }
 }
 
-/// Where one partition stands.
+/// The current state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionReport {
-    /// The topic's name.
     pub(crate) topic: String,
     pub(crate) topic_id: TopicId,
     pub(crate) partition: PartitionIndex,
-    /// The first offset.
+    /// The log start offset.
     pub(crate) start: Offset,
-    /// Below it consumers may read.
     pub(crate) high_watermark: Offset,
-    /// The offset of the next record.
+    /// The log end offset.
     pub(crate) end: Offset,
-    /// Whether this node leads it.
+    /// Whether this node is the leader.
     pub(crate) leads: bool,
     pub(crate) replicas: ReplicaCounts,
     pub(crate) traffic: Traffic,
 }
 
-/// What metadata says of the replicas of a partition.
+/// A summary of a partition's replicas, taken from the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaCounts {
     pub(crate) count: usize,
     pub(crate) in_sync: usize,
-    /// How many must be in sync for writes with acks=all.
+    /// The topic's `min.insync.replicas`.
     pub(crate) in_sync_min: usize,
     pub(crate) leader: Option<NodeId>,
-    /// The one that leads if nothing is wrong.
+    /// The preferred leader.
     pub(crate) preferred: Option<NodeId>,
 }
 
 impl ReplicaCounts {
-    /// Returns whether some are not in sync.
+    /// Returns whether any replica is outside the ISR.
     pub(crate) fn is_incomplete(self) -> bool {
         self.in_sync < self.count
     }
 
-    /// Returns whether too few are in sync for writes with acks=all.
+    /// Returns whether the ISR is too small for writes with `acks=all`.
     pub(crate) fn are_too_few(self) -> bool {
         self.in_sync < self.in_sync_min.min(self.count)
     }

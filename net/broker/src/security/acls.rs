@@ -1,6 +1,5 @@
-//! DescribeAcls (29), CreateAcls (30), DeleteAcls (31): a broker without security has no rules.
-//!
-//! *Source*: the answers of Kafka 4.3 without an authorizer.
+//! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31). All fail with SECURITY_DISABLED, as in
+//! Kafka 4.3 without an authorizer.
 
 use server::Request;
 use types::ErrorCode;
@@ -10,10 +9,9 @@ use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
 const DISABLED: i16 = ErrorCode::SecurityDisabled as i16;
 
-/// The reason in words; Kafka's tools print it.
+/// Kafka's error message, which its tools print.
 const REASON: &str = "No Authorizer is configured.";
 
-/// Answers that there are no rules to tell.
 pub(crate) fn describe_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     decode::<describe_acls::Request>(request)?;
     let response = describe_acls::Response {
@@ -24,7 +22,6 @@ pub(crate) fn describe_acls(_context: &RequestContext<'_>, request: &Request) ->
     respond(&response, request.version, outcome([DISABLED]))
 }
 
-/// Answers that no rule can be added.
 pub(crate) fn create_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let body: create_acls::Request = decode(request)?;
     let refused = |_| create_acls::CreationResult {
@@ -39,7 +36,6 @@ pub(crate) fn create_acls(_context: &RequestContext<'_>, request: &Request) -> H
     respond(&response, request.version, codes)
 }
 
-/// Answers that there are no rules to take away.
 pub(crate) fn delete_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let body: delete_acls::Request = decode(request)?;
     let refused = |_| delete_acls::FilterResult {

@@ -1,5 +1,5 @@
-//! DescribeUserScramCredentials (50), AlterUserScramCredentials (51): nobody logs in here, so nobody
-//! has a password.
+//! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51). The broker has no
+//! authentication, so no user has credentials.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use wire::messages::{
 
 use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
-/// The numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
+/// The mechanism codes of SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: std::ops::RangeInclusive<i8> = 1..=2;
 
-/// How often a hash is repeated at least.
+/// The minimum iteration count that Kafka accepts.
 const ITERATIONS_MIN: i32 = 4_096;
 
-/// How often a hash is repeated at most.
+/// The maximum iteration count that Kafka accepts.
 const ITERATIONS_MAX: i32 = 16_384;
 
-/// Answers that no user has a password.
+/// Handles DescribeUserScramCredentials, which fails for every user that the request names.
 pub(crate) fn describe_user_scram_credentials(
     _context: &RequestContext<'_>,
     request: &Request,
@@ -47,7 +47,7 @@ pub(crate) fn describe_user_scram_credentials(
         }
     });
     let response = describe::Response {
-        // Kafka says nothing in so many words.
+        // Kafka returns an empty message instead of null.
         error_message: Some(String::new()),
         results: results.collect(),
         ..Default::default()
@@ -56,7 +56,7 @@ pub(crate) fn describe_user_scram_credentials(
     respond(&response, request.version, codes)
 }
 
-/// Answers why no user gets or loses a password.
+/// Handles AlterUserScramCredentials, which fails for every user.
 pub(crate) fn alter_user_scram_credentials(
     _context: &RequestContext<'_>,
     request: &Request,
@@ -70,7 +70,8 @@ pub(crate) fn alter_user_scram_credentials(
     respond(&response, request.version, codes)
 }
 
-/// One refusal per user: the first reason that Kafka would find, else ours.
+/// Returns one error per user: the first that Kafka would report or, if Kafka would accept the
+/// change, that SCRAM is not supported.
 fn refusals(body: &alter::Request) -> Vec<alter::UserResult> {
     let mut refused = BTreeMap::new();
     for gone in &body.deletions {
@@ -102,10 +103,10 @@ fn refusals(body: &alter::Request) -> Vec<alter::UserResult> {
     refused.into_iter().map(result).collect()
 }
 
-/// Why a password is not changed.
+/// The error code and message for one user.
 type Reason = (ErrorCode, &'static str);
 
-/// What is wrong with a change in itself.
+/// Validates one change in isolation, and returns its error if it has one.
 fn check(user: &str, mechanism: i8, iterations: Option<i32>) -> Option<Reason> {
     let unacceptable = |reason| Some((ErrorCode::UnacceptableCredential, reason));
     if user.is_empty() {

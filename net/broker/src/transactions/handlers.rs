@@ -1,4 +1,4 @@
-//! DescribeTransactions (65), ListTransactions (66): there are none.
+//! DescribeTransactions (65) and ListTransactions (66), for a broker that has no transactions.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,7 @@ use wire::messages::{describe_transactions, list_transactions};
 
 use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
-/// The states that a transaction can be in.
-///
-/// *Source*: the names in Kafka 4.3's `TransactionState`.
+/// The state names from Kafka 4.3's `TransactionState`.
 const STATES: &[&str] = &[
     "Empty",
     "Ongoing",
@@ -22,7 +20,7 @@ const STATES: &[&str] = &[
     "PrepareEpochFence",
 ];
 
-/// Answers that nobody knows these transactions.
+/// Handles DescribeTransactions. Every transactional ID is unknown.
 pub(crate) fn describe_transactions(
     _context: &RequestContext<'_>,
     request: &Request,
@@ -45,9 +43,9 @@ pub(crate) fn describe_transactions(
     respond(&response, request.version, codes)
 }
 
-/// Answers that no transaction is under way, and which states nobody knows.
+/// Handles ListTransactions: returns no transactions, and lists the state filters that are invalid.
 ///
-/// The pattern of transactional ids is not read: there is nothing for it to match.
+/// The transactional ID pattern is ignored, because there is nothing to match it against.
 pub(crate) fn list_transactions(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let body: list_transactions::Request = decode(request)?;
     let unknown: BTreeSet<String> = body

@@ -1,4 +1,4 @@
-//! The configs of topics beside those of a Kafka 4.3 broker.
+//! Compares the topic configs with those of a Kafka 4.3 broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::config::layers::ConfigSource;
 use crate::config::node::NodeConfig;
 use crate::config::schema::Schema;
 
-/// What a Kafka broker says of one config.
+/// The recorded behavior of one config on a Kafka broker.
 struct Row {
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
-    /// The broker's config that it comes from.
+    /// The broker config that supplies the default.
     source: Option<&'static str>,
     kept: Vec<(&'static str, &'static str)>,
     refused: Vec<&'static str>,
@@ -57,7 +57,7 @@ fn schema() -> Schema {
     Schema::new(Arc::new(NodeConfig::default()))
 }
 
-/// Kafka takes any size; here no larger request is read.
+/// Kafka accepts any size, but riverrun rejects a batch limit that no request could reach.
 fn is_larger_than_any_batch(name: &str, value: &str) -> bool {
     name == "max.message.bytes" && value == "2147483647"
 }
@@ -96,7 +96,7 @@ fn every_config_is_told_as_kafka_tells_it() {
         assert_eq!(entry.kind, row.kind, "{}", row.name);
         assert_eq!(entry.source, ConfigSource::Default, "{}", row.name);
         let synonyms = entry.synonyms.iter().map(|synonym| synonym.name);
-        // Kafka's defaults of these are in hours, and not told.
+        // Kafka's defaults for these are in hours, and it reports no synonyms for them.
         if !["retention.ms", "segment.ms", "segment.jitter.ms"].contains(&row.name) {
             let want: Vec<_> = row.source.into_iter().collect();
             assert_eq!(synonyms.collect::<Vec<_>>(), want, "{}", row.name);

@@ -1,4 +1,4 @@
-//! Tests that need more than one file of the configuration.
+//! Tests that span several configuration modules.
 
 mod kafka;
 mod precedence;

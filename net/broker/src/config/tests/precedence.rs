@@ -1,4 +1,4 @@
-//! Who wins where a config is set in several places, and how that is described.
+//! Tests the precedence of config sources, and how DescribeConfigs reports it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::config::node::NodeConfig;
 use crate::config::schema::Schema;
 use crate::config::topic::TopicConfig;
 
-/// A node with one topic, whose controller asks the real schema.
+/// A node with one topic, and a controller that uses the real schema.
 struct Fixture {
     node: Arc<NodeConfig>,
     topic: TopicName,
@@ -114,7 +114,7 @@ fn in_a_cluster_min_insync_replicas_is_shown_as_it_is_enforced() {
         assert_eq!(fixture.effective().min_insync_replicas(), want);
         assert_eq!(fixture.entry(KEY).value, Some(want.to_string()));
     };
-    // The value for the single broker is from the time when it was a cluster of its own.
+    // The per-broker value is left over from when the node ran standalone.
     let mut fixture = Fixture::new(&[]);
     fixture.set(ConfigResource::Broker(NodeId(1)), KEY, "5");
     fixture.node = Arc::new(NodeConfig::parse("", &IN_A_CLUSTER).unwrap());
@@ -291,7 +291,7 @@ fn compaction_is_configured_where_the_policy_asks_for_it() {
         delete_retention: Duration::from_millis(5),
     };
     assert_eq!(fixture.effective().compaction(), Some(want));
-    // The broker's value changes under the topic's.
+    // Lower the broker's maximum lag below the topic's minimum.
     let lag = "log.cleaner.max.compaction.lag.ms";
     fixture.set(ConfigResource::AllBrokers, lag, "2");
     let lag_max = Duration::from_millis(3);
@@ -407,7 +407,7 @@ fn a_broker_answers_kafkas_names_with_its_own_facts() {
         let want = (value.to_owned(), ConfigSource::Default, kind);
         assert_eq!(told(&settings, name), want, "{name}");
     }
-    // Where clients are told to connect to: what they dialled, if nothing else is set.
+    // Without `advertised`, the listen address is reported, unless it is a wildcard.
     let advertised = |settings: &[&str]| told(settings, "advertised.listeners").0;
     assert_eq!(advertised(&settings), "");
     assert_eq!(advertised(&["listen=h:9"]), "PLAINTEXT://h:9");

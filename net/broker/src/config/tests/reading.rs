@@ -1,4 +1,4 @@
-//! Files and settings, and what is said of the wrong ones.
+//! Tests the parsing of files and settings, and the error messages.
 
 use crate::config::node::NodeConfig;
 
@@ -162,7 +162,7 @@ fn for_other_keys_it_is_said_what_to_write() {
         let told = refusal(line);
         assert!(told.starts_with(&want), "{line}: {told}");
     }
-    // What is spelt alike and counts something else is not named.
+    // A key with a similar spelling but a different unit is not suggested.
     for (line, hint) in [
         ("log.retention.fortnights = 1", ""),
         ("log.retention = 1", "; did you mean log.retention.ms?"),
