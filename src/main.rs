@@ -1,11 +1,11 @@
-//! The `riverrun` binary: parse, run, exit code.
+//! The entry point of the `riverrun` binary.
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
 use cli::{Args, run};
 
-/// A request is some sixteen small allocations: see docs/decisions/0017-allocator.md.
+/// A request makes about 16 small allocations. See docs/decisions/0017-allocator.md.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

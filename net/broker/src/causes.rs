@@ -1,8 +1,8 @@
-//! An error with its causes, for people.
+//! Formats an error with its chain of causes.
 
 use std::error::Error;
 
-/// Returns an error and its causes in one line.
+/// Formats an error and its causes as one line.
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,4 @@
-//! Deliberate faults of the broker, each of which the cluster simulator must catch.
+//! Deliberate bugs in the broker, each of which the cluster simulator must catch.
 
 types::mutants! {
     /// A rule of the broker that can be broken on purpose.
@@ -6,7 +6,7 @@ types::mutants! {
         /// A data directory that may be an older copy keeps its replicas in the ISR and the ELR.
         RestoredDiskTrusted,
 
-        /// Followers are not told when retention moves the log start.
+        /// Followers are not notified when retention advances the log start offset.
         NewLogStartNotSent,
 
         /// A voter that loses its vote is removed from the quorum instead of becoming a learner.
@@ -15,7 +15,7 @@ types::mutants! {
         RemovedBrokerStaysMember,
         /// A node is dialed at one address only: the configured one, else the registered one.
         OneAddressDialed,
-        /// A member of a larger quorum that is started alone waits for ever.
+        /// A member of a multi-node quorum that is started standalone waits forever.
         LoneMemberWaits,
 
         /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving log.

@@ -1,10 +1,10 @@
-//! Which shard a connection belongs to: the one that does its work.
+//! Moves a connection to the shard that serves its requests.
 //!
-//! A request that another shard serves wakes two cores and moves its records from one's cache to the
-//! other's: half as much work again for a batch of 64 KiB. So a connection that has asked one other
-//! shard for everything, often enough, moves there, if that shard has time. A member of a group says
-//! with its first heartbeat or commit whom it will ask as long as it lives, and moves at once. One
-//! that reads stays: its fetch session is here.
+//! A request that is served by another shard wakes two cores and moves its records between their
+//! caches, which adds about 50% to the cost of a 64 KiB batch. So a connection moves once enough
+//! consecutive requests have gone to the same other shard, provided that shard has spare capacity.
+//! A group member moves on its first heartbeat or commit, because it keeps using the same
+//! coordinator. A connection that fetches stays, because its fetch session is on this shard.
 
 use server::{Request, Session};
 use types::ShardId;
@@ -12,25 +12,24 @@ use types::ShardId;
 use super::context::RequestContext;
 use crate::shard::Shard;
 
-/// Requests in a row for one other shard after which a connection moves for the first time; each move
-/// doubles it.
+/// The number of consecutive requests for one other shard that triggers a connection's first move.
+/// It doubles with each move.
 const DRAWN_MIN: u32 = 32;
 
-/// The most doublings.
 const DOUBLINGS_MAX: u32 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A member of the group that it asks for, by the generation that it names.
+    /// A member of the group, recognized by the generation in its request.
     Member,
-    /// Anybody else.
+    /// Any other client.
     Other,
 }
 
-/// Notes which shard serves a request to a group.
+/// Records which shard serves a group request, and moves the connection there if that pays off.
 ///
-/// Only if nothing else of the connection is under way: a member that waits for a rebalance may wait for
-/// minutes, and what it sends meanwhile (that it leaves) is to be read.
+/// Does nothing if the connection has other requests in flight. A member may wait minutes for a
+/// rebalance, and anything that it sends meanwhile, such as LeaveGroup, must still be read.
 pub(crate) fn note_group(
     context: &RequestContext<'_>,
     request: &Request,
@@ -46,7 +45,7 @@ pub(crate) fn note_group(
     }
     if let Some(owner) = attraction(shard.id(), session, requester, std::iter::once(owner)) {
         let admitted = match requester {
-            // It costs little more there than it does already.
+            // The owner already does most of the work for a member, so the move adds little load.
             Requester::Member => shard.mesh.has_capacity(owner),
             Requester::Other => shard.mesh.try_admit(owner),
         };
@@ -56,7 +55,7 @@ pub(crate) fn note_group(
     }
 }
 
-/// Notes which shards serve a request.
+/// Records which shards serve a request, and moves the connection if that pays off.
 pub(crate) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item = ShardId>) {
     if let Some(owner) = attraction(shard.id(), session, Requester::Other, owners)
         && shard.mesh.try_admit(owner)
@@ -65,7 +64,7 @@ pub(crate) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item 
     }
 }
 
-/// Returns the shard that the connection has asked for everything, often enough.
+/// Returns the shard to move to, once it alone has served enough consecutive requests.
 fn attraction(
     own: ShardId,
     session: &Session,
@@ -102,13 +101,13 @@ mod tests {
         Session::new(address, address, Monotonic::ZERO)
     }
 
-    /// Asks so often for these owners; returns whether the last time was enough.
+    /// Records `times` requests for `owners`, and returns the target shard after the last one.
     fn ask(session: &Session, times: u32, owners: &[ShardId]) -> Option<ShardId> {
         let ask = |_| attraction(OWN, session, Requester::Other, owners.iter().copied());
         (0..times).map(ask).last().flatten()
     }
 
-    /// Lets a member ask once.
+    /// Records one request from a group member.
     fn ask_as_member(session: &Session, owner: ShardId) -> Option<ShardId> {
         attraction(OWN, session, Requester::Member, std::iter::once(owner))
     }

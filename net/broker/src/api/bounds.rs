@@ -1,23 +1,24 @@
-//! Bounds of answers: by what there is, not by how often it is asked for.
+//! Limits on response size, so that repeating an item in a request cannot inflate the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
-/// How often one request may name something again and is answered again, as by Kafka. No client does.
+/// The number of repeated items per request that are echoed in the response, as Kafka does. Real
+/// clients do not repeat items.
 const REPEATS_MAX: usize = 16;
 
-/// How many texts one answer has about what it refuses; codes have all of them.
+/// The maximum number of error messages in one response. Further errors have only a code.
 const TEXTS_MAX: usize = 1_000;
 
-/// Drops what has the key of something before it.
+/// Keeps only the first item with each key.
 pub(crate) fn distinct<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
     named.retain(|one| seen.insert(key(one)));
     named
 }
 
-/// Drops what has the key of something before it, but for a few.
+/// Keeps the first item with each key, and at most [`REPEATS_MAX`] repeats.
 pub(crate) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
@@ -25,9 +26,9 @@ pub(crate) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> 
     named
 }
 
-/// Drops partitions that a topic has above, in the same list or in another of that topic, but for a few.
+/// Drops repeated partitions once `repeats` is used up, even if a topic is listed more than once.
 ///
-/// Drops those beyond the number that a cluster can have, too.
+/// Also drops partitions beyond the maximum that a cluster can have.
 pub(crate) fn drop_repeated<'a, K: Ord>(
     topics: impl Iterator<Item = (K, &'a mut Vec<i32>)>,
     repeats: &mut Budget,
@@ -46,21 +47,19 @@ pub(crate) fn drop_repeated<'a, K: Ord>(
     }
 }
 
-/// What a request may still have of something.
+/// A countdown for one of the per-request limits.
 pub(crate) struct Budget(usize);
 
 impl Budget {
-    /// The repetitions that one request has.
     pub(crate) fn for_repeats() -> Self {
         Self(REPEATS_MAX)
     }
 
-    /// The texts that one answer has.
     pub(crate) fn for_texts() -> Self {
         Self(TEXTS_MAX)
     }
 
-    /// Takes one, if there is one left.
+    /// Takes one unit. Returns `false` if none is left.
     pub(crate) fn take(&mut self) -> bool {
         let left = self.0.checked_sub(1);
         self.0 = left.unwrap_or(0);

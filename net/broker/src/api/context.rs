@@ -12,7 +12,7 @@ pub(crate) type HandlerResult = Result<Reply, Refusal>;
 
 /// The shard, the connection and the quotas of one request.
 ///
-/// *Cost*: it is part of every connection's future, including idle ones, so it must stay small.
+/// This is part of every connection's future, including idle ones, so it must stay small.
 pub(crate) struct RequestContext<'a> {
     pub(crate) shard: &'a Rc<Shard>,
     pub(crate) session: &'a Rc<Session>,

@@ -1,4 +1,4 @@
-//! The memory that a request other than Produce or Fetch takes while it is served, estimated before it is decoded.
+//! Estimates, before decoding, the memory needed to serve a request other than Produce or Fetch.
 
 use server::{Request, Reservation};
 use types::ByteCount;
@@ -8,13 +8,13 @@ use wire::messages::metadata;
 
 use crate::shard::Shard;
 
-/// How many times its size a request takes once it is decoded and each of its entries has a result.
+/// The ratio of a decoded request, with a result for each entry, to its size on the wire.
 const EXPANSION: usize = 32;
 
 /// The limit on decoded arrays keeps most requests below this.
 const WORK_SIZE_MAX: usize = 64 << 20;
 
-/// How many times smaller an encoded response is than the structures that it is built from.
+/// The ratio of a response's in-memory structures to its encoded size.
 const ENCODING_GAIN: usize = 8;
 
 /// The memory to describe one partition or topic of the cluster.
@@ -28,7 +28,7 @@ pub(crate) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2
     let work = decoded_size(request);
     let work = (work + described_size(shard, request)).min(WORK_SIZE_MAX);
     let reserved = request.budget.for_work(ByteCount::from(work)).await;
-    // Metadata is built without waiting, so only its response stays in memory beside that of other requests.
+    // The Metadata handler never yields, so only its response coexists with other requests.
     let response = (work + metadata_size(shard, request)) / ENCODING_GAIN;
     let response = request
         .budget
@@ -41,7 +41,7 @@ fn decoded_size(request: &Request) -> usize {
     match request.key {
         // Subscriptions and assignments are opaque bytes.
         ApiKey::JoinGroup | ApiKey::SyncGroup => 2 * size,
-        // A name of a few bytes gets all keys with their documentation.
+        // A name of a few bytes returns every key with its documentation.
         ApiKey::DescribeConfigs => 32 * EXPANSION * size,
         _ => EXPANSION * size,
     }

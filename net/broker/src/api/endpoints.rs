@@ -1,6 +1,4 @@
-//! Broker addresses for clients, and the current leaders that accompany some errors.
-//!
-//! *Source*: KIP-951.
+//! Broker addresses for clients, and the leader hints that accompany some errors (KIP-951).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +13,7 @@ use super::partitions::resolve;
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
-/// The leaders that one answer names.
+/// Collects the leaders that one response refers to.
 pub(crate) struct Leaders<'a> {
     image: &'a Image,
     named: BTreeSet<NodeId>,
@@ -29,7 +27,8 @@ impl<'a> Leaders<'a> {
         }
     }
 
-    /// Returns the leader of a partition that was refused here; nothing if there is none.
+    /// Returns the current leader of a partition that was rejected here, or the default value if it
+    /// has no leader.
     pub(crate) fn of(&mut self, topic: &TopicRef<'_>, partition: i32) -> LeaderIdAndEpoch {
         let entry = resolve(self.image, topic).ok().and_then(|topic| {
             let index = PartitionIndex::new(partition)?;
@@ -45,7 +44,7 @@ impl<'a> Leaders<'a> {
         }
     }
 
-    /// Returns where the leaders are reached that were named.
+    /// Returns the endpoints of all leaders returned by [`Self::of`].
     pub(crate) fn endpoints(self, shard: &Shard, session: &Session) -> Vec<NodeEndpoint> {
         let endpoint = |node: NodeId| {
             let broker = self.image.broker(node)?;
@@ -61,20 +60,20 @@ impl<'a> Leaders<'a> {
     }
 }
 
-/// Returns whether an error sends a client to another leader.
+/// Returns whether an error means that the client's view of the leader is out of date.
 pub(crate) fn is_elsewhere(error_code: i16) -> bool {
     let codes = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
     codes.iter().any(|code| code.code() == error_code)
 }
 
-/// A broker's address as this client shall dial it.
+/// The address at which a particular client should connect to a broker.
 pub(crate) struct Address {
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-/// Returns where a client finds a broker: what it registered for the client's listener, or what this client
-/// dialled.
+/// Returns the address that a broker has registered for the client's listener. Falls back to the
+/// address that the client connected to.
 pub(crate) fn address(
     shard: &Shard,
     session: &Session,
@@ -82,7 +81,7 @@ pub(crate) fn address(
 ) -> Address {
     let listener = shard.config.listener_at(session.local().port());
     let own = broker.endpoints.iter().find(|it| it.listener == listener);
-    // While listeners are renamed node by node, others have other names.
+    // During a rolling rename of listeners, other brokers may use different names.
     let any = || broker.endpoints.first().filter(|_| node != shard.node());
     match own.or_else(any) {
         Some(endpoint) => Address {
@@ -100,11 +99,11 @@ fn dialled_address(session: &Session) -> Address {
     }
 }
 
-/// Returns where a client finds this broker.
+/// Returns this broker's address for a client.
 pub(crate) fn own_address(shard: &Shard, session: &Session) -> Address {
     let image = shard.image();
     let Some(broker) = image.broker(shard.node()) else {
-        // An operator has removed the broker while it stood still, and it is about to register again.
+        // An operator unregistered the broker while it was stalled. It will register again shortly.
         assert!(
             !is_on(Mutant::OwnRegistrationExpected),
             "a broker registers before it serves"

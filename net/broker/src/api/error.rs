@@ -1,4 +1,5 @@
-//! Error codes and texts that several features share. The match is exhaustive, so a new failure needs an explicit code.
+//! Error codes and messages that several features share. The match is exhaustive, so a new failure
+//! needs an explicit code.
 
 use storage::ReadError;
 use types::ErrorCode;
@@ -6,10 +7,10 @@ use types::ErrorCode;
 use crate::causes::with_causes;
 use crate::partition::PartitionError;
 
-/// The longest text that goes with a code.
+/// The maximum length of an error message, in characters.
 const TEXT_LENGTH_MAX: usize = 1_024;
 
-/// Returns the code of a partition that could not be read or asked.
+/// Returns the error code for a failed read or other partition operation.
 pub(crate) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
     match trouble {
         PartitionError::Gone => ErrorCode::UnknownTopicOrPartition,
@@ -26,7 +27,7 @@ pub(crate) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
     }
 }
 
-/// Returns an error and its causes as one line, cut to what the protocol can say.
+/// Formats an error and its causes as one line, truncated to fit in a response.
 pub(crate) fn error_text(error: &dyn std::error::Error) -> String {
     let mut text = with_causes(error);
     if let Some((end, _)) = text.char_indices().nth(TEXT_LENGTH_MAX) {

@@ -1,4 +1,4 @@
-//! Control-plane requests in and out: decode the body, encode the answer.
+//! Decodes control-plane requests and encodes their responses.
 
 use server::{DeferredReply, Outcome, Refusal, Reply, Request, Response};
 use types::ErrorCode;
@@ -6,20 +6,19 @@ use wire::{Call, Message};
 
 use super::context::HandlerResult;
 
-/// Reads a request's body, or says how to refuse it.
 pub(crate) fn decode<C: Call>(request: &Request) -> Result<C, Refusal> {
     C::decode(&request.body, request.version).map_err(Refusal::Malformed)
 }
 
-/// Writes an answer.
+/// Encodes a response.
 ///
-/// An answer that its version cannot say is a mistake of the handler, but a client chose the version:
-/// it costs that client its connection, not everybody the process.
+/// A response that cannot be encoded in the request's version is a bug in the handler. Since the
+/// client chooses the version, this closes the connection instead of panicking.
 pub(crate) fn respond<M: Message>(message: &M, version: i16, outcome: Outcome) -> HandlerResult {
     written(message, version, outcome).map(Reply::Now)
 }
 
-/// Writes an answer that comes later, as [`respond`] does.
+/// Like [`respond`], for a deferred response.
 pub(crate) fn respond_later<M: Message>(
     message: &M,
     version: i16,
@@ -48,7 +47,7 @@ fn written<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Re
     }
 }
 
-/// Says whether an answer counts as failed, by its error codes.
+/// Returns the outcome to record in the metrics: the first error code, if there is one.
 pub(crate) fn outcome(codes: impl IntoIterator<Item = i16>) -> Outcome {
     let failed = codes.into_iter().find(|&code| code != 0);
     failed.map_or(Outcome::Served, Outcome::Failed)

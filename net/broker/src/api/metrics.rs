@@ -56,7 +56,7 @@ pub(crate) fn write_connection_metrics(
     by_shard(page, &REQUEST_MEMORY, reports, |it| it.server.memory_held.0);
 }
 
-/// Adds up what the servers of all shards counted.
+/// Sums the server metrics of all shards.
 fn merged(reports: &[ShardReport]) -> server::Metrics {
     let mut merged = server::Metrics::default();
     for report in reports {
@@ -65,7 +65,7 @@ fn merged(reports: &[ShardReport]) -> server::Metrics {
     merged
 }
 
-/// A family, and what of an API it counts.
+/// A metric family and the per-API counter that it exports.
 type ApiFamily = (&'static Family, fn(&ApiMetrics) -> u64);
 
 const API_FAMILIES: &[ApiFamily] = &[

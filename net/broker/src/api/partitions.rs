@@ -11,10 +11,10 @@ use super::error::partition_error_code;
 use crate::partition::{PartitionError, PartitionOp, PartitionOpResult};
 use crate::shard::{Shard, execute_each, execute_on};
 
-/// One inquiry, or why it cannot be made.
+/// An operation to execute on a partition, or the error that prevents it.
 pub(crate) type Planned = Result<(TopicPartition, PartitionOp), ErrorCode>;
 
-/// Makes every inquiry and returns the findings in the order asked.
+/// Executes each operation on its owning shard, and returns the results in the same order.
 pub(crate) async fn execute_all(
     shard: &Rc<Shard>,
     planned: Vec<Planned>,
@@ -23,7 +23,7 @@ pub(crate) async fn execute_all(
     let mut op_results: Vec<Result<PartitionOpResult, ErrorCode>> =
         Vec::with_capacity(planned.len());
     for (slot, planned) in planned.into_iter().enumerate() {
-        // Overwritten below unless the plan itself failed, or the owner is stopping.
+        // This placeholder remains only if the owning shard is stopping.
         op_results.push(Err(ErrorCode::NotLeaderOrFollower));
         match planned {
             Ok((partition, op)) => {
@@ -64,9 +64,8 @@ fn fill(
     }
 }
 
-/// Finds a topic, or says which code its absence has.
-///
-/// *Errors*: 3 for an unknown name, 100 for an unknown id (KIP-516).
+/// Looks up a topic. Fails with `UNKNOWN_TOPIC_OR_PARTITION` for an unknown name, and with
+/// `UNKNOWN_TOPIC_ID` for an unknown ID (KIP-516).
 pub(crate) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a Topic, ErrorCode> {
     match topic {
         TopicRef::Name(name) => image
@@ -76,9 +75,10 @@ pub(crate) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a 
     }
 }
 
-/// Checks that this node leads a partition, in the epoch that a client names beside it.
+/// Checks that this node leads a partition in the leader epoch that the client sent.
 ///
-/// *Errors*: 74 or 75 as [`check_epoch`] from a replica, else 6.
+/// If this node has a replica, errors of [`check_epoch`] take precedence over
+/// `NOT_LEADER_OR_FOLLOWER`.
 pub(crate) fn check_leader(
     partition: &Partition,
     node: NodeId,
@@ -94,9 +94,8 @@ pub(crate) fn check_leader(
     }
 }
 
-/// Checks the leader epoch that a client names beside a partition.
-///
-/// *Errors*: 74 for an older one, 75 for a newer one; -1 is not checked (KIP-320).
+/// Checks the leader epoch that a client sent for a partition. An epoch of -1 skips the check
+/// (KIP-320).
 pub(crate) fn check_epoch(known: types::LeaderEpoch, claimed: i32) -> Result<(), ErrorCode> {
     match claimed {
         -1 => Ok(()),
@@ -106,31 +105,30 @@ pub(crate) fn check_epoch(known: types::LeaderEpoch, claimed: i32) -> Result<(),
     }
 }
 
-/// The parts that one shard owns.
+/// The parts of a request that one shard owns.
 #[derive(Debug)]
 pub(crate) struct Group<T> {
     pub(crate) owner: ShardId,
-    /// For each part, its place among all parts of the request.
+    /// The index of each part in the whole request.
     pub(crate) slots: Vec<usize>,
-    /// The parts, in the request's order.
+    /// The parts, in request order.
     pub(crate) parts: Vec<T>,
 }
 
-/// Parts by owner, owners in the order of their first part.
+/// The parts of a request, grouped by owning shard. Groups are ordered by their first part.
 #[derive(Debug)]
 pub(crate) struct ByOwner<T> {
     groups: Vec<Group<T>>,
 }
 
 impl<T> ByOwner<T> {
-    /// Makes an empty sorting.
     pub(crate) fn new() -> Self {
         Self { groups: Vec::new() }
     }
 
-    /// Adds the part at a place of the request.
+    /// Adds the part that has index `slot` in the request.
     pub(crate) fn push(&mut self, owner: ShardId, slot: usize, part: T) {
-        // A node has few shards, and a request mostly one owner or two.
+        // A linear search is enough: a node has few shards, and most requests involve one or two.
         if let Some(group) = self.groups.iter_mut().find(|group| group.owner == owner) {
             group.slots.push(slot);
             group.parts.push(part);
@@ -147,7 +145,6 @@ impl<T> ByOwner<T> {
         &self.groups
     }
 
-    /// Takes the groups.
     pub(crate) fn into_groups(self) -> Vec<Group<T>> {
         self.groups
     }

@@ -1,17 +1,17 @@
-//! Holding clients to their quotas: who may use how much, what was used, how long to wait.
+//! Enforces client quotas: measures usage and computes throttle times.
 //!
 //! ```text
-//! a request's shard                              the shard that keeps the holder's buckets
-//!   Meter::of      the image names the allowances
+//! the request's shard                            the shard that owns the entity's buckets
+//!   Meter::of      looks up quotas in the image
 //!   Meter::charge  ──── ShardRequest::Charge ───────────►   Usage::charge: fills a bucket
-//!                  ◄─── how long to wait ───────
-//!   the session is muted; the answer tells the client
+//!                  ◄─── throttle time ──────────
+//!   the session is muted; the response carries the throttle time
 //! ```
 //!
-//! Connections of one client live on many shards, its quota is the node's: each holder has one
-//! shard that counts for it, so that the count is exact without a lock (decision 0014). A request
-//! of a client without a quota crosses to nobody, and while no quota is set at all it costs one
-//! comparison.
+//! A quota applies to the whole node, but a client's connections are spread over shards. Each quota
+//! entity is therefore tracked by one shard, which keeps the count exact without a lock (decision
+//! 0014). A request from a client without a quota sends no message to another shard, and costs one
+//! comparison if no quotas are set at all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,10 +29,10 @@ use types::{ByteCount, Latencies};
 
 use crate::shard::{Charge, Shard, ShardRequest, ShardResponse};
 
-/// Who everybody is without security.
+/// The principal of an unauthenticated client.
 const ANONYMOUS: &str = "ANONYMOUS";
 
-/// Measures what one request uses; nothing if its client has no quota.
+/// Measures the usage of one request. Does nothing if the client has no quota.
 #[derive(Clone)]
 pub(crate) struct Meter(Option<Rc<Metered>>);
 
@@ -43,14 +43,12 @@ struct Metered {
     produced: Option<EffectiveQuota>,
     fetched: Option<EffectiveQuota>,
     time: Option<EffectiveQuota>,
-    /// Time that the request has taken and that is not charged yet.
+    /// Processing time that has not been charged yet.
     busy: Cell<Duration>,
 }
 
 impl Meter {
-    /// Finds the quotas of whoever sent the latest request of a session.
-    ///
-    /// *Cost*: one comparison while no quota is set at all.
+    /// Looks up the quotas for the latest request of a session.
     pub(crate) fn of(shard: &Rc<Shard>, session: &Rc<Session>, usage: &Rc<Usage>) -> Self {
         let image = shard.image();
         if image.quotas().is_empty() {
@@ -81,7 +79,7 @@ impl Meter {
         self.0.is_none()
     }
 
-    /// Charges a produce request and returns how long the client must wait.
+    /// Charges the bytes of a produce request and returns the throttle time.
     pub(crate) async fn produced(&self, size: ByteCount) -> Duration {
         match &self.0 {
             Some(metered) => metered.charge(metered.produced.as_ref(), units(size)).await,
@@ -89,7 +87,7 @@ impl Meter {
         }
     }
 
-    /// Charges what a fetch found and returns how long the client must wait.
+    /// Charges the bytes of a fetch response and returns the throttle time.
     pub(crate) async fn fetched(&self, size: ByteCount) -> Duration {
         match &self.0 {
             Some(metered) => metered.charge(metered.fetched.as_ref(), units(size)).await,
@@ -97,9 +95,8 @@ impl Meter {
         }
     }
 
-    /// Returns how much one fetch may find at most, so that nobody waits for hours afterwards.
-    ///
-    /// *Source*: Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
+    /// Returns the largest fetch that the quota allows, so that a single fetch cannot cause hours
+    /// of throttling. This matches Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
     pub(crate) fn fetch_size_max(&self) -> Option<ByteCount> {
         let allowance = self.0.as_ref()?.fetched.as_ref()?;
         let bytes = allowance.value.get() * WINDOW.as_secs_f64();
@@ -112,8 +109,7 @@ impl Meter {
         Some(ByteCount(bytes))
     }
 
-    /// Charges the time that the request has taken since it was charged last, and returns how long
-    /// the client must wait.
+    /// Charges the processing time since the last charge and returns the throttle time.
     pub(crate) async fn time(&self) -> Duration {
         match &self.0 {
             Some(metered) if metered.time.is_some() => {
@@ -124,7 +120,7 @@ impl Meter {
         }
     }
 
-    /// Measures how long the shard works on a future; waiting is not work.
+    /// Runs a future and measures the time spent polling it. Time spent waiting does not count.
     pub(crate) async fn timed<F: Future>(&self, future: F) -> F::Output {
         let Some(metered) = self.0.as_ref().filter(|metered| metered.time.is_some()) else {
             return future.await;
@@ -140,8 +136,8 @@ impl Meter {
         .await
     }
 
-    /// Charges the time of a request whose reply is made, and of an answer that comes later; tells
-    /// the client how long to wait if the answer has not told yet.
+    /// Charges the request's remaining processing time, including that of a deferred reply. Sets
+    /// the response's throttle time unless it already has one.
     pub(crate) async fn settle(&self, reply: Reply) -> Reply {
         let meter = self.clone();
         match reply {
@@ -172,7 +168,7 @@ fn told(mut response: Response, wait: Duration) -> Response {
 }
 
 impl Metered {
-    /// Counts at the holder's shard, and mutes the connection if it must wait.
+    /// Charges the shard that owns the quota entity, and mutes the connection if it is throttled.
     async fn charge(&self, quota: Option<&EffectiveQuota>, amount: f64) -> Duration {
         let Some(quota) = quota else {
             return Duration::ZERO;
@@ -194,7 +190,7 @@ impl Metered {
                 .await;
             match reply.await {
                 Ok(ShardResponse::Charged(wait)) => wait,
-                // The node is stopping: nobody counts any more.
+                // The node is stopping, so quotas no longer matter.
                 Ok(_) | Err(_) => Duration::ZERO,
             }
         };
@@ -205,7 +201,7 @@ impl Metered {
     }
 }
 
-/// How much a second: bytes, or seconds of a shard.
+/// Returns the quota per second, in bytes or in seconds of shard time.
 fn rate(quota: &EffectiveQuota) -> f64 {
     match quota.kind {
         QuotaKind::RequestPercentage => quota.value.get() / 100.0,
@@ -213,18 +209,18 @@ fn rate(quota: &EffectiveQuota) -> f64 {
     }
 }
 
-/// A request and an answer are below 4 GiB: frames are bounded.
+/// Converts a size to quota units. The frame size limit keeps it below 4 GiB.
 fn units(size: ByteCount) -> f64 {
     f64::from(u32::try_from(size.0).unwrap_or(u32::MAX))
 }
 
-/// Returns a time to wait as answers tell it, never shorter.
+/// Converts a throttle time to milliseconds, rounding up.
 pub(crate) fn throttle_ms(wait: Duration) -> i32 {
     let ms = wait.as_nanos().div_ceil(1_000_000);
     i32::try_from(ms).unwrap_or(i32::MAX)
 }
 
-/// What the holders that one shard counts for have used.
+/// The usage of the quota entities that one shard owns.
 pub(crate) struct Usage {
     buckets: RefCell<Buckets<(QuotaKind, QuotaEntity)>>,
     waits: RefCell<BTreeMap<QuotaKind, Latencies>>,
@@ -240,7 +236,7 @@ impl Default for Usage {
 }
 
 impl Usage {
-    /// Counts what was used and returns how long its holder must wait.
+    /// Records usage and returns the entity's throttle time.
     pub(crate) fn charge(&self, charge: Charge) -> Duration {
         let Charge {
             kind,
@@ -258,7 +254,7 @@ impl Usage {
         wait
     }
 
-    /// Returns how long clients were told to wait, by the kind of quota.
+    /// Returns a histogram of throttle times for each kind of quota.
     pub(crate) fn waits(&self) -> BTreeMap<QuotaKind, Latencies> {
         self.waits.borrow().clone()
     }

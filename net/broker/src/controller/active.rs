@@ -1,10 +1,7 @@
-//! What only the leading controller does: it hears which brokers run, has others take over from those that
-//! do not, keeps leaders where they should be, gives committed offsets their replicas, and lets nodes into the quorum.
+//! The duties of the active controller.
 //!
-//! Introductions that this node sends on behalf of a connection between two others.
-//!
-//! A node introduces itself to the voters that it knows. The leader may be another one, or have a new address, so a
-//! voter passes the introduction on, and the leader then introduces itself to the node.
+//! It tracks broker leases, fences unresponsive brokers, balances leaders, raises the replication
+//! factor of the offsets topic, and admits nodes to the quorum.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,45 +28,45 @@ use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
 use crate::rpc::{Calls, Dialer, Warnings};
 
-/// How often the controller looks whether there is something to do that no event tells.
+/// The interval between checks for work that no event triggers.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A controller that wakes so late has stood still: heartbeats wait for it.
+/// Waking up this late means that the controller has stalled, so heartbeats may be queued.
 const STALL: Duration = Duration::from_millis(100);
 
-/// A delay from which on leases are extended.
+/// A stall of at least this length extends the leases.
 const LONG_STALL: Duration = Duration::from_millis(250);
 
-/// How long those that wait take to be heard.
+/// The time allowed for processing queued heartbeats after a stall.
 const HEARING: Duration = Duration::from_millis(150);
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// The controller's duties on this node, carried out while it leads the quorum.
+/// Performs the controller's duties while this node leads the quorum.
 pub(crate) struct ActiveController {
     controller: Rc<ControllerDriver>,
     dialer: Rc<Dialer>,
     lease: Duration,
     /// `None` while another node leads.
     brokers: RefCell<Option<BrokerLeases>>,
-    /// How many connections each node has over which it asks.
+    /// The number of open RPC connections from each node.
     connections: RefCell<BTreeMap<NodeId, usize>>,
-    /// How often leaders are moved to the preferred replicas, if they are.
+    /// The interval between preferred leader elections, or `None` if they are disabled.
     balance_interval: Option<Duration>,
     balanced_at: Cell<Monotonic>,
-    /// When the leases were checked last.
+    /// The time of the last lease check.
     checked_at: Cell<Monotonic>,
-    /// What the configuration of this node says of `min.insync.replicas`, if it does.
+    /// The value of `min.insync.replicas` in this node's configuration, if set.
     min_in_sync: Option<String>,
-    /// Whether the cluster has a value of it.
+    /// Whether the cluster-wide `min.insync.replicas` no longer needs to be committed.
     has_min_in_sync: Cell<bool>,
-    /// How many replicas the offsets topic should have.
+    /// The target replication factor of the offsets topic.
     offsets_factor: usize,
-    /// How far logs reach whose partitions have no leader.
+    /// The reported log ends of leaderless partitions.
     log_ends: RefCell<LogEnds>,
     roster: RefCell<Roster>,
     introductions: Rc<Introductions>,
-    /// What was said of the clocks of others.
+    /// Warnings about clock skew between this node and others.
     pub(super) clocks: Warnings,
     tasks: TaskGroup,
 }
@@ -106,7 +103,7 @@ impl ActiveController {
         &self.controller
     }
 
-    /// Does its duties whenever this node leads, for ever.
+    /// Performs the duties whenever this node leads. Never returns.
     pub(crate) async fn run(self: Rc<Self>) {
         loop {
             self.controller.wait_to_lead().await;
@@ -125,8 +122,8 @@ impl ActiveController {
         }
     }
 
-    /// Makes the configured `min.insync.replicas` that of the cluster, unless it has one: leaders and the controller
-    /// have to count with the same.
+    /// Commits the configured `min.insync.replicas` as the cluster-wide value, unless there already
+    /// is one. Partition leaders and the controller must use the same value.
     async fn commit_min_in_sync(&self) {
         let Some(configured) = &self.min_in_sync else {
             return;
@@ -206,7 +203,8 @@ impl ActiveController {
         }
     }
 
-    /// Returns the requests that fence silent brokers, allowing for the time by which this check is late.
+    /// Returns the requests that fence brokers whose lease has expired, allowing for the time by
+    /// which this check is late.
     fn silent(&self) -> Vec<Request> {
         let now = runtime::now();
         let delay = now.since(self.checked_at.replace(now).after(LOOK_INTERVAL));
@@ -225,7 +223,8 @@ impl ActiveController {
         self.brokers.borrow().as_ref()?.deadline(&image)
     }
 
-    /// Carries out what nobody has asked for; the next look tries again.
+    /// Executes a request that the controller initiates itself. After a failure, the next check
+    /// retries it.
     async fn do_duty(&self, request: &Request) -> Option<Reply> {
         match self.controller.execute(request).await {
             Ok(reply) => {
@@ -249,7 +248,6 @@ impl ActiveController {
         }
     }
 
-    /// Takes a heartbeat and answers it.
     pub(super) async fn hear(
         &self,
         heartbeat: &Heartbeat,
@@ -271,9 +269,10 @@ impl ActiveController {
         Ok(brokers.respond(&image, heartbeat))
     }
 
-    /// Returns the other brokers that restart together with one that registers ([`BrokerLeases::on_restart`]).
+    /// Returns the other brokers that are restarting together with the one that registers (see
+    /// [`BrokerLeases::on_restart`]).
     ///
-    /// *Errors*: the broker has to send its registration again.
+    /// Fails if the broker must retry its registration.
     pub(super) fn hear_restart(
         &self,
         registration: &Registration,
@@ -287,7 +286,8 @@ impl ActiveController {
         others.ok_or(CallRejection::NotController)
     }
 
-    /// Takes the ends of logs whose partitions have no leader, and elects where enough of them are known.
+    /// Records the log ends of leaderless partitions, and elects a leader wherever enough of them
+    /// are known.
     pub(super) async fn hear_log_ends(
         &self,
         ends: impl Iterator<Item = (TopicPartition, LogEnd)>,
@@ -315,7 +315,7 @@ impl ActiveController {
         Ok(())
     }
 
-    /// Carries out a request that came to this controller.
+    /// Executes a request. An unclean election is given the reported log ends.
     pub(crate) async fn execute(&self, request: Request) -> Result<Reply, ControlError> {
         let Request::ElectLeaders {
             election: Election::Unclean(_),
@@ -342,7 +342,8 @@ impl ActiveController {
         *self.connections.borrow_mut().entry(node).or_default() += 1;
     }
 
-    /// A connection of a node has ended: perhaps its process has, and nobody needs to wait for its silence.
+    /// Handles a closed connection. If the node's process has exited, the broker is fenced without
+    /// waiting for its lease to expire.
     pub(super) async fn disconnected(&self, node: NodeId) {
         {
             let mut connections = self.connections.borrow_mut();
@@ -355,7 +356,8 @@ impl ActiveController {
         self.fence_if_ended(node).await;
     }
 
-    /// A controller that has just begun to lead looks which brokers ended with the one before it.
+    /// Fences brokers that exited together with the previous controller. Called on becoming the
+    /// leader.
     fn look_for_ended(self: &Rc<Self>) {
         let own = self.dialer.identity().node;
         let nodes: Vec<NodeId> = {
@@ -394,7 +396,8 @@ impl ActiveController {
         }
     }
 
-    /// Lets a node follow the quorum, if this one leads it; returns whether it does already.
+    /// Adds a node to the quorum as a learner, if this node leads. Returns whether it was already a
+    /// member.
     pub(super) fn take_in(&self, member: VoterId) -> bool {
         let status = self.controller.status();
         let mut members = status.voters.iter().chain(&status.observers);
@@ -402,7 +405,7 @@ impl ActiveController {
             return true;
         }
         if self.controller.leads() {
-            // Of a lost directory of the same node nothing is heard any more.
+            // A learner with the node's previous directory ID will never come back.
             let former = status
                 .observers
                 .iter()
@@ -414,8 +417,11 @@ impl ActiveController {
         false
     }
 
-    /// Passes on the introduction of a node that may not know the leader's address, and responds to one that was
-    /// passed on with the leader's own.
+    /// Relays an introduction between a node and the leader.
+    ///
+    /// A node introduces itself to the voters that it knows, but the leader may be a different node
+    /// or have a new address. So a voter forwards the introduction to the leader, which then
+    /// introduces itself to the node.
     pub(super) fn relay(&self, from: NodeId, member: VoterId, introduction: Introduction) {
         let own = self.dialer.identity().node;
         let Some(leader) = self.controller.status().leader else {
@@ -430,7 +436,7 @@ impl ActiveController {
         }
     }
 
-    /// Makes the next change of the quorum's members, if one is due.
+    /// Proposes the next membership change of the quorum, if one is due.
     fn update_members(&self) {
         let listed = self.dialer.settings().voter_ids();
         let wishes = Wishes::of(&self.controller.image(), &listed);
@@ -452,7 +458,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Introductions {
     calls: Calls,
-    /// The receiver and the introduced member of each request in flight, which limits their number.
+    /// The recipient and the introduced member of each request in flight. Duplicates are not sent.
     in_flight: RefCell<BTreeSet<(NodeId, i64)>>,
     tasks: TaskGroup,
 }

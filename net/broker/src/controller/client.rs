@@ -12,13 +12,13 @@ use super::error::ControlError;
 use super::lifecycle::BrokerLifecycle;
 use crate::shard::{ShardMesh, run_on};
 
-/// The way to the controller from any shard, with the deadline [`CONTROLLER_WAIT`].
+/// Like [`control_until`], with a timeout of [`CONTROLLER_WAIT`].
 pub(super) async fn control(mesh: &ShardMesh, request: Request) -> Result<Reply, ControlError> {
     control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
 }
 
-/// Has this node's controller execute a request. A node that is a cluster of its own waits for nobody else,
-/// and ignores the deadline.
+/// Executes a request on this node's controller. A standalone node does not depend on other nodes,
+/// so it ignores the deadline.
 pub(crate) async fn control_until(
     mesh: &ShardMesh,
     request: Request,

@@ -1,11 +1,13 @@
-//! Drives the controller on the first shard: one decision at a time, each committed before it counts.
+//! Drives the controller on shard 0. It makes one decision at a time, and each takes effect only
+//! once it is committed.
 //!
 //! ```text
 //! request ─► decide ─► propose ─► committed ─► apply here ─► apply on every shard ─► reply
 //! ```
 //!
 //! Invariants:
-//! 1. Nothing is applied that is not committed, and nothing is answered that is not applied everywhere.
+//! 1. Only committed records are applied, and a reply is sent only after every shard has applied
+//!    them.
 //! 2. Every shard applies the same records in the same order.
 
 use std::cell::Ref;
@@ -24,18 +26,19 @@ use super::quorum::QuorumDriver;
 use super::state::Metadata;
 use crate::shard::{MetadataChange, ShardMesh, ShardRequest};
 
-/// How long a request that has no deadline of its own waits for the controller.
+/// The controller timeout for requests that have no deadline of their own.
 pub(crate) const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
 
 /// The controller of this node.
 pub struct ControllerDriver {
     quorum: Rc<QuorumDriver<Metadata>>,
     mesh: ShardMesh,
-    /// One decision at a time.
+    /// Serializes decisions.
     turn: Semaphore,
-    /// The last entry that every shard has applied; nothing once a shard is gone.
+    /// The index of the last entry that every shard has applied, or `None` once a shard has
+    /// stopped.
     told: Watch<Option<u64>>,
-    /// How many records every shard has applied.
+    /// The number of records that every shard has applied.
     told_revision: Watch<u64>,
 }
 
@@ -54,47 +57,48 @@ impl ControllerDriver {
         &self.quorum
     }
 
-    /// Returns a copy of the image, for all shards to open their logs with.
+    /// Returns a copy of the image, from which all shards open their logs.
     pub(crate) fn opening_image(&self) -> Image {
         let image = self.quorum.state().opening_image();
         self.told_revision.set(image.revision());
         image
     }
 
-    /// Returns the metadata as far as it is committed, which shards may not know yet. Do not hold it across
+    /// Returns the committed metadata, which shards may not have applied yet. Do not hold it across
     /// an `await`.
     pub fn image(&self) -> Ref<'_, Image> {
         self.quorum.state().image()
     }
 
-    /// Returns how many records every shard has applied.
+    /// Returns the number of records that every shard has applied.
     pub(crate) fn told_revision(&self) -> u64 {
         self.told_revision.get()
     }
 
-    /// Waits until every shard has applied so many records.
+    /// Waits until every shard has applied `revision` records.
     pub(super) async fn wait_for_revision(&self, revision: u64) {
         let is_told = |&told: &u64| told >= revision;
         self.told_revision.wait_until(is_told).await;
     }
 
-    /// Returns the node whose controller decides, as far as it is known.
+    /// Returns the active controller's node, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.quorum.leader()
     }
 
-    /// Waits until another node than `former` is known to be the controller.
+    /// Waits until a node other than `former` is known to be the active controller.
     pub(super) async fn replaced(&self, former: NodeId) {
         let is_another = |leader: &Option<NodeId>| leader.is_some_and(|it| it != former);
         self.quorum.state().leader().wait_until(is_another).await;
     }
 
-    /// Returns whether this node's controller decides.
+    /// Returns whether this node is the active controller.
     pub fn leads(&self) -> bool {
         self.quorum.leads().get()
     }
 
-    /// Waits until the metadata here contains everything that was committed before this start.
+    /// Waits until the local metadata contains everything that was committed before this node
+    /// started.
     pub(crate) async fn catch_up(&self) -> Result<(), ControlError> {
         Ok(self.quorum.catch_up().await?)
     }
@@ -103,12 +107,11 @@ impl ControllerDriver {
         self.quorum.leads().wait_until(|&leads| leads).await;
     }
 
-    /// Waits until the quorum may have gone on without this node.
+    /// Waits until this node has lost contact with the quorum's leader.
     pub(crate) async fn forgotten(&self) {
         self.quorum.forgotten().await;
     }
 
-    /// Proposes a change of the members of the quorum.
     pub(super) fn change_members(&self, changes: &[Change]) -> Result<(), ProposeError> {
         self.quorum.change(changes)
     }
@@ -117,8 +120,7 @@ impl ControllerDriver {
         self.quorum.status()
     }
 
-    /// Tells every shard from now on what is committed behind the
-    /// [`ControllerDriver::opening_image`].
+    /// Starts sending every shard the changes committed after [`ControllerDriver::opening_image`].
     pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup) {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move {
@@ -135,7 +137,7 @@ impl ControllerDriver {
         });
     }
 
-    /// Returns whether all of them are there.
+    /// Applies a change on every shard. Returns `false` if a shard has stopped.
     async fn tell_every_shard(&self, news: Arc<MetadataChange>) -> bool {
         let mut replies = Vec::with_capacity(usize::from(self.mesh.shards()));
         for shard in 0..self.mesh.shards() {
@@ -160,7 +162,7 @@ impl ControllerDriver {
             }
             let data = join_records(decision.records.iter().map(Record::encode));
             self.quorum.preallocate(&data).await?;
-            // Another leader may have decided something meanwhile.
+            // Another leader may have committed changes in the meantime.
             if self.quorum.state().revision() == revision {
                 break (data, decision.reply);
             }
@@ -172,7 +174,7 @@ impl ControllerDriver {
     }
 }
 
-/// Draws a random topic id.
+/// Generates a random topic ID.
 pub(crate) fn fresh_topic_id() -> TopicId {
     loop {
         if let Some(id) = TopicId::from_random(runtime::random_bytes()) {

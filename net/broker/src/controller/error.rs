@@ -6,13 +6,13 @@ use types::ErrorCode;
 
 use super::quorum::QuorumError;
 
-/// Why the controller did not do what was asked.
+/// The reason why the controller did not execute a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// The request as a whole was refused.
+    /// The whole request was rejected.
     #[error(transparent)]
     Refused(#[from] DecideError),
-    /// The quorum did not take the decision, or it is not known whether it did.
+    /// The quorum did not commit the decision, or the outcome is unknown.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
     /// The deadline has passed. The request may still take effect.
@@ -20,15 +20,14 @@ pub enum ControlError {
         "the controller is not available, or did not respond within the timeout of the request"
     )]
     TimedOut,
-    /// Another node decides, and could not be asked.
+    /// Another node is the active controller, and the request could not be sent to it.
     #[error("the controller is not available")]
     Elsewhere,
-    /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
 }
 
-/// Returns the code of a request that the controller did not carry out.
+/// Returns the error code for a request that the controller did not execute.
 pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
     match error {
         ControlError::Refused(refused) => decide_code(refused),
@@ -41,7 +40,7 @@ pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
     }
 }
 
-/// Returns the code of a request, or an item of one, that the controller refused.
+/// Returns the error code for a request, or one of its items, that the controller rejected.
 pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
     match error {
         DecideError::NoBroker => ErrorCode::LeaderNotAvailable,

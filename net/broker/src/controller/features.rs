@@ -1,8 +1,8 @@
-//! The features of this broker, and UpdateFeatures (57).
+//! Feature levels, and the UpdateFeatures handler.
 //!
-//! A feature of Kafka is advertised if what its level promises to clients is kept. Each stands at the one
-//! level there is. A cluster also has [`LEVEL_FEATURE`], its metadata level, which an operator raises after an
-//! upgrade.
+//! A Kafka feature is advertised only if this broker provides everything that its level implies,
+//! and only at that single level. A cluster also has [`LEVEL_FEATURE`], its metadata level, which
+//! an operator raises after an upgrade.
 
 use std::collections::BTreeMap;
 
@@ -19,20 +19,20 @@ use super::forwarding::deadline;
 use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
 use crate::shard::Shard;
 
-/// Results are told feature by feature below this version.
+/// The first version of UpdateFeatures whose response has no per-feature results.
 const WHOLE_VERSION: i16 = 2;
 
-/// A feature at its one level.
+/// A feature and its only supported level.
 struct Feature {
     name: &'static str,
     level: i16,
 }
 
-/// What this broker does as Kafka does it.
+/// The Kafka features that this broker advertises.
 ///
-/// The metadata version is by what tools tell releases apart, and 30 is the level of Kafka 4.3, whose
-/// requests are those served here. The levels of groups, transactions, streams and share groups
-/// promise what is not served.
+/// Tools use `metadata.version` to identify the release. Level 30 is Kafka 4.3, whose APIs this
+/// broker serves. The features for groups, transactions, streams and share groups are omitted,
+/// because they imply APIs that are not implemented.
 const FEATURES: &[Feature] = &[Feature {
     name: "metadata.version",
     level: 30,
@@ -43,7 +43,7 @@ fn has_level_feature(shard: &Shard) -> bool {
     !shard.config.quorum_voters.is_empty()
 }
 
-/// Returns what this broker can do.
+/// Returns the supported features for ApiVersions.
 pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     let supported = FEATURES.iter().map(|feature| SupportedFeature {
         name: feature.name.to_owned(),
@@ -58,7 +58,7 @@ pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     supported.chain(level).collect()
 }
 
-/// Returns what is in force.
+/// Returns the finalized features for ApiVersions.
 pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
     let level =
         has_level_feature(shard).then(|| (LEVEL_FEATURE, shard.image().level().cast_signed()));
@@ -71,7 +71,8 @@ pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
     finalized.collect()
 }
 
-/// Raises the metadata level. Other features only accept their present level; one error fails all updates.
+/// Raises the metadata level. Other features accept only their current level. One error fails all
+/// updates.
 pub(crate) async fn update_features(
     context: &RequestContext<'_>,
     request: &Request,
@@ -100,7 +101,7 @@ async fn update_all(
     body: &update::Request,
     deadline: Monotonic,
 ) -> Result<(), Failure> {
-    // Of a feature that comes twice, Kafka takes the last word.
+    // As in Kafka, the last update wins if a feature is listed twice.
     let updates = body.feature_updates.iter();
     let wanted: BTreeMap<&str, &update::Update> = updates
         .map(|update| (update.feature.as_str(), update))
@@ -138,7 +139,8 @@ fn invalid(update: &update::Update, reason: &str) -> Failure {
     (ErrorCode::InvalidUpdateVersion, text)
 }
 
-/// Checks that every voter is registered: only a registration says which levels a node can read.
+/// Checks that every voter is registered, because a node's supported levels are known only from its
+/// registration.
 async fn check_voters(shard: &Shard) -> Result<(), String> {
     let Some(status) = quorum_status(&shard.mesh).await else {
         return Err(error_text(&ControlError::Stopping));
@@ -165,7 +167,7 @@ fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::Feat
     updates.into_iter().take(told).map(result).collect()
 }
 
-/// *Source*: the order of Kafka's checks, in `FeatureControlManager`.
+/// Validates an update. The checks are in the same order as in Kafka's `FeatureControlManager`.
 fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
     let kinds = [
         update::UPGRADE,

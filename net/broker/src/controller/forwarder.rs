@@ -1,7 +1,8 @@
-//! Forwards clients' requests to the controller.
+//! Forwards client requests to the active controller.
 //!
-//! A request is only ever sent as it is. As in Kafka, it is sent again if the connection is lost or another
-//! node becomes the controller, so a request that the former controller had executed can fail as a repetition.
+//! A request is never modified. As in Kafka, it is retried if the connection is lost or the
+//! controller changes, so a request that the previous controller had already executed can fail as a
+//! duplicate.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use super::rpc_service::{NodeService, RpcHandler as _};
 use crate::mutants::{self, Mutant};
 use crate::rpc::{CallError, Calls};
 
-/// How many requests are at the controller at a time; the others wait here in order.
+/// The maximum number of forwarded requests in flight. Others wait in arrival order.
 const IN_FLIGHT_MAX: u64 = 64;
 
-/// The pause before a request is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// How long a controller that was replaced may still respond. It can have committed the request.
+/// The time to keep waiting for a response from a replaced controller, which may have committed the
+/// request.
 const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
 /// Forwards requests over connections of its own, so that a burst of them cannot delay heartbeats.
@@ -51,7 +52,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends a request until a controller responds; `None` if it refuses, or the deadline has passed.
+    /// Retries a request until a controller responds. Returns `None` if it is rejected or the
+    /// deadline passes.
     pub(super) async fn forward(
         &self,
         mut request: Forward,
@@ -106,7 +108,7 @@ impl Forwarder {
     }
 }
 
-/// Returns what [`Mutant::ForwardFallsBack`] makes of a CreateTopics request.
+/// Strips the options from a CreateTopics request, for [`Mutant::ForwardFallsBack`].
 fn without_options(request: &Forward) -> Option<Forward> {
     if request.api_key != create_topics::Request::KEY.wire() {
         return None;

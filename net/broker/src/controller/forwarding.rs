@@ -24,13 +24,15 @@ use crate::api::{HandlerResult, error_text, outcome, respond};
 use crate::config::NodeConfig;
 use crate::shard::Shard;
 
-/// The timeout of a request that has none. Clients wait 30 seconds for a response by default.
+/// The timeout for requests that do not specify one. By default, clients wait 30 seconds for a
+/// response.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(25);
 
 /// The longest timeout. A request must not take effect long after its client has gone.
 const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 
-/// The controller uses the whole timeout of AddRaftVoter, and then explains what is missing.
+/// Extra time for AddRaftVoter, because the controller may use the whole timeout before it responds
+/// with a specific error.
 const ADD_VOTER_MARGIN: Duration = Duration::from_millis(500);
 
 /// Returns the deadline of a request with a timeout. Some clients send 0 for their default.
@@ -48,7 +50,8 @@ pub(crate) fn default_deadline(request: &Request) -> Monotonic {
     request.received.after(TIMEOUT_DEFAULT)
 }
 
-/// Forwards a request if another node is the controller; `None` if the local handler is to respond.
+/// Forwards a request if another node is the controller. Returns `None` if the local handler should
+/// respond.
 pub(crate) async fn forward(shard: &Shard, request: &Request) -> Option<HandlerResult> {
     if !is_controller_remote(shard) {
         return None;
@@ -66,7 +69,8 @@ pub(crate) async fn forward(shard: &Shard, request: &Request) -> Option<HandlerR
     }
 }
 
-/// Forwards a CreateTopics request of this node's own; `None` as for [`forward`].
+/// Forwards a CreateTopics request that originates on this node. Returns `None` as [`forward`]
+/// does.
 pub(crate) async fn create_topics(
     shard: &Shard,
     mut body: create_topics::Request,
@@ -101,7 +105,8 @@ async fn send(shard: &Shard, forward: Forward, deadline: Monotonic) -> Option<By
     pending.await.await.ok()?
 }
 
-/// Returns the body to forward and the deadline; `None` for a request that is malformed, or not the controller's.
+/// Returns the body to forward and its deadline, or `None` if the request is malformed or does not
+/// need the controller.
 fn prepare(config: &NodeConfig, request: &Request) -> Option<(Bytes, Monotonic)> {
     fn decoded<C: Call>(request: &Request) -> Option<C> {
         C::decode(&request.body, request.version).ok()
@@ -133,15 +138,15 @@ fn prepare(config: &NodeConfig, request: &Request) -> Option<(Bytes, Monotonic)>
         | ApiKey::AlterClientQuotas
         | ApiKey::UnregisterBroker
         | ApiKey::RemoveRaftVoter => default_deadline(request),
-        // Without a controller, this node's own view is the response.
+        // If no controller responds, the response is built from this node's own view.
         ApiKey::DescribeQuorum => request.received.after(CONTROLLER_WAIT),
         _ => return None,
     };
     Some((body, deadline))
 }
 
-/// Replaces requests for a default by the values in this node's configuration, which are those that it shows in
-/// DescribeConfigs. Returns whether there were any.
+/// Fills in default partition counts and replication factors from this node's configuration, so
+/// that they match what it reports in DescribeConfigs. Returns whether the request changed.
 fn fill_defaults(config: &NodeConfig, body: &mut create_topics::Request) -> bool {
     let given = |key| config.given(key).and_then(|it| it.parse::<i16>().ok());
     let (partitions, factor) = (given("num.partitions"), given("default.replication.factor"));
@@ -163,7 +168,8 @@ fn fill_defaults(config: &NodeConfig, body: &mut create_topics::Request) -> bool
     is_changed
 }
 
-/// Fails a change of voters. Its handlers need the leader's view of the quorum, so they must not run here.
+/// Builds the timeout response for a voter change. Those handlers need the leader's view of the
+/// quorum, so they must not run here.
 fn voter_timeout(request: &Request) -> Option<HandlerResult> {
     let error_code = ErrorCode::RequestTimedOut.code();
     let error_message = Some(error_text(&ControlError::TimedOut));

@@ -1,8 +1,9 @@
-//! How a node without a cluster gets into one.
+//! Bootstraps or joins a cluster when a node starts without metadata.
 //!
-//! A cluster is founded only if all voters that the configuration lists answer, and none of them belongs to
-//! one: then the first of them founds it. So voters that lost their disks never elect an empty log, and a
-//! node that was a cluster of its own becomes the first of several with all that it has.
+//! A cluster is bootstrapped only if all configured voters respond and none of them belongs to a
+//! cluster. The voter with the lowest ID then bootstraps it. As a result, voters that have lost
+//! their disks never elect an empty log, and a standalone node keeps its data when it becomes the
+//! first node of a larger cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,29 +16,27 @@ use super::rpc_service::{NodeService, voters_differ};
 use crate::causes::with_causes;
 use crate::rpc::{CallError, Calls, registered_address};
 
-/// How long another node may take to say who it is.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long until all are asked again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// The longest that is waited for nodes that cannot be reached, once the quorum knows this one.
+/// The maximum backoff for unreachable nodes, once this node is a member of the quorum.
 const ASK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(5);
 
-/// So often it is said for whom the node waits.
+/// The interval between log lines that list the nodes being waited for.
 const REMIND_AFTER: Duration = Duration::from_secs(30);
 const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
-/// How a node without a cluster goes on.
+/// The way in which a node without metadata enters a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartMode {
-    /// It is the first.
+    /// The node creates a new cluster.
     Bootstrap,
-    /// It follows the quorum of this cluster.
+    /// The node joins the existing cluster with this ID.
     Join([u8; 16]),
 }
 
-/// Reasons that have been told, each once.
+/// Logs each distinct reason only once.
 #[derive(Debug, Default)]
 struct LoggedReasons(BTreeSet<String>);
 
@@ -51,19 +50,19 @@ impl LoggedReasons {
     }
 }
 
-/// What the other voters say.
+/// The combined responses of the other voters to an introduction.
 #[derive(Debug, Default)]
 struct Heard {
     cluster: Option<[u8; 16]>,
     is_known: bool,
-    /// Those that do not answer.
+    /// The nodes that did not respond.
     silent: Vec<NodeId>,
     refused: BTreeSet<String>,
-    /// What their configurations have otherwise.
+    /// Differences between their configurations and this node's.
     differences: BTreeSet<String>,
 }
 
-/// Asks the other voters until it is clear how this node begins.
+/// Polls the other voters until this node can either bootstrap a cluster or join one.
 pub(crate) async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> StartMode {
     let own = member.node();
     let voters = calls.dialer().settings().voter_ids();
@@ -82,7 +81,8 @@ pub(crate) async fn begin(calls: &Calls, service: &NodeService, member: VoterId)
         logged.log(heard.refused);
         if runtime::now() >= remind_at {
             remind_at = runtime::now().after(REMIND_AFTER);
-            // If all of them respond, the first one is yet to found the cluster.
+            // If all voters respond, the node is waiting for the first one to bootstrap the
+            // cluster.
             let founder = voters.first().filter(|_| heard.silent.is_empty());
             let awaited = heard.silent.iter().chain(founder);
             let nodes: Vec<String> = awaited.map(NodeId::to_string).collect();
@@ -93,7 +93,8 @@ pub(crate) async fn begin(calls: &Calls, service: &NodeService, member: VoterId)
     }
 }
 
-/// Has the quorum know this member, and says what does not fit; again whenever it may have been forgotten.
+/// Introduces this member to the quorum and logs configuration mismatches. Starts over whenever
+/// contact with the leader is lost.
 pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
     let mut logged = LoggedReasons::default();
     let mut pause = ASK_AGAIN_AFTER;
@@ -103,7 +104,8 @@ pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &Contr
         .is_some_and(|(host, port)| host != advertised.host() || port != advertised.port());
     loop {
         let status = controller.status();
-        // If a voter leads before its new address is in the metadata, observers can learn it only from the voter.
+        // If a voter becomes the leader before its new address is in the metadata, observers can
+        // learn the address only from that voter.
         let is_voter = status.voters.iter().any(|it| it.id == member);
         let observers = status.observers.iter().filter(|_| has_moved && is_voter);
         let nodes = status.voters.iter().chain(observers).map(|it| it.id.node());
@@ -123,7 +125,8 @@ pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &Contr
     }
 }
 
-/// Introduces this node to the configured voters, and to the `present` members, which an operator may have changed.
+/// Introduces this node to the configured voters and to the `current` members, which an operator
+/// may have changed.
 async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard {
     let settings = calls.dialer().settings();
     let introduction = settings.introduction(member);
@@ -134,7 +137,7 @@ async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard
     let mut heard = Heard::default();
     for (node, answer) in runtime::join_all(asked.collect()).await {
         match answer {
-            // A cluster without an ID is none.
+            // A response with an all-zero cluster ID does not identify a cluster.
             Ok(welcome) if !welcome.is_blank && welcome.cluster_id == [0; 16] => {
                 heard.silent.push(node);
             }
@@ -154,7 +157,8 @@ async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard
             Err(CallError::Refused { reason }) => {
                 heard.refused.insert(reason);
             }
-            // A wrong secret, another cluster: it answers, and will not change its mind.
+            // The node is reachable but has a different secret or cluster ID, so retries will not
+            // help.
             Err(CallError::Unreachable(error)) if !matches!(error, peer::Error::Io(_)) => {
                 heard
                     .refused

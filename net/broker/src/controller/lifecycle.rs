@@ -1,4 +1,4 @@
-//! The life of this node's broker: it registers, says that it runs, and leaves in order.
+//! The broker's lifecycle: registration, heartbeats and controlled shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -29,27 +29,27 @@ use crate::causes::with_causes;
 use crate::partition::PartitionOffset;
 use crate::rpc::{CallError, Calls, Warnings};
 
-/// How long the controller may take for an answer; another one leads by then.
+/// The timeout of one RPC. If the controller has failed, a new one is elected within this time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long until the controller is looked for again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// The pause between heartbeats. It is a fifth of the shortest `broker.session.timeout.ms`, because a new
-/// controller applies its own value until it has heard this broker's.
+/// The interval between heartbeats. It is a fifth of the minimum `broker.session.timeout.ms`,
+/// because a new controller applies its own setting until it receives this broker's.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A registration that is refused so often stays refused: at first the metadata here may be behind.
+/// The number of rejections after which registration fails. The first ones may be caused by stale
+/// local metadata.
 const REFUSALS_MAX: u32 = 20;
 const REFUSED_RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// How long a node waits at its end for others to take over.
+/// The maximum time that a controlled shutdown waits for other brokers to take over.
 const FAREWELL: Duration = Duration::from_secs(5);
 
-/// How long a node that has left still waits for the controller on behalf of a client.
+/// The time for which client requests still wait for the controller after a controlled shutdown.
 const STOPPING_WAIT: Duration = Duration::from_secs(1);
 
-/// How far a controlled shutdown has come.
+/// The progress of a controlled shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Running,
@@ -57,7 +57,7 @@ enum Stage {
     Left,
 }
 
-/// This node's broker, as the controller sees it; on the first shard.
+/// Manages this broker's registration and sends its requests to the controller. Runs on shard 0.
 pub(crate) struct BrokerLifecycle {
     calls: Rc<Calls>,
     service: Rc<NodeService>,
@@ -65,7 +65,8 @@ pub(crate) struct BrokerLifecycle {
     epoch: Cell<Option<BrokerEpoch>>,
     session_timeout: Duration,
     forwarder: Forwarder,
-    /// Clients' requests reach the controller one at a time, so that an election never waits for a burst.
+    /// Passes client requests to the controller one at a time, so that a burst cannot delay a
+    /// leader election.
     client_turn: Semaphore,
     stage: Watch<Stage>,
 }
@@ -94,8 +95,8 @@ impl BrokerLifecycle {
         self.calls.dialer().identity().node
     }
 
-    /// Sends a request to the controller. The call ends when another node takes over, because that one starts
-    /// this broker's lease at once.
+    /// Sends a request to the controller. The call is abandoned when another node takes over,
+    /// because the new controller starts this broker's lease immediately.
     async fn ask<C: RpcHandler + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
         let leader = self.controller.leader().ok_or(CallError::NotController)?;
         if leader == self.node() {
@@ -111,7 +112,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Repeats a request until a controller responds, but no longer than `patience`.
+    /// Retries a request until a controller responds or `timeout` expires.
     async fn ask_any<C: RpcHandler + Clone>(
         &self,
         call: &C,
@@ -133,9 +134,10 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Registers this start of the broker; every shard knows it when this returns.
+    /// Registers the broker, and waits until every shard has applied the registration.
     ///
-    /// *Errors*: [`CallError::Refused`]: another process has the node's number, or its release is too old.
+    /// Fails with [`CallError::Refused`] if another process has this node ID or this release is too
+    /// old.
     pub(crate) async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
         let mut refusals = 0;
         loop {
@@ -174,7 +176,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Sends heartbeats until [`Self::leave`] does; registers again if the controller has forgotten the broker.
+    /// Sends heartbeats until [`Self::controlled_shutdown`] takes over. Registers again if the
+    /// controller no longer knows the broker.
     pub(crate) async fn keep_alive(&self, registration: RegisterBroker) {
         let leaving = self.stage.wait_until(|&stage| stage != Stage::Running);
         race(leaving, self.send_heartbeats(registration)).await;
@@ -201,7 +204,7 @@ impl BrokerLifecycle {
                         }
                         was_fenced = answer.is_fenced;
                     }
-                    // One that is fenced has caught up soon.
+                    // A fenced broker usually catches up quickly, so retry sooner.
                     let next = if answer.is_fenced {
                         HEARTBEAT_INTERVAL / 2
                     } else {
@@ -222,7 +225,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Has others take over before the node stops; returns when they have, or will not in time.
+    /// Asks the controller to move leadership away from this broker. Returns when that is done or
+    /// has timed out.
     pub(crate) async fn leave(&self) {
         self.stage.set(Stage::Leaving);
         let leaving = async {
@@ -240,7 +244,7 @@ impl BrokerLifecycle {
         self.stage.set(Stage::Left);
     }
 
-    /// Proposes in-sync replicas; what came of it, committed metadata tells.
+    /// Proposes ISR changes. The outcome arrives as committed metadata.
     pub(crate) async fn propose(&self, proposals: Vec<Proposal>) {
         let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
             return;
@@ -255,7 +259,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Tells the controller of logs whose data directory has failed.
+    /// Reports the logs of a failed data directory to the controller.
     pub(crate) async fn take_offline(&self, logs: Vec<i64>) {
         let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
             return;
@@ -270,7 +274,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Gives up this node's part in partitions, because of its disk.
+    /// Resigns leadership of partitions, or eligibility to lead them, because of a disk problem.
     pub(crate) async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
         let resigned = |(id, resignation): (TopicPartition, _)| ResignedPartition {
             topic_id: id.topic,
@@ -293,7 +297,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Tells the controller how far logs reach whose partitions have no leader.
+    /// Reports the log ends of leaderless partitions to the controller.
     pub(crate) async fn report_log_ends(&self, logs: Vec<LogEnd>) {
         let call = ReportLogEnds {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
@@ -308,29 +312,28 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Forwards a client's request to the controller, and returns the body of the response once this node has
-    /// the metadata that resulted from it; `None` if no controller responds before the deadline.
+    /// Forwards a client request to the controller, and returns the response body once this node
+    /// has applied the resulting metadata. Returns `None` if no controller responds before the
+    /// deadline.
     pub(crate) async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
         let forwarding = Box::pin(self.forwarder.forward(request, deadline));
         let forwarded = self.before(deadline, forwarding).await.ok()??;
         let revision = u64::try_from(forwarded.revision).unwrap_or(0);
-        // The response is true even if the metadata is late.
+        // The response is valid even if the metadata does not arrive in time.
         let applied = self.controller.wait_for_revision(revision);
         let _late = self.before(deadline, applied).await;
         Some(forwarded.body)
     }
 
-    /// Has another node serve a client's request for partitions that it has taken over.
-    ///
-    /// *Errors*: [`CallError`].
+    /// Forwards a client request to the new leader of its partitions.
     pub(crate) async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
         let call = ForwardToLeader { request };
         let answered = self.calls.ask(node, &call, PATIENCE).await;
         answered.map(|answered| answered.body)
     }
 
-    /// Makes sure that this node still leads a partition, by asking the other replicas for its leader; `false` if
-    /// another one may lead.
+    /// Confirms that this node still leads a partition by querying the other replicas. Returns
+    /// `false` if another node may be the leader.
     pub(crate) async fn still_leads(
         self: &Rc<Self>,
         partition: TopicPartition,
@@ -373,16 +376,14 @@ impl BrokerLifecycle {
         };
         match self.calls.ask(node, &call, PATIENCE).await {
             Ok(known) => known.leader_epoch <= epoch.get(),
-            // An earlier release does not tell.
+            // Earlier releases do not support this call.
             Err(CallError::Refused { .. }) => true,
             Err(_) => false,
         }
     }
 
-    /// Asks another node when the first record at or behind each place was stamped; a place where it cannot
-    /// be read is left out.
-    ///
-    /// *Errors*: [`CallError`].
+    /// Reads from another node the timestamp of the first record at or after each offset.
+    /// Unreadable offsets are omitted.
     pub(crate) async fn timestamps(
         &self,
         node: NodeId,
@@ -397,7 +398,8 @@ impl BrokerLifecycle {
         Ok(found.collect())
     }
 
-    /// Executes a request if this node is the controller. Producer IDs come from whichever node is.
+    /// Executes a request if this node is the controller. Producer ID allocations are sent to the
+    /// controller wherever it runs.
     pub(crate) async fn execute(
         &self,
         request: Request,
@@ -434,7 +436,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Runs work for a client until its deadline, or until the node is about to close its connections.
+    /// Runs `work` for a client until the deadline, or until the node is about to close its
+    /// connections.
     async fn before<T>(
         &self,
         deadline: Monotonic,
@@ -455,7 +458,7 @@ impl BrokerLifecycle {
     }
 }
 
-/// Names a place to another node.
+/// Converts a partition offset to its wire form.
 pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordOffset {
     RecordOffset {
         topic_id: partition.topic,
@@ -464,7 +467,7 @@ pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordOffse
     }
 }
 
-/// Returns the place that another node means; `None` if there can be no such place.
+/// Converts a partition offset from its wire form. Returns `None` if a value is out of range.
 pub(crate) fn place_of(message: &RecordOffset) -> Option<PartitionOffset> {
     let partition = TopicPartition {
         topic: message.topic_id,

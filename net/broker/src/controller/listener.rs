@@ -1,4 +1,4 @@
-//! Connections from other nodes. Clients never get here, and nodes never pass for clients.
+//! The listener for connections from other nodes, which is separate from the client listeners.
 
 use std::rc::Rc;
 
@@ -12,15 +12,15 @@ use super::rpc_service::NodeService;
 use crate::causes::with_causes;
 use crate::rpc::{Dialer, Warnings};
 
-/// So many connections are open at a time: a few for each shard of each node.
+/// The connection limit. Each shard of each node needs a few connections.
 const CONNECTIONS_MAX: u64 = 4_096;
 
-/// A message of the quorum, and who sent it.
+/// The maximum size of a Raft message, plus the sender's ID.
 const MESSAGE_SIZE_MAX: ByteCount = ByteCount(quorum::MESSAGE_SIZE_MAX.0 + 8);
 
-/// Takes connections over which followers get records: a shard each.
+/// Distributes replication connections to shards.
 pub(crate) trait Shards {
-    /// Hands a connection to the shard that it is for.
+    /// Hands a connection to the shard that the peer requested.
     fn adopt(&self, admitted: Admitted) -> impl Future<Output = ()>;
 }
 
@@ -51,7 +51,7 @@ impl<S: Shards + 'static> NodeListener<S> {
         })
     }
 
-    /// Accepts connections, for ever.
+    /// Accepts connections until the listener fails.
     pub(crate) async fn serve(self: Rc<Self>, listener: Listener) {
         let room = Semaphore::new(CONNECTIONS_MAX);
         loop {
@@ -91,7 +91,7 @@ impl<S: Shards + 'static> NodeListener<S> {
         Ok(())
     }
 
-    /// Takes messages of the controller quorum until the connection ends.
+    /// Receives Raft messages until the connection ends.
     async fn receive(&self, connected: Connected) {
         let Connected {
             peer, mut reader, ..
@@ -101,7 +101,7 @@ impl<S: Shards + 'static> NodeListener<S> {
             let Some(from) = from.filter(|from| from.node() == peer.node) else {
                 return;
             };
-            // What finds no room is lost, and said again.
+            // If the inbox is full, the message is dropped and Raft retransmits it.
             let _lost = self.inbox.try_push((from, frame.to_vec()));
         }
     }

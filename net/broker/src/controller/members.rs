@@ -1,7 +1,8 @@
-//! AddRaftVoter (80), RemoveRaftVoter (81) and UnregisterBroker (64): the voters and the brokers of a cluster.
+//! Handlers for AddRaftVoter, RemoveRaftVoter and UnregisterBroker.
 //!
-//! Neither changes the quorum itself. They decide who is to vote, and the controller lets those nodes vote that have
-//! the log: so the decision holds for later changes, and for other controllers.
+//! The voter handlers do not change the quorum directly. They record in the metadata whether a node
+//! should vote, and the active controller promotes it once it has caught up. The decision therefore
+//! survives later membership changes and controller failovers.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,21 +22,20 @@ use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, res
 use crate::rpc::Dialer;
 use crate::shard::Shard;
 
-/// How long a node may take to lose its vote.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
 
-/// The longest that a client's request waits.
+/// The upper limit on the timeout of AddRaftVoter.
 const ADDITION_MAX: Duration = Duration::from_mins(1);
 
-/// How often it is looked whether the quorum has changed.
+/// The interval between checks for a change of the quorum.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 const NOT_YET: &str = "it is decided, but the controller quorum has not changed yet";
 
-/// Stands for whichever directory the node has.
+/// A directory ID that matches any directory of the node.
 const ANY_DIRECTORY: [u8; 16] = [0; 16];
 
-/// Why a node does not get or lose a vote.
+/// The reason why a voter was not added or removed.
 struct Refusal {
     code: ErrorCode,
     reason: String,
@@ -48,14 +48,14 @@ impl Refusal {
     }
 }
 
-/// A member of the quorum, as a client names it.
+/// A quorum member as identified in a request.
 struct Named {
     cluster: Option<String>,
     node: NodeId,
     directory: [u8; 16],
 }
 
-/// Lets a node vote that follows the quorum.
+/// Promotes an observer to a voter.
 pub(crate) async fn add_raft_voter(
     context: &RequestContext<'_>,
     request: &Request,
@@ -78,7 +78,7 @@ pub(crate) async fn add_raft_voter(
     respond(&response, request.version, outcome([error_code]))
 }
 
-/// Takes the vote of a node, whether it runs or not.
+/// Removes a voter, whether or not it is running.
 pub(crate) async fn remove_raft_voter(
     context: &RequestContext<'_>,
     request: &Request,
@@ -129,7 +129,7 @@ async fn add_voter(shard: &Rc<Shard>, named: &Named, deadline: Monotonic) -> Res
                 format!("node {node} does not follow the controller quorum: start it first");
             return Err(Refusal::new(ErrorCode::VoterNotFound, reason));
         }
-        // It has just started, or lost its vote.
+        // The node has only just started, or was only just removed as a voter.
         let reason = format!("node {node} does not follow the controller quorum yet");
         wait_for(shard, deadline, &reason, follows).await?;
     }
@@ -161,7 +161,7 @@ async fn remove_voter(shard: &Rc<Shard>, named: &Named) -> Result<(), Refusal> {
     wait_for(shard, deadline, NOT_YET, is_done).await
 }
 
-/// Returns the identity of a member's directory, as far as its broker has told it; else zeros.
+/// Returns a member's directory ID from its broker registration, or zeros if it is unknown.
 pub(crate) fn directory_of(shard: &Shard, member: VoterId) -> [u8; 16] {
     let image = shard.image();
     let broker = image.broker(member.node());
@@ -198,7 +198,8 @@ fn votes(status: &Status, node: NodeId) -> bool {
     status.voters.iter().any(|it| it.id.node() == node)
 }
 
-/// Notes whether a node is to vote; only where that differs from the configuration, which can change later.
+/// Records whether a node should vote. The setting is stored only if it differs from
+/// `quorum.voters`, so that later changes to that key still apply.
 async fn decide(
     shard: &Shard,
     dialer: &Dialer,
@@ -240,7 +241,7 @@ async fn wait_for(
     is_done: impl Fn(&Status) -> bool,
 ) -> Result<(), Refusal> {
     loop {
-        // Without a leader for a moment, as when the one that led has lost its vote.
+        // The quorum may briefly have no leader, for example after the leader itself was removed.
         if status(shard).await.is_ok_and(|status| is_done(&status)) {
             return Ok(());
         }
@@ -251,7 +252,7 @@ async fn wait_for(
     }
 }
 
-/// Removes a broker that is gone for good; one that runs stays.
+/// Unregisters a broker that is permanently gone. A running broker is not removed.
 pub(crate) async fn unregister_broker(
     context: &RequestContext<'_>,
     request: &Request,
@@ -279,7 +280,7 @@ pub(crate) async fn unregister_broker(
         let reason = format!("Broker ID {id} is not currently registered");
         (ErrorCode::BrokerIdNotRegistered, reason)
     } else {
-        // Kafka takes it out, and its clients find no broker any more.
+        // Kafka would unregister it, leaving its clients without any broker.
         (ErrorCode::InvalidRequest, format!("broker {id} is running"))
     };
     let response = Response {

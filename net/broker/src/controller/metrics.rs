@@ -7,9 +7,9 @@ families! {
 
     /// 1 if the active controller is on this node. In a cluster, one node has 1.
     CONTROLLER = "riverrun_controller_active", Gauge, [], "has a sum other than 1";
-    /// Brokers of the cluster, as this node knows them: `up` or `down`.
+    /// Brokers in this node's metadata, by state: `up` or `down`.
     BROKERS = "riverrun_brokers", Gauge, ["state"], "has a broker that is down";
-    /// Partitions of the cluster without a leader, as this node knows them.
+    /// Partitions without a leader, according to this node's metadata.
     LEADERLESS = "riverrun_partitions_without_leader", Gauge, [], "is above 0";
 }
 

@@ -1,4 +1,4 @@
-//! Drives this node's member of the controller quorum: its log, its clock, its messages.
+//! Drives this node's Raft member: its log, its timer and its messages.
 //!
 //! ```text
 //! propose ─┐              ┌─► log, synced ─► persisted ─┐
@@ -7,8 +7,9 @@
 //!                 └──────────────────────────────────────┘
 //! ```
 //!
-//! Three tasks feed the member, and whoever does carries out what it leads to. None of them holds up the
-//! others: a leader whose disk stalls still sends heartbeats. A member that is alone has no timer.
+//! Three tasks feed inputs to the member, and each executes the resulting outputs. They do not
+//! block each other, so a leader keeps sending heartbeats during a slow sync. The member of a
+//! single-node quorum needs no timer.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,124 +24,126 @@ use types::{ByteCount, Monotonic, NodeId, VoterId};
 use crate::causes::with_causes;
 use crate::mutants::{Mutant, is_on};
 
-/// After this many entries the log is replaced by a snapshot, or when it takes so much: a start reads all
-/// of it, and its entries stay in memory.
+/// The log is replaced by a snapshot after this many entries, or at [`SNAPSHOT_SIZE`]. The whole
+/// log is read at startup, and its entries stay in memory.
 const SNAPSHOT_ENTRIES: u64 = 10_000;
 const SNAPSHOT_SIZE: ByteCount = ByteCount::mib(16);
 
-/// After this many entries more a snapshot is tried again.
+/// The number of further entries after which a failed snapshot is retried.
 const RETRY_ENTRIES: u64 = 100;
 
-/// How long to wait before a full disk is tried again.
+/// The interval between retries on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A disk that takes longer for a sync counts as failed, until it is done.
+/// A disk counts as failed while a sync has been running for longer than this.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A leader sends something many times in this time.
+/// The time without commits from the leader after which contact counts as lost. It spans many
+/// heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The bits of an index from this one on change only when the quorum is recovered.
+/// The bits of a log index from this position upwards change only when the quorum is recovered.
 pub(crate) const RECOVERY_SHIFT: u32 = 32;
 
-/// Messages of members, with the one that sent it or shall get it.
+/// A queue of Raft messages, each with its sender or recipient.
 pub(crate) type Messages = LocalQueue<(VoterId, Vec<u8>)>;
 
-/// What the committed entries add up to.
+/// The state machine to which committed entries are applied.
 pub(crate) trait State {
-    /// Why an entry or a snapshot is not understood.
+    /// The error for an entry or snapshot that cannot be decoded or applied.
     type Error: std::error::Error + 'static;
 
     /// Applies the next entry.
     fn apply(&self, id: EntryId, data: &[u8]) -> Result<(), Self::Error>;
 
-    /// Becomes what a snapshot says.
+    /// Replaces the state with a snapshot.
     fn restore(&self, snapshot: &Snapshot) -> Result<(), Self::Error>;
 
-    /// Returns the content of a snapshot.
+    /// Encodes the state for a snapshot.
     fn encode(&self) -> Vec<u8>;
 
-    /// Takes in which node leads now.
+    /// Records a change of leader.
     fn follow(&self, leader: Option<NodeId>);
 }
 
-/// Why an entry was not committed.
+/// The reason why an entry was not committed.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
     #[error(transparent)]
     Refused(#[from] ProposeError),
-    /// Another leader wrote something else in its place, or a snapshot that may contain it.
+    /// Another leader overwrote the entry, or sent a snapshot that may or may not contain it.
     #[error("another node leads the quorum")]
     Superseded,
-    /// The log cannot be written; whether the entry stays is not known.
+    /// The log cannot be written. The entry may still be committed.
     #[error("the metadata log failed")]
     Storage(#[from] storage::Error),
-    /// The log or the state failed: this node takes no part in the quorum any more.
+    /// The log or the state machine failed, and this node no longer participates in the quorum.
     #[error("this node has left the controller quorum")]
     Left,
 }
 
-/// Why a node takes no part in the quorum any more.
+/// The reason why a node no longer participates in the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Departure {
-    /// The metadata log or the state failed, for this reason.
+    /// The metadata log or the state machine failed.
     Failed(String),
-    /// The quorum was recovered from a log that may lack changes which this node has acted on. The recovered log is on
-    /// disk, and the node has to start again from it.
+    /// The quorum was recovered from a log that may lack changes on which this node has already
+    /// acted. The recovered log is on disk, and the node must restart from it.
     Recovered,
 }
 
 /// A proposal that is neither committed nor superseded.
 struct Proposal {
     id: EntryId,
-    /// Nobody waits for it after an error.
+    /// The task that awaits the outcome. `None` once it has been sent an error.
     asker: Option<Sender<Result<(), QuorumError>>>,
 }
 
 impl Proposal {
     fn answer(&mut self, outcome: Result<(), QuorumError>) {
         if let Some(asker) = self.asker.take() {
-            // Whoever asked may have gone.
+            // The waiter may have been cancelled.
             let _unheard = asker.send(outcome);
         }
     }
 }
 
-/// A member of the quorum that runs.
+/// A running member of the quorum.
 pub(crate) struct QuorumDriver<S> {
     id: VoterId,
     member: RefCell<Member>,
     log: MetadataLog,
     state: S,
     outbox: Rc<Messages>,
-    /// Up to where something waits for a sync.
+    /// The latest write that needs a sync.
     unsynced: Cell<Option<WriteId>>,
-    /// Whether there is a sync to make, or a snapshot.
+    /// Whether a sync or a snapshot is pending.
     has_work: Watch<bool>,
-    /// A leader's snapshot that is to be written.
+    /// A snapshot from the leader that has not been written yet.
     installing: RefCell<Option<LogContent>>,
     proposal: RefCell<Option<Proposal>>,
     leader: Cell<Option<NodeId>>,
-    /// Whether this node leads, and has applied all that was committed before.
+    /// Whether this node leads and has applied all entries from earlier terms.
     leads: Watch<bool>,
     is_current: Watch<bool>,
     needs_ticks: Watch<bool>,
-    /// The last entry that was applied, and the last one of the log's snapshot.
+    /// The index of the last applied entry. `snapshot` is the last index in the log's snapshot.
     applied: Cell<u64>,
     snapshot: Cell<u64>,
-    /// No snapshot is tried before this index.
+    /// No snapshot is attempted before this index.
     snapshot_from: Cell<u64>,
     departure: RefCell<Option<Departure>>,
-    /// The last time at which the state is known to have had everything that the leader had committed.
+    /// The latest time at which the state is known to have included everything that the leader had
+    /// committed.
     current_at: Cell<Monotonic>,
     /// A commit index of the leader that is not applied yet, and when it arrived.
     awaited: Cell<Option<(u64, Monotonic)>>,
-    /// Since when a sync is under way.
+    /// The start time of the sync in progress.
     syncing_since: Cell<Option<Monotonic>>,
 }
 
 impl<S: State + 'static> QuorumDriver<S> {
-    /// Opens a member on what its log holds.
+    /// Creates a member from the contents of its log.
     pub(crate) fn open(
         id: VoterId,
         (log, content): (MetadataLog, LogContent),
@@ -176,7 +179,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         Ok(Rc::new(driver))
     }
 
-    /// Runs the member until the tasks end.
+    /// Spawns the tasks that drive the member.
     pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup, inbox: Rc<Messages>) {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move { driver.write().await });
@@ -186,14 +189,14 @@ impl<S: State + 'static> QuorumDriver<S> {
         tasks.spawn(Queue::Latency, async move { driver.keep_time().await });
     }
 
-    /// Waits until the state contains everything that was committed before this start.
+    /// Waits until the state contains everything that was committed before this node started.
     pub(crate) async fn catch_up(&self) -> Result<(), QuorumError> {
         let is_over = |&is_current: &bool| is_current || self.has_left();
         let is_current = self.is_current.wait_until(is_over).await;
         is_current.then_some(()).ok_or(QuorumError::Left)
     }
 
-    /// Waits until this node takes part in the quorum no more.
+    /// Waits until this node has left the quorum.
     pub(crate) async fn left(&self) -> Departure {
         loop {
             let changed = self.is_current.changed();
@@ -208,8 +211,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         self.departure.borrow().is_some()
     }
 
-    /// Waits until the leader's commits have not arrived for a while. The others may have gone on without this
-    /// member, or they cannot reach it at the address that they know.
+    /// Waits until no commits have arrived from the leader for a while. The others may have removed
+    /// this member, or may have an outdated address for it.
     pub(crate) async fn forgotten(&self) {
         runtime::sleep(SILENCE_MAX).await;
         while self.staleness() < SILENCE_MAX {
@@ -217,7 +220,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Returns for how long the state may have been behind the leader's.
+    /// Returns how long the state may have been behind the leader's.
     pub(crate) fn staleness(&self) -> Duration {
         if self.leads.get() {
             return Duration::ZERO;
@@ -238,24 +241,24 @@ impl<S: State + 'static> QuorumDriver<S> {
         self.member.borrow().status()
     }
 
-    /// Returns the node that leads, as far as it is known.
+    /// Returns the leader's node, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader.get()
     }
 
-    /// Whether this node leads, and has applied all that was committed before.
+    /// Returns a watch on whether this node leads and has applied all entries from earlier terms.
     pub(crate) fn leads(&self) -> &Watch<bool> {
         &self.leads
     }
 
-    /// Proposes a change of the members; those who are concerned find out in the log.
+    /// Proposes a membership change without waiting for it to be committed.
     pub(crate) fn change(&self, changes: &[Change]) -> Result<(), ProposeError> {
         self.member.borrow_mut().change(changes)?;
         self.go_on();
         Ok(())
     }
 
-    /// Takes in members whose process has ended, for ever.
+    /// Notifies the member of peers whose process has exited, until the queue is closed.
     pub(crate) async fn hear_ended(&self, ended: &LocalQueue<VoterId>) {
         while let Some(member) = ended.pop().await {
             self.member.borrow_mut().on_connection_refused(member);
@@ -263,7 +266,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Waits until the last proposal is committed or superseded: a decision is made on what came of it.
+    /// Waits until the last proposal is committed or superseded, because the next decision depends
+    /// on its outcome.
     pub(crate) async fn settle(&self) -> Result<(), QuorumError> {
         let receiver = match &mut *self.proposal.borrow_mut() {
             None => return Ok(()),
@@ -273,7 +277,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                 receiver
             }
         };
-        // It failed on a full disk, which may have room now.
+        // The proposal failed on a full disk, which may have free space again.
         self.has_work.set(true);
         match receiver.await.unwrap_or(Err(QuorumError::Left)) {
             Err(QuorumError::Superseded) => Ok(()),
@@ -281,14 +285,14 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Makes sure that the log has room for an entry. What is begun on a full disk would stand in the way of
-    /// the deletion that makes room.
+    /// Preallocates log space for an entry. An entry that was stuck on a full disk would block the
+    /// very deletion that frees space.
     pub(crate) async fn preallocate(&self, data: &[u8]) -> Result<(), QuorumError> {
         Ok(self.log.preallocate(ByteCount::of(data)).await?)
     }
 
-    /// Proposes an entry that was decided on the present state; returns its index once it is committed and
-    /// applied here.
+    /// Proposes an entry that was decided against the current state. Returns its index once it is
+    /// committed and applied locally.
     pub(crate) async fn propose(&self, data: Vec<u8>) -> Result<u64, QuorumError> {
         if self.has_left() {
             return Err(QuorumError::Left);
@@ -302,7 +306,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         outcome.map(|()| id.index)
     }
 
-    /// Carries out what the last input led to.
+    /// Executes the member's outputs, and leaves the quorum if that fails.
     fn go_on(&self) {
         if !self.has_left()
             && let Err(error) = self.execute()
@@ -311,7 +315,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Ends the part that this node has in the quorum. It goes on with the metadata that it has.
+    /// Stops participating in the quorum. The node keeps the metadata that it has.
     fn leave(&self, error: &dyn std::error::Error) {
         self.fail(with_causes(error));
     }
@@ -347,7 +351,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                     self.sync_up_to(write_id);
                 }
                 Output::Send(to, message) => {
-                    // One that finds no room is lost, as on any network.
+                    // If the outbox is full, the message is dropped. Raft tolerates message loss.
                     let _lost = self.outbox.try_push((to, message));
                 }
                 Output::Commit(id, data) => {
@@ -360,7 +364,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                     let voters = voters.collect::<Vec<_>>().join(", ");
                     tracing::debug!(voters, "this node leads the controller quorum");
                 }
-                // None is asked for.
+                // This driver never requests reads.
                 Output::Read { .. } => {}
             }
         }
@@ -403,7 +407,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         self.has_work.set(true);
     }
 
-    /// Ends the last proposal, if it is this entry or another one stands in its place.
+    /// Completes the pending proposal if the committed entry is that proposal or has superseded it.
     fn finish_proposal(&self, committed: EntryId) {
         let is_over = |proposal: &mut Proposal| proposal.id.index <= committed.index;
         if let Some(mut proposal) = self.proposal.borrow_mut().take_if(is_over) {
@@ -412,7 +416,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Syncs whatever waits for it, all at a time, and writes snapshots.
+    /// Syncs all pending writes as one batch, and writes snapshots.
     async fn write(&self) {
         while !self.has_left() {
             self.has_work.wait_until(|&has_work| has_work).await;
@@ -431,7 +435,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                             proposal.answer(Err(error.into()));
                         }
                         self.sync_up_to(write_id);
-                        // Or as soon as somebody asks for it.
+                        // Retry after the interval, or as soon as a new request needs the log.
                         race(runtime::sleep(RETRY_INTERVAL), self.has_work.changed()).await;
                     }
                     Err(error) => {
@@ -458,7 +462,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         let before = self.applied.replace(content.snapshot.last.index);
         let is_recovered =
             before >> RECOVERY_SHIFT != content.snapshot.last.index >> RECOVERY_SHIFT;
-        // Once the node has been current, it has opened its logs by the metadata from before the recovery.
+        // A node that has caught up has already opened its logs using the metadata from before the
+        // recovery.
         if is_recovered && self.is_current.get() && !is_on(Mutant::RecoveryAppliedWhileRunning) {
             self.depart(Departure::Recovered);
             return Ok(());
@@ -471,8 +476,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         Ok(())
     }
 
-    /// Replaces the log by a snapshot if it has grown, or another member needs one. Where that fails the log
-    /// goes on, and keeps everything.
+    /// Replaces the log with a snapshot if it has grown too large or another member needs one. If
+    /// that fails, the log stays intact and in use.
     async fn snapshot_if_due(&self) {
         let applied = self.applied.get();
         let has_grown =
@@ -501,7 +506,8 @@ impl<S: State + 'static> QuorumDriver<S> {
             let received = self.member.borrow_mut().receive(from, &message);
             match received {
                 Ok(()) => self.note_contact(from),
-                // For this node's former disk, until the new one has taken its vote.
+                // Messages for this node's previous disk arrive until the new disk has replaced it
+                // as a voter.
                 Err(MessageError::Misdirected { .. }) => {}
                 Err(error @ MessageError::EntriesLost { .. }) => {
                     tracing::warn!(%error, "the metadata log is an older copy or damaged: fetching the rest from the other nodes");
@@ -536,7 +542,8 @@ impl<S: State + 'static> QuorumDriver<S> {
             runtime::sleep(TICK).await;
             let since = self.syncing_since.get();
             if since.is_some_and(|since| runtime::now().since(since) > SYNC_TIME_MAX) {
-                // A leader that says nothing is replaced by one whose disk works.
+                // Without ticks a leader sends no heartbeats, so a node with a working disk
+                // replaces it.
                 continue;
             }
             self.member.borrow_mut().tick();
@@ -558,7 +565,7 @@ mod tests {
 
     use super::*;
 
-    /// Every entry there was.
+    /// A state machine that keeps every entry.
     #[derive(Default)]
     struct Entries {
         data: RefCell<Vec<Vec<u8>>>,
@@ -602,12 +609,12 @@ mod tests {
         VoterId::new(NodeId(node), [1; 16])
     }
 
-    /// Members on one simulated machine, each with a disk of its own.
+    /// Quorum members on one simulated machine, each with its own directory.
     #[derive(Clone, Default)]
     struct Cluster(Rc<RefCell<BTreeMap<VoterId, Running>>>);
 
     impl Cluster {
-        /// Starts a member; the first time with the log that it is given.
+        /// Starts a member. On the first start, `begin` is its initial log.
         async fn start(&self, node: i32, begin: Option<LogContent>) {
             let id = voter(node);
             let path = PathBuf::from(format!("/disk/{node}"));
@@ -692,7 +699,7 @@ mod tests {
             }
             let (first, driver) = cluster.leader().await;
             driver.propose(b"one".to_vec()).await.unwrap();
-            // It has nothing, and gets a snapshot.
+            // The learner starts empty and receives a snapshot.
             cluster.start(4, Some(LogContent::default())).await;
             cluster.assert_holds(&[b"one"]).await;
 
@@ -703,7 +710,7 @@ mod tests {
             cluster.start(first, None).await;
             cluster.assert_holds(&[b"one", b"two"]).await;
 
-            // Everybody finds on disk what was agreed on.
+            // After a full restart, every member recovers the committed entries from disk.
             (1..=4).for_each(|node| cluster.kill(node));
             for node in 1..=4 {
                 cluster.start(node, None).await;

@@ -1,7 +1,7 @@
-//! Messages of the controller quorum on their way to other nodes: one connection to each.
+//! Sends Raft messages to other nodes, over one connection per node.
 //!
-//! What finds no connection is lost, as on any network. A node whose process has ended refuses the next
-//! connection at once, and the quorum need not wait for its silence.
+//! Messages are dropped while there is no connection. A node whose process has exited refuses the
+//! next connection immediately, so the quorum learns of it without waiting for an election timeout.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,19 +18,18 @@ use super::quorum::Messages;
 use crate::causes::with_causes;
 use crate::rpc::{Dialer, is_refused};
 
-/// So many messages wait for one node.
+/// The maximum number of queued messages per node.
 const WAITING_MAX: usize = 1_024;
 
-/// After a failed attempt, how long until the next.
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 
 type Waiting = LocalQueue<(VoterId, Vec<u8>)>;
 
-/// The way of this node's messages to the others.
+/// The outgoing Raft connections of this node.
 pub(crate) struct Links {
     own: VoterId,
     dialer: Rc<Dialer>,
-    /// Told of members whose process has ended.
+    /// Receives the members whose process has exited.
     ended: Rc<LocalQueue<VoterId>>,
     to_nodes: RefCell<BTreeMap<NodeId, Rc<Waiting>>>,
     tasks: TaskGroup,
@@ -47,10 +46,11 @@ impl Links {
         }
     }
 
-    /// Sends what the quorum driver wants sent, for ever.
+    /// Sends the messages in `outbox` until it is closed.
     pub(crate) async fn carry(self: Rc<Self>, outbox: Rc<Messages>) {
         while let Some((to, message)) = outbox.pop().await {
-            // This node's former disk is asked for its vote until it has been replaced.
+            // Raft keeps addressing this node's previous disk until it has been replaced as a
+            // voter.
             if to.node() == self.own.node() {
                 continue;
             }
@@ -97,7 +97,7 @@ impl Links {
                     runtime::sleep(REDIAL_AFTER).await;
                 }
             }
-            // They are old, and what matters is said again.
+            // Drop stale messages. Raft retransmits those that still matter.
             while waiting.try_pop().is_some() {}
         }
     }
@@ -113,7 +113,8 @@ impl Links {
         loop {
             let message = match next.take() {
                 Some(message) => message,
-                // The other side says nothing here: what comes is the end.
+                // The peer never writes on this connection, so a completed read means that it has
+                // ended.
                 None => match race(reader.frame(FRAME_SIZE_MAX), waiting.pop()).await {
                     Either::Right(Some(message)) => message,
                     Either::Right(None) | Either::Left(_) => return,

@@ -9,14 +9,17 @@ use types::{Monotonic, NodeId, VoterId};
 
 use crate::mutants::{Mutant, is_on};
 
-/// A member that has responded within this many ticks runs. It may get a vote if it had the whole log then.
+/// A member counts as running if it responded within this many ticks. It can become a voter if it
+/// was also caught up within that time.
 const RECENT_TICKS: u64 = 40;
 
-/// A member that is no longer needed leaves the quorum after this long without running. A new leader has heard from
-/// nobody yet, and a new node is a member before its broker is registered.
+/// A member that is no longer needed is removed after being down for this long. The delay is needed
+/// because a new leader has not yet had contact with any member, and a new node joins the quorum
+/// before its broker registers.
 const ABSENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Returns the nodes that are to vote: those that the configuration lists, but for what was decided of single ones.
+/// Returns the nodes that should vote: the configured voters, adjusted by any that an operator has
+/// added or removed.
 pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
     let others = image.brokers().map(|(node, _)| node);
     let others = others.filter(|node| !listed.contains(node) && image.vote(*node) == Some(true));
@@ -28,9 +31,9 @@ pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
 /// The members that the configuration and the metadata call for.
 pub(super) struct Wishes {
     voters: Vec<NodeId>,
-    /// Nodes whose vote an operator has removed.
+    /// Nodes that an operator has removed as voters.
     dismissed: BTreeSet<NodeId>,
-    /// Nodes that keep their place while they are down.
+    /// Nodes that remain members while they are down.
     needed: BTreeSet<NodeId>,
 }
 
@@ -50,12 +53,12 @@ impl Wishes {
 /// The leader's view of the members over time.
 #[derive(Default)]
 pub(super) struct Roster {
-    /// Members that neither run nor are needed.
+    /// Members that are neither running nor needed.
     absent_since: BTreeMap<VoterId, Monotonic>,
 }
 
 impl Roster {
-    /// Returns the next change that can be made safely; nothing if there is none.
+    /// Returns the next change that can be made safely, or an empty list.
     pub(super) fn next_change(
         &mut self,
         status: &Status,
@@ -63,7 +66,8 @@ impl Roster {
         now: Monotonic,
     ) -> Vec<Change> {
         let removals = self.removals(status, wishes, now);
-        // A node with a new disk does not start before it votes, so that waits for no other change.
+        // Replacements come first, because a node with a new disk does not finish starting until it
+        // votes.
         let changes = [replacements(status), removals, vote_changes(status, wishes)];
         let mut changes = changes.into_iter();
         changes.find(|it| !it.is_empty()).unwrap_or_default()
@@ -88,14 +92,14 @@ fn runs(member: &Replica) -> bool {
     member.last_contact.is_some_and(|ago| ago <= RECENT_TICKS)
 }
 
-/// Finds the learner of a node, if it has the log.
+/// Finds a node's learner, if it has caught up.
 fn caught_up_learner(status: &Status, node: NodeId) -> Option<VoterId> {
     let is_caught_up = |it: &&Replica| it.caught_up.is_some_and(|ago| ago <= RECENT_TICKS);
     let mut learners = status.observers.iter().filter(is_caught_up);
     learners.rfind(|it| it.id.node() == node).map(|it| it.id)
 }
 
-/// Gives the vote of a lost disk to the node's new one.
+/// Replaces the voter of a lost disk with the learner on the same node's new disk.
 fn replacements(status: &Status) -> Vec<Change> {
     let replace = |former: &Replica| {
         let successor = caught_up_learner(status, former.id.node())?;
@@ -113,23 +117,24 @@ fn vote_changes(status: &Status, wishes: &Wishes) -> Vec<Change> {
             None => missing.push(node),
         }
     }
-    // A sole voter gets all others in one step, and never just one of two: two voters tolerate no failure.
+    // A sole voter adds all the others in one step, and never only one of two, because two voters
+    // tolerate no failure.
     let is_arriving = missing.iter().any(|&node| has(&status.observers, node));
     if status.voters.len() == 1 && !missing.is_empty() && (is_arriving || promoted.len() < 2) {
         return Vec::new();
     }
-    // A voter that is merely no longer listed waits for its successor.
+    // A voter that was only dropped from the configuration stays until its successor has caught up.
     let loses_vote = |voter: &&Replica| {
         let node = voter.id.node();
         !wishes.voters.contains(&node) && (missing.is_empty() || wishes.dismissed.contains(&node))
     };
     let (mut demoted, staying): (Vec<_>, Vec<_>) = status.voters.iter().partition(loses_vote);
-    // A change without a running majority of the new voters would stop the quorum halfway.
+    // The change would stall halfway unless a majority of the new voters is running.
     let running = staying.iter().filter(|it| runs(it)).count() + promoted.len();
     if 2 * running <= staying.len() + promoted.len() {
         demoted.clear();
     }
-    // As a learner, the node goes on receiving the metadata that its broker depends on.
+    // As a learner, the node keeps receiving the metadata that its broker depends on.
     let demote = if is_on(Mutant::DemotedVoterRemoved) {
         Change::Remove
     } else {
@@ -216,7 +221,7 @@ mod tests {
             ..up(3)
         };
         let want = [Remove(id(3)), AddVoter(again.id)];
-        // Also while another change waits for a node that does not run.
+        // This holds even while another change is waiting for a node that is down.
         for listed in [[1, 2, 3], [1, 3, 4], [1, 2, 4]] {
             let voters = [up(1), up(2), down(3)];
             assert_eq!(next(&voters, &[again, up(9)], &wishes(&listed, &[])), want);

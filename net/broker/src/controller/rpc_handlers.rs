@@ -27,7 +27,7 @@ fn applied(active: &ActiveController) -> calls::Applied {
     }
 }
 
-/// Says why the controller did not do something.
+/// Converts a controller error to its RPC form.
 fn not_done(error: &ControlError) -> CallRejection {
     match error {
         ControlError::Refused(_) => CallRejection::Refused(with_causes(error)),
@@ -47,7 +47,7 @@ impl RpcHandler for calls::RegisterBroker {
         let active = service.active()?;
         let controller = active.controller();
         if controller.image().level() == LEVEL_CLUSTER - 1 {
-            // Of a node that was a cluster of its own: it is to become the first of several.
+            // A standalone node is becoming the first node of a cluster.
             let raise = Request::UpdateFeatures {
                 level: i16::try_from(LEVEL_CLUSTER).expect("levels are small"),
                 mode: Mode::Commit,
@@ -155,7 +155,7 @@ impl RpcHandler for calls::NodeStatus {
     }
 }
 
-/// Says how this node is.
+/// Returns this node's clock and release.
 pub fn own_status() -> calls::NodeStatus {
     calls::NodeStatus {
         clock: runtime::wall_clock().0,
@@ -163,10 +163,11 @@ pub fn own_status() -> calls::NodeStatus {
     }
 }
 
-/// A clock may be wrong by so much before somebody should know: records and their deletion go by it.
+/// The clock skew above which a warning is logged. Record timestamps and retention depend on the
+/// clock.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Says how far the clock of another node is from this one's, if that is too much.
+/// Describes the skew between another node's clock and this one's, if it exceeds the limit.
 pub fn clocks_differ(theirs: i64) -> Option<String> {
     let ahead = theirs.saturating_sub(runtime::wall_clock().0);
     let difference = Duration::from_millis(ahead.unsigned_abs());
@@ -191,7 +192,7 @@ impl RpcHandler for calls::AlterPartitions {
             epoch: BrokerEpoch(self.broker_epoch),
             proposals,
         };
-        // What came of each, the leader finds in committed metadata.
+        // The partition leader learns the outcome of each proposal from committed metadata.
         let active = service.active()?;
         let done = active.controller().execute(&request).await;
         done.map_err(|error| not_done(&error))?;
@@ -294,7 +295,7 @@ fn partition_id(topic: TopicId, index: i32) -> Option<TopicPartition> {
     Some(TopicPartition { topic, partition })
 }
 
-/// Reads a proposal; `None` if it names what cannot be.
+/// Converts a proposal from its wire form. Returns `None` if a value is out of range.
 fn proposal(message: calls::Proposal) -> Option<IsrProposal> {
     let member = |it: calls::Member| (NodeId(it.node_id), BrokerEpoch(it.broker_epoch));
     Some(IsrProposal {

@@ -1,4 +1,4 @@
-//! What answers the requests of other nodes, and of this one where it is the controller itself.
+//! Dispatches RPCs from other nodes, and from this node when it is the controller.
 
 use std::cell::{Cell, OnceCell};
 use std::pin::Pin;
@@ -18,31 +18,33 @@ use wire::cluster::{VERSION_MAX, decode};
 use super::active::ActiveController;
 use crate::rpc::{Dialer, Warnings};
 
-/// What is done for another node.
+/// The future of a [`PeerBackend`] call.
 pub(crate) type Done<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
 
-/// Does what needs the partitions and the handlers of this node.
+/// Serves the RPCs that need this node's partitions or request handlers.
 pub(crate) trait NodeWork {
-    /// Carries out a client's request that came over another node; `None` if it cannot be answered.
+    /// Executes a client request that another node has forwarded. Returns `None` if there is no
+    /// response.
     fn execute(&self, request: Forward) -> Done<Forwarded>;
 
-    /// Reads committed batches for a node whose own are damaged; `None` if they are not here.
+    /// Reads committed batches for a node whose copy is corrupt. Returns `None` if this node does
+    /// not have them.
     fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches>;
 
-    /// Returns the newest leader epoch of a partition that is known here.
+    /// Returns the latest leader epoch of a partition that this node knows of.
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch>;
 
-    /// Reads when records were stamped.
+    /// Reads the timestamps of the records at the given offsets.
     fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps>;
 }
 
-/// Answers requests on the first shard.
+/// The RPC service of a node. Runs on shard 0.
 pub(crate) struct NodeService {
     dialer: Rc<Dialer>,
-    /// Once the node is a member of the quorum.
+    /// Set once the node is a member of the quorum.
     active: OnceCell<Rc<ActiveController>>,
     worker: OnceCell<Box<dyn NodeWork>>,
-    /// Whether the node has founded a cluster and is about to be a member.
+    /// Whether the node has bootstrapped a cluster and is about to become its first member.
     is_founding: Cell<bool>,
     refusals: Warnings,
 }
@@ -58,21 +60,17 @@ impl NodeService {
         }
     }
 
-    /// Notes that nobody else may found a cluster now.
+    /// Records that this node is bootstrapping a cluster, so that no other node does.
     pub(crate) fn found(&self) {
         self.is_founding.set(true);
     }
 
-    /// Begins to answer as a member of the quorum.
-    ///
-    /// *Panics*: the second time.
+    /// Starts responding as a member of the quorum. Panics if called twice.
     pub(crate) fn open(&self, active: Rc<ActiveController>) {
         assert!(self.active.set(active).is_ok(), "a node starts once");
     }
 
-    /// Begins to do what needs partitions and handlers.
-    ///
-    /// *Panics*: the second time.
+    /// Starts serving the RPCs that need partitions or request handlers. Panics if called twice.
     pub(crate) fn work_with(&self, worker: Box<dyn NodeWork>) {
         assert!(self.worker.set(worker).is_ok(), "a node starts once");
     }
@@ -86,14 +84,14 @@ impl NodeService {
         Ok(worker.as_ref())
     }
 
-    /// A node has connected to ask something.
+    /// Records a new RPC connection from a node.
     pub(crate) fn connected(&self, node: NodeId) {
         if let Some(active) = self.active.get() {
             active.connected(node);
         }
     }
 
-    /// That connection has ended.
+    /// Records that an RPC connection from a node has closed.
     pub(super) async fn disconnected(&self, node: NodeId) {
         if let Some(active) = self.active.get() {
             active.disconnected(node).await;
@@ -192,7 +190,7 @@ impl peer::Service for NodeService {
     }
 }
 
-/// A request that this node can answer.
+/// An RPC request that this node can serve.
 pub(super) trait RpcHandler: NodeCall {
     fn serve(
         self,
@@ -210,7 +208,7 @@ impl RpcHandler for calls::Introduction {
         let member = VoterId::from_number(self.member.cast_unsigned());
         let member =
             member.ok_or_else(|| CallRejection::Refused("not a member's number".to_owned()))?;
-        // It differs from the sender if a voter has passed the introduction on.
+        // This differs from the sender if a voter has relayed the introduction.
         let node = member.node();
         let voters = service.dialer.settings().voter_ids();
         let difference = voters_differ(&voters, service.dialer.identity().node, &self.voters, node);
@@ -220,12 +218,12 @@ impl RpcHandler for calls::Introduction {
         let voters = voters.into_iter().map(|node| node.0).collect();
         let Some(active) = service.active.get() else {
             if let Some(difference) = difference {
-                // Two clusters might be founded.
+                // Nodes that disagree on the voters could bootstrap two separate clusters.
                 return Err(CallRejection::Refused(difference));
             }
             service.dialer.introduce(node, self.host, self.port);
             if service.is_founding.get() {
-                // Soon there is a cluster to join.
+                // The sender retries, and then finds a cluster to join.
                 return Err(CallRejection::NotController);
             }
             return Ok(calls::Welcome {
@@ -249,7 +247,7 @@ impl RpcHandler for calls::Introduction {
     }
 }
 
-/// Says how the configurations of two nodes differ in who is to vote.
+/// Describes the difference between the `quorum.voters` of two nodes, if there is one.
 pub(super) fn voters_differ(
     own: &[NodeId],
     node: NodeId,
@@ -270,8 +268,8 @@ pub(super) fn voters_differ(
     })
 }
 
-/// Says whether a broker with this node's ID runs on another disk. Once that one is silent, the new disk may
-/// take its place.
+/// Returns an error message if a broker with the member's node ID is running on another disk. The
+/// new disk can replace it once that broker is fenced.
 fn another_with_its_id(image: &Image, member: VoterId) -> Option<String> {
     let node = member.node();
     let present = image.broker(node).filter(|broker| !broker.is_fenced)?;

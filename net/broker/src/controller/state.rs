@@ -1,5 +1,4 @@
-//! The metadata as far as it is committed: the state of the controller quorum, and what shards are told of
-//! it.
+//! The quorum's state machine: the committed metadata, and the changes not yet sent to the shards.
 
 use std::cell::{Ref, RefCell};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::config::{NodeConfig, Schema};
 use crate::mutants::{self, Mutant};
 use crate::shard::MetadataChange;
 
-/// Why the metadata log is not understood.
+/// The reason why the metadata log cannot be decoded or applied.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
     #[error("the metadata snapshot cannot be read")]
@@ -29,7 +28,7 @@ pub enum MetadataError {
         #[source]
         source: controller::record::DecodeError,
     },
-    /// It does not follow from those before it.
+    /// The record is inconsistent with earlier records.
     #[error("a record in entry {index} of the metadata log cannot be applied")]
     Apply {
         index: u64,
@@ -38,10 +37,10 @@ pub enum MetadataError {
     },
 }
 
-/// The state of the quorum on the first shard.
+/// The quorum's state machine. Runs on shard 0.
 pub(crate) struct Metadata {
     controller: RefCell<Controller>,
-    /// What no shard was told of.
+    /// The changes that have not been sent to the shards yet.
     news: RefCell<MetadataChange>,
     has_news: Watch<bool>,
     leader: Watch<Option<NodeId>>,
@@ -57,7 +56,8 @@ impl Metadata {
         }
     }
 
-    /// Returns a copy of the image for shards that know nothing yet; they are told what comes after it.
+    /// Returns a copy of the image to initialize the shards with. Only later changes are sent to
+    /// them.
     pub(crate) fn opening_image(&self) -> Image {
         let mut news = self.news.borrow_mut();
         news.image = None;
@@ -65,7 +65,7 @@ impl Metadata {
         self.controller.borrow().image().clone()
     }
 
-    /// The node whose controller decides, as far as it is known.
+    /// Returns a watch on the active controller's node.
     pub(crate) fn leader(&self) -> &Watch<Option<NodeId>> {
         &self.leader
     }
@@ -83,7 +83,7 @@ impl Metadata {
         controller.decide(runtime::wall_clock(), request)
     }
 
-    /// Waits for something that the shards do not know, and returns it.
+    /// Waits for changes that the shards have not seen, and takes them.
     pub(crate) async fn news(&self) -> Arc<MetadataChange> {
         self.has_news.wait_until(|&has_news| has_news).await;
         self.has_news.set(false);
@@ -114,7 +114,7 @@ impl State for Metadata {
             news.records.push(record);
         }
         news.index = index;
-        // A leader's first entry says nothing.
+        // A new leader's first entry is empty.
         if !data.is_empty() {
             self.has_news.set(true);
         }
@@ -122,7 +122,7 @@ impl State for Metadata {
     }
 
     fn restore(&self, snapshot: &Snapshot) -> Result<(), MetadataError> {
-        // A quorum begins without a state.
+        // The initial snapshot of a new quorum is empty.
         let image = if snapshot.state.is_empty() {
             Image::empty()
         } else {
@@ -148,9 +148,9 @@ impl State for Metadata {
     }
 }
 
-/// Makes the state of the controller quorum before anything of it is read.
+/// Creates the empty state machine to which the metadata log is applied.
 pub(crate) fn initial_metadata(config: &Arc<NodeConfig>) -> Metadata {
-    // A node without a cluster reads the value in its file directly.
+    // A standalone node reads the value directly from its configuration.
     let commits_min_isr =
         !config.quorum_voters.is_empty() && !mutants::is_on(Mutant::MinIsrShownNotEnforced);
     let min_isr = config

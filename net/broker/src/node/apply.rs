@@ -41,7 +41,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Takes over a change of the metadata: the image first, then what follows from it.
+    /// Applies a metadata change to the image, and then reconciles the shard with it.
     pub(super) fn follow(&self, change: &MetadataChange) {
         if let Some(image) = &change.image {
             self.restore(image.clone());
@@ -50,7 +50,7 @@ impl<'a> Applier<'a> {
         self.shard.note_metadata_applied(change.leader);
     }
 
-    /// Goes on with the image of a snapshot.
+    /// Replaces the image with that of a snapshot.
     fn restore(&self, image: Image) {
         let before = self.image.replace(image);
         let mut deleted = Vec::new();
@@ -90,9 +90,10 @@ impl<'a> Applier<'a> {
         self.agree(touched, deleted);
     }
 
-    /// Lets everything here follow the image (invariant 1 of `shard/state.rs`).
+    /// Reconciles the shard with the image (invariant 1 of `shard/state.rs`).
     ///
-    /// *Cost*: linear in what was touched. Only a change of brokers or of their configs visits all partitions.
+    /// The cost is linear in the size of `touched`. Only a change to brokers or their configs
+    /// visits all partitions.
     fn agree(&self, mut touched: Touched, deleted: Vec<TopicDeleted>) {
         if !deleted.is_empty() {
             let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
@@ -119,18 +120,18 @@ impl<'a> Applier<'a> {
             }
         }
         drop(image);
-        // What is lost from the start is told once the shard serves.
+        // Partitions that are offline at startup are announced once the shard is ready.
         if is_lost && self.shard.is_ready() {
             let announcement = announce_offline(self.shard);
             self.shard.tasks.spawn(Queue::Background, announcement);
         }
         if touched.brokers {
-            // The others have just seen the new image.
+            // Touched partitions have already seen the new image.
             self.replicas.brokers_changed(|id| !touched.contains(id));
         }
     }
 
-    /// Lets the groups here forget topics.
+    /// Deletes the committed offsets of deleted topics from this shard's groups.
     fn forget_offsets_of(&self, deleted: Vec<TopicDeleted>) {
         if deleted.iter().any(|it| it.topic.as_str() == OFFSETS_TOPIC) {
             self.coordinators.resign();
@@ -140,8 +141,8 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Makes a topic's configuration and partitions what the image says; a deleted topic has no configuration.
-    /// Returns whether a new partition is out of service.
+    /// Reconciles a topic's configuration and partitions with the image. `config` is `None` for a
+    /// deleted topic. Returns whether a new partition is offline.
     fn agree_on_topic(
         &self,
         stores: &Stores,
@@ -160,7 +161,8 @@ impl<'a> Applier<'a> {
         is_lost
     }
 
-    /// Makes one partition of this shard what the image says. Returns whether it is new and out of service.
+    /// Reconciles one partition of this shard with the image. Returns whether it is new and
+    /// offline.
     fn agree_on_partition(&self, stores: &Stores, id: TopicPartition) -> bool {
         let image = self.shard.image();
         let placed = image.partition(id).and_then(|state| {
@@ -197,8 +199,8 @@ impl<'a> Applier<'a> {
         is_lost
     }
 
-    /// Has a partition take the part that the metadata gives to this node. One that has other replicas takes
-    /// it when it can.
+    /// Gives a partition the role that the metadata assigns to this node. A replicated partition
+    /// changes its role asynchronously.
     fn give_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
         if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
             self.replicas.follow(partition);
@@ -222,16 +224,16 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// What a shard must compare with the image after a batch of records.
+/// The parts of a shard that must be reconciled with the image after a batch of records.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Touched {
-    /// Topics that are new, deleted, or have other configs or more partitions.
+    /// Topics that were created, deleted, reconfigured or given more partitions.
     topics: BTreeSet<TopicId>,
-    /// Partitions that have another leader or other replicas.
+    /// Partitions whose leader or replicas have changed.
     partitions: BTreeSet<TopicPartition>,
-    /// Whether the defaults of this node's topics have changed.
+    /// Whether this node's default topic configs have changed.
     defaults: bool,
-    /// Whether a broker has registered, left, or was fenced or unfenced.
+    /// Whether a broker was registered, unregistered, fenced or unfenced.
     brokers: bool,
 }
 
@@ -257,7 +259,7 @@ impl Touched {
             Record::BrokerRegistered { .. } | Record::BrokerChanged(_) => self.brokers = true,
             Record::BrokerUnregistered { node: broker, .. } => {
                 self.brokers = true;
-                // Its configs go with it.
+                // Unregistering a broker also deletes its configs.
                 self.defaults |= *broker == node;
             }
             Record::LevelRaised { .. }
@@ -299,7 +301,7 @@ mod tests {
                 shard: Shard::new(mesh, config),
                 controller: Controller::new(Settings::default(), schema, Image::empty()),
             };
-            // Logs in a directory that is out of service need no disk.
+            // Logs in an offline directory need no disk.
             let directory = Directory {
                 path: "/missing".into(),
                 has_lost_power: false,

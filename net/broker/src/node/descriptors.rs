@@ -1,12 +1,12 @@
-//! Sharing out the descriptors that the process may have, at its start.
+//! Divides the process's file descriptor limit among its users at startup.
 //!
-//! | part | who keeps to it |
+//! | user | limited by |
 //! |---|---|
-//! | the node: standard streams, locks, listeners, the metadata log, the admin port | `admin` bounds its connections |
+//! | the node: standard streams, locks, listeners, the metadata log, the admin port | the connection limit in `http` |
 //! | each shard: rings, timers, files read directly for consumers | `runtime` |
 //! | each store: journal, indexes, snapshots, spare segment files | `storage` |
-//! | segment files | `segment.files.max`, made smaller if need be |
-//! | connections of clients: the rest | `connections.max`, made smaller if need be |
+//! | segment files | `segment.files.max`, lowered if necessary |
+//! | client connections: the remainder | `connections.max`, lowered if necessary |
 
 use std::fmt;
 
@@ -16,26 +16,27 @@ use types::ByteCount;
 use crate::config::NodeConfig;
 use crate::http;
 
-/// Standard streams, locks of data directories, listeners, signals, the metadata log while it goes on to
-/// another file.
+/// Descriptors for standard streams, data directory locks, listeners, signals, and the metadata log
+/// while it switches files.
 const NODE_DESCRIPTORS: u64 = 48;
 
-/// With fewer segment files a shard, or fewer connections, a node does not start.
+/// A node does not start if it cannot open this many segment files per shard and
+/// [`CONNECTIONS_MIN`] connections.
 const SEGMENT_FILES_MIN: u64 = 16;
 const CONNECTIONS_MIN: u64 = 64;
 
-/// What a node does with its descriptors.
+/// The allocation of a node's file descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// How many a node of this configuration takes before any segment file and any client.
+    /// The descriptors needed regardless of segment files and clients.
     fixed: u64,
-    /// How many segment files each shard may have open.
+    /// The limit on open segment files per shard.
     segment_files: u64,
-    /// How many clients may be connected.
+    /// The limit on client connections.
     connections: u64,
 }
 
-/// The process may not have as many descriptors as the smallest node takes.
+/// The limit on open files is too low for the node to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooFew {
     limit: u64,
@@ -71,10 +72,10 @@ const FIX: &str = "raise the hard limit: ulimit -Hn 65536 as root (systemd: Limi
                    --ulimit nofile=65536), or use fewer cores";
 
 impl Shares {
-    /// Shares out `limit` descriptors to a node with so many shards.
+    /// Divides `limit` descriptors for a node with `shards` shards.
     ///
-    /// Segment files get what they may have, but half of what is left at most, unless connections do not
-    /// need the other half.
+    /// Segment files get their configured maximum, but no more than half of the spare descriptors
+    /// unless connections do not need the other half.
     pub fn new(config: &NodeConfig, shards: usize, limit: u64) -> Result<Self, TooFew> {
         let number = |count: usize| ByteCount::from(count).0;
         let (shard_count, directories) = (number(shards), number(config.data_dirs.len()));
@@ -109,7 +110,7 @@ impl Shares {
         })
     }
 
-    /// Makes a node keep to them.
+    /// Lowers the limits in `config` to fit this budget.
     pub fn apply(&self, config: &mut NodeConfig) {
         let number = |count: u64| ByteCount(count).as_usize();
         let connections = number(self.connections);
@@ -124,7 +125,7 @@ impl Shares {
     }
 }
 
-/// Says whether a node could start, as [`Shares::new`] decides.
+/// Checks whether the limit on open files allows the node to start.
 pub fn check(config: &NodeConfig, shards: usize) -> Check {
     let limit = runtime::raise_limits();
     let outcome = match Shares::new(config, shards, limit) {
@@ -150,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// What a node takes at most of all parts.
+    /// Returns the maximum number of descriptors that a node can use.
     fn sum(shares: &Shares, shards: u64) -> u64 {
         shares.fixed + shards * shares.segment_files * FILE_DESCRIPTORS + shares.connections
     }

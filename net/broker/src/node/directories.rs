@@ -1,4 +1,4 @@
-//! The node's data directories at its start, seen from the first shard.
+//! Replays the journals of all data directories at startup. Runs on shard 0.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::shard::{Directories, Directory, Pending, Shard};
 
 type PendingReplay = Pending<Result<Replayed, storage::Error>>;
 
-/// Replays all journals, each on one shard, side by side, and writes down what was found.
+/// Replays all journals in parallel, each on one shard, and persists the recovered log ends.
 ///
-/// *Errors*: those of the first directory, or a shard that is gone. Another directory is out of service
-/// instead.
+/// Fails if the first directory fails or a shard has stopped. Any other directory that fails is
+/// taken offline.
 pub(super) async fn replay(
     shard: &Shard,
     data: &mut DataDirs,
@@ -55,7 +55,7 @@ pub(super) async fn replay(
     })
 }
 
-/// Has the journals of one directory replayed, each by the shard whose turn it is.
+/// Starts replaying the journals of one directory, distributed round-robin over the shards.
 async fn start_replays(
     shard: &Shard,
     dir: &DataDir,

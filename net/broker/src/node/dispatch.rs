@@ -19,7 +19,7 @@ pub(super) struct Handlers {
 impl Service for Handlers {
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
         if request.key != ApiKey::ApiVersions {
-            // Before the metadata is read, every topic would appear to be missing.
+            // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
         }
         let context = RequestContext::new(&self.shard, session, &self.services.usage);

@@ -1,5 +1,5 @@
-//! The start of a node that is one of several: it listens for the others, gets into the controller quorum,
-//! and registers its broker.
+//! Startup of a node in a cluster: it listens for other nodes, joins the controller quorum, and
+//! registers its broker.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -27,20 +27,20 @@ use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{Calls, ClusterSettings, Dialer, registered_address};
 use crate::shard::{Shard, ShardMesh, run_on};
 
-/// So many messages between members of the controller quorum wait; more are lost.
+/// The capacity of the Raft inbox and outbox. Further messages are dropped.
 const MESSAGES_MAX: usize = 1_024;
 
-/// How often it is said that a node waits for others.
+/// The interval between log lines while the node waits for other nodes.
 const REMIND_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a node without a cluster waits for the others to vote.
+/// The maximum time that a new node waits for the other nodes to become voters.
 const FORMING_MAX: Duration = Duration::from_secs(10);
 const FORMING_INTERVAL: Duration = Duration::from_millis(10);
 
-/// So many members may end at a time without being noticed one by one.
+/// The capacity of the queue of members whose process has exited.
 const ENDED_MAX: usize = 64;
 
-/// A node that has got into the quorum.
+/// A node that has joined the quorum.
 pub(super) struct Joined {
     pub(super) controller: Rc<ControllerDriver>,
     settings: Arc<ClusterSettings>,
@@ -49,30 +49,30 @@ pub(super) struct Joined {
     active: Rc<ActiveController>,
     broker: Rc<BrokerLifecycle>,
     addresses: Addresses,
-    /// Whether it had no cluster before this start.
+    /// Whether the node had no metadata before this start.
     is_new: bool,
-    /// Set when the controller has refused the running broker for good.
+    /// Set when the controller has permanently rejected the running broker.
     is_rejected: Rc<Watch<bool>>,
 }
 
-/// Where a node is reached, but for other nodes.
+/// The node's addresses, other than the one for other nodes.
 pub(super) struct Addresses {
-    /// By clients: one for each listener.
+    /// The addresses for clients, one per listener.
     pub(super) advertised: Vec<Endpoint>,
-    /// Its metrics, if it serves them.
+    /// The admin port's address, if it is enabled.
     pub(super) admin: Option<SocketAddr>,
 }
 
-/// What a start found, for the registration.
+/// The results of startup that the registration reports.
 pub(super) struct BrokerStart<'a> {
     pub(super) run_id: [u8; 16],
     pub(super) data: &'a mut DataDirs,
     pub(super) conditions: Conditions,
-    /// The newest log of all.
+    /// The highest log incarnation in any data directory.
     pub(super) newest_log: Option<Incarnation>,
 }
 
-/// Hands connections of followers to the shards that they are for.
+/// Hands each replication connection to the shard that it requested.
 struct ToShards(ShardMesh);
 
 impl Shards for ToShards {
@@ -92,17 +92,17 @@ impl Shards for ToShards {
     }
 }
 
-/// The ways between this node and the others.
+/// The connections and queues between this node and the others.
 struct Transport {
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
     calls: Rc<Calls>,
-    /// Messages of the quorum, from the others and to them.
+    /// Incoming Raft messages. `outbox` has the outgoing ones.
     inbox: Rc<Messages>,
     outbox: Rc<Messages>,
 }
 
-/// Gets into the controller quorum; waits for the others as long as it takes.
+/// Joins the controller quorum, waiting indefinitely for the other nodes.
 pub(super) async fn join(
     node: &Rc<Worker>,
     settings: &Arc<ClusterSettings>,
@@ -132,7 +132,7 @@ pub(super) async fn join(
     });
     let quorum = controller.quorum();
     let entered = async {
-        // It fails only if the node has left the quorum, which is reported below.
+        // This fails only if the node has left the quorum, which is reported below.
         let _left = reminding(&controller, "the metadata", quorum.catch_up()).await;
         let vote = await_own_vote(&controller, id);
         reminding(&controller, "the vote of this node's former disk", vote).await;
@@ -159,8 +159,8 @@ pub(super) async fn join(
     })
 }
 
-/// Waits until a new disk has the vote of the lost one. Until then the quorum counts this node as down, so it must not
-/// look healthy to whoever is about to stop the next one.
+/// Waits until a new disk has replaced the lost one as a voter. Until then the quorum counts this
+/// node as down, so it must not look healthy to an operator who is about to stop the next node.
 async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
     let is_lost = |it: &quorum::Replica| it.id.node() == own.node() && it.id != own;
     while controller.status().voters.iter().any(is_lost) {
@@ -168,7 +168,7 @@ async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
     }
 }
 
-/// Waits for a step of the start, and logs from time to time what holds it up.
+/// Waits for a startup step, and periodically logs what it is waiting for.
 async fn reminding<T>(
     controller: &ControllerDriver,
     awaited: &str,
@@ -192,7 +192,7 @@ async fn reminding<T>(
     }
 }
 
-/// Begins to listen for other nodes.
+/// Starts listening for other nodes.
 async fn listen(
     shard: &Shard,
     settings: &Arc<ClusterSettings>,
@@ -224,7 +224,7 @@ async fn listen(
     })
 }
 
-/// Finds the cluster of a node that has none, or founds it; returns the log that the node begins with.
+/// Bootstraps or joins a cluster on a node without metadata. Returns the node's initial log.
 async fn get_in(
     transport: &Transport,
     data: &mut DataDir,
@@ -248,7 +248,7 @@ async fn get_in(
     Ok(content)
 }
 
-/// Runs this node's member of the quorum.
+/// Starts this node's member of the quorum.
 fn take_part(
     shard: &Shard,
     transport: &Transport,
@@ -295,7 +295,7 @@ async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
     Err(failure)
 }
 
-/// Returns where the metrics of a node are; if that is any address of its machine, at this host.
+/// Returns the endpoint of the admin port. A wildcard address is replaced with `host`.
 pub(super) fn admin_endpoint(address: SocketAddr, host: &str) -> Endpoint {
     Endpoint {
         listener: "ADMIN".to_owned(),
@@ -313,7 +313,8 @@ impl Joined {
         (Arc::clone(&self.settings), self.dialer.identity())
     }
 
-    /// Returns a future that ends when the node cannot go on in its cluster, with the reason.
+    /// Returns a future that resolves, with the reason, when the node can no longer take part in
+    /// its cluster.
     pub(super) fn expelled(&self) -> impl Future<Output = StartError> + use<> {
         let (controller, is_rejected) = (Rc::clone(&self.controller), Rc::clone(&self.is_rejected));
         async move {
@@ -324,7 +325,7 @@ impl Joined {
         }
     }
 
-    /// Registers the broker and keeps it alive; from then on the node carries out its duties.
+    /// Starts the controller's duties, registers the broker, and starts its heartbeats.
     pub(super) async fn register(
         &self,
         node: &Rc<Worker>,
@@ -367,7 +368,8 @@ impl Joined {
         Ok(())
     }
 
-    /// Waits until all nodes vote that are to. A new cluster begins with one voter, and would be lost with it.
+    /// Waits until all intended voters have been promoted. A new cluster starts with a single
+    /// voter, and would not survive its loss.
     async fn await_voters(&self) {
         let listed = self.settings.voter_ids();
         let deadline = runtime::now().after(FORMING_MAX);
@@ -377,7 +379,8 @@ impl Joined {
             let has = |members: &[quorum::Replica], node: NodeId| {
                 members.iter().any(|it| it.id.node() == node)
             };
-            // Once the cluster has formed, a listed node that is no member has been removed.
+            // Once the cluster has formed, a listed node that is not a member must have been
+            // removed.
             let is_expected = |node| status.voters.len() == 1 || has(&status.observers, node);
             let missing: Vec<String> = wanted
                 .iter()
@@ -435,7 +438,7 @@ impl Joined {
             replaces: -1,
             rack,
             endpoints: self.addresses.advertised.iter().map(endpoint).collect(),
-            // The first is the one that nodes dial.
+            // Other nodes connect to the first endpoint.
             internal_endpoints: iter::once(internal).chain(admin).collect(),
             directories,
             intact_logs,

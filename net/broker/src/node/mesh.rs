@@ -65,7 +65,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
     appends.close();
 }
 
-/// Serves a client's connection to its end.
+/// Serves a client connection until it ends.
 fn adopt(
     node: &Rc<Worker>,
     connection: Box<IncomingConnection>,
@@ -73,7 +73,7 @@ fn adopt(
 ) {
     let tasks = &node.shard.tasks;
     let node = Rc::clone(node);
-    // A task of its own size: there may be many thousands.
+    // Each connection gets a dedicated task that stays small, since there may be many thousands.
     tasks.spawn(Queue::Latency, async move {
         node.serve_connection(connection).await;
         responder.respond(ShardResponse::Done);

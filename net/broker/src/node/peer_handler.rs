@@ -14,10 +14,11 @@ use crate::controller::{ControllerDriver, Done, NodeWork, place_message, place_o
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{execute_on, timestamps_of_all};
 
-/// What a forwarded answer may take.
+/// The memory budget for the response to a forwarded request.
 const ANSWER_MEMORY: ByteCount = ByteCount::mib(64);
 
-/// The first shard, as long as the node runs: it holds what is asked here.
+/// Serves RPCs with the worker of shard 0. The reference is weak because the worker indirectly owns
+/// this handler.
 pub(super) struct PeerHandler(Weak<Worker>);
 
 impl PeerHandler {
@@ -86,7 +87,7 @@ async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::F
     })
 }
 
-/// Carries out a client's request that another node has passed on.
+/// Executes a client request that another node has forwarded.
 async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
     let shard = &worker.shard;
     let key = ApiKey::from_wire(request.api_key)?;
@@ -120,7 +121,7 @@ async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
     })
 }
 
-/// Returns the body of a response that has no records.
+/// Copies the body of a response into one buffer. Returns `None` if it refers to file data.
 fn in_memory(response: &Response) -> Option<Bytes> {
     let mut body = Vec::new();
     for chunk in response.chunks() {

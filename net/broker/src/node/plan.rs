@@ -1,4 +1,4 @@
-//! The parameters of a start, its milestones, and its errors.
+//! Startup parameters, milestones and errors.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -12,29 +12,29 @@ use crate::controller::{ControlError, Departure, MetadataError};
 use crate::http::ConsoleRequest;
 use crate::rpc::{CallError, ClusterSettings};
 
-/// What a node is started with; shared by its shards.
+/// The startup parameters of a node, shared by its shards.
 pub struct Plan {
-    /// The node's configuration.
     pub config: Arc<NodeConfig>,
-    /// The cluster that the node is one of; `None` if it is one of its own.
+    /// The cluster settings, or `None` for a standalone node.
     pub cluster: Option<Arc<ClusterSettings>>,
-    /// Where clients connect to, in the order of the configured listeners; at least one.
+    /// The addresses to listen on for clients, in the order of the configured listeners. Never
+    /// empty.
     pub listen: Vec<SocketAddr>,
-    /// Where metrics are served.
+    /// The address of the admin port.
     pub admin: Option<SocketAddr>,
-    /// Called on the first shard when clients can connect, and when partitions are served.
+    /// Called on shard 0 at each milestone.
     pub announce: Box<dyn Fn(Milestone) + Send + Sync>,
-    /// Given what the console asks of the cluster, to be answered elsewhere than on a shard.
+    /// Receives the console's requests, which must be served outside the shards.
     pub serve_console: Box<dyn Fn(ConsoleRequest) + Send + Sync>,
-    /// How often to announce that all shards turn, if somebody wants to know.
+    /// The interval between [`Milestone::Alive`] announcements, or `None` to disable them.
     pub heartbeat: Option<Duration>,
-    /// Why the node did not start, or did not stop well.
+    /// The error that prevented the node from starting or from stopping cleanly.
     pub failure: Mutex<Option<StartError>>,
-    /// How many lines of the log could not be written.
+    /// The number of log lines that could not be written.
     pub log_lines_lost: Arc<AtomicU64>,
 }
 
-/// How far a start has come.
+/// An event in a node's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
     /// Connections are accepted.
@@ -44,27 +44,25 @@ pub enum Milestone {
         /// The admin address.
         admin: Option<SocketAddr>,
     },
-    /// Partitions are served.
+    /// Partitions are being served.
     Ready,
-    /// All shards still turn. Announced every [`Plan::heartbeat`], from the first on after the node is ready.
+    /// All shards are responsive. Announced every [`Plan::heartbeat`] once the node is ready.
     Turning,
-    /// A signal was received, the node is stopping.
+    /// A signal was received, and the node is stopping.
     Stopping,
-    /// A second signal was received: whoever sent it does not want to wait.
+    /// A second signal was received, so the process should exit immediately.
     StoppingAtOnce,
 }
 
-/// Why a node did not start, or did not stop well.
+/// The reason why a node failed to start or to stop cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory or a log.
+    /// A data directory or a log failed.
     #[error(transparent)]
     Storage(#[from] storage::Error),
-    /// An address cannot be listened on.
     #[error("cannot listen on {address}")]
     Listen {
         address: SocketAddr,
-        /// What the kernel said.
         #[source]
         source: std::io::Error,
     },
@@ -80,20 +78,20 @@ pub enum StartError {
     Unresolved { address: String },
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The broker could not be registered.
+    /// A standalone node's own controller failed to register the broker.
     #[error("the broker cannot be registered")]
     Register(#[from] ControlError),
-    /// The controller of the cluster refuses it.
+    /// The cluster's controller rejected the registration.
     #[error("the broker cannot be registered")]
     RegisterAt(#[from] CallError),
-    /// Its data belongs to a cluster of several nodes.
+    /// The node was started standalone, but its data belongs to a multi-node cluster.
     #[error(
         "this node belongs to a cluster of several nodes: set quorum.voters and cluster.secret.file"
     )]
     Alone,
     #[error("this node has no metadata to recover the controller quorum from")]
     NothingToRecover,
-    /// Clients are told the addresses of all brokers.
+    /// A listener has a wildcard address, which cannot be advertised to clients.
     #[error(
         "clients cannot connect to {address}: set advertised to the address at which they reach this node"
     )]
@@ -102,14 +100,13 @@ pub enum StartError {
         "the metadata log failed, and without it this node cannot take part in the cluster: {reason}"
     )]
     LeftQuorum { reason: String },
-    /// The node has stopped in order, and is to be started again.
+    /// The node has stopped cleanly and must be restarted.
     #[error("the controller quorum was recovered: this node has to start again with its metadata")]
     QuorumRecovered,
     #[error(
         "the controller refuses to register this broker again: check that no other node has its node.id"
     )]
     RegistrationLost,
-    /// A shard ended before the others.
     #[error("a shard ended unexpectedly")]
     Shard(#[from] PeerGone),
 }

@@ -1,4 +1,4 @@
-//! A controller quorum of which a majority is lost for good goes on with one node.
+//! Recovers the controller quorum from one node after a majority of the voters is permanently lost.
 
 use std::sync::Arc;
 
@@ -12,10 +12,11 @@ use crate::config::NodeConfig;
 use crate::controller::{Metadata, MetadataError, RECOVERY_SHIFT, State as _, initial_metadata};
 use crate::mutants::{Mutant, is_on};
 
-/// Makes a node that does not run the only voter, with everything that its log has: whether all of it was committed,
-/// nobody else can say any more. Returns which node it is.
+/// Makes a stopped node the only voter, and returns its ID. All entries in its log are kept,
+/// because it is no longer possible to determine which were committed.
 ///
-/// *Errors*: [`StartError::Storage`] if the node runs; [`StartError::NothingToRecover`].
+/// Fails with [`StartError::Storage`] if the node is running, and with
+/// [`StartError::NothingToRecover`] if it has no metadata.
 pub async fn recover_quorum(config: &Arc<NodeConfig>) -> Result<NodeId, StartError> {
     let (path, others) = config.first_data_dir();
     let data = DataDirs::open_first(path, others, config.node_id).await?;
@@ -41,7 +42,8 @@ fn with_sole_voter(
     }
     let time = RecoveryTime::new(runtime::wall_clock());
     let EntryId { term, index } = content.last();
-    // No other member has an entry that far on, and running nodes recognize a recovery by the jump.
+    // No other member has an entry with such a high index, and running nodes recognize a recovery
+    // by the jump.
     let generation = ((index >> RECOVERY_SHIFT) + 1).max(time.seconds());
     let last = EntryId {
         term: time.term_after(term.max(content.hard_state.term)),

@@ -1,19 +1,19 @@
-//! Assembly: builds a node, top to bottom, in start order, and takes it down again.
+//! Starts and stops a node.
 //!
 //! ```text
-//! first shard                                     every shard
+//! shard 0                                         every shard
 //!   lock the first data directory
-//!   listen (ApiVersions is answered from here on)
+//!   listen (ApiVersions is served from here on)
 //!   read the metadata log
 //!   lock the other data directories
-//!   ├─ Replay ─────────────────────────────────►  replay journals into segments
-//!   ├─ Open ───────────────────────────────────►  open logs
-//!   register this start of the broker
-//!   ├─ Serve ──────────────────────────────────►  serve partitions
+//!   ├─ replay ─────────────────────────────────►  replay journals into segments
+//!   ├─ open ───────────────────────────────────►  open logs
+//!   register the broker
+//!   ├─ serve ──────────────────────────────────►  serve partitions
 //!   ready
-//!   ...a signal (a second one is announced: the command line ends the process then)
+//!   ...a signal (on a second one, the command line exits the process)
 //!   stop listening
-//!   ├─ Stop ───────────────────────────────────►  answer, flush, close
+//!   ├─ stop ───────────────────────────────────►  respond, flush, close
 //!   write the clean-shutdown marker
 //! ```
 
@@ -47,14 +47,14 @@ use crate::mutants::{Mutant, is_on};
 use crate::replication::{Conditions, start_replication};
 use crate::shard::{Opening, Shard, ShardMesh, ShardRequest, ShardResponse};
 
-/// So many messages between members of the controller quorum wait; more are lost.
+/// The capacity of the Raft inbox and outbox. Further messages are dropped.
 const MESSAGES_MAX: usize = 1_024;
 
-/// How long a node that others have taken over from goes on answering.
+/// The time for which a node keeps responding after its controlled shutdown.
 const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
 
-/// After a signal, a node without a cluster gets this long to complete its start and stop cleanly. A node of a cluster
-/// gives up at once, since other nodes may keep it waiting.
+/// After a signal, a standalone node gets this long to finish starting and then stop cleanly. A
+/// node in a cluster aborts its startup immediately, since other nodes may keep it waiting.
 const START_COMPLETES_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs one shard of a node from start to stop.
@@ -71,14 +71,14 @@ pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
         && let Err(error) = Box::pin(run_node(&node, &plan)).await
     {
         *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
-        // Dirty or clean, there is no marker to write.
+        // No clean-shutdown marker is written after a failure, so the result does not matter.
         let _stopped = stop_shards(&node).await;
     }
     peers.await;
     shard.tasks.cancel_all();
 }
 
-/// The first shard's part: everything that is done once a node.
+/// Runs the steps that happen once per node. Called on shard 0.
 async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
     let shard = &node.shard;
     let (path, others) = plan.config.first_data_dir();
@@ -120,12 +120,14 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     (plan.announce)(Milestone::Ready);
     begin_heartbeat(&node.shard, plan, &asked_to_stop);
 
-    // Its partitions would be led by metadata that never changes again.
+    // An expelled node must stop, or it would lead partitions based on metadata that never changes
+    // again.
     if let Either::Right(error) = race(asked_to_stop.wait_until(|&asked| asked), expelled).await {
         if !matches!(error, StartError::QuorumRecovered) {
             return Err(error);
         }
-        // The node starts again at once, and the other nodes are in no state to take over.
+        // Skip the controlled shutdown: the node restarts immediately, and the other nodes cannot
+        // take over.
         drop((accepting, acceptor));
         data.close_clean(&stop_shards(node).await).await?;
         if !asked_to_stop.get() {
@@ -136,7 +138,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     if let Some(broker) = shard.try_service::<BrokerLifecycle>() {
         hand_over(node).await;
         broker.leave().await;
-        // The answers until then send producers to the new leaders.
+        // Responses during this time redirect producers to the new leaders.
         runtime::sleep(PRODUCERS_LEAVE_WITHIN).await;
     }
     drop(accepting);
@@ -147,10 +149,10 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     Ok(())
 }
 
-/// Ends when a node cannot go on in its cluster, with the reason.
+/// A future that resolves, with the reason, when the node can no longer take part in its cluster.
 type Expelled = Pin<Box<dyn Future<Output = StartError>>>;
 
-/// Does everything between listening and serving.
+/// Runs all startup steps between listening and serving.
 async fn open(
     node: &Rc<Worker>,
     plan: &Plan,
@@ -169,8 +171,8 @@ async fn open(
     }
 }
 
-/// Announces that all shards turn, as often as the plan wants. Not while the node stops: a service manager
-/// would begin to wait for the next time.
+/// Starts the shard watchdog, if it is enabled. It stops announcing during shutdown, because each
+/// announcement would rearm the service manager's timer.
 fn begin_heartbeat(shard: &Shard, plan: &Arc<Plan>, asked_to_stop: &Rc<Watch<bool>>) {
     let Some(interval) = plan.heartbeat else {
         return;
@@ -183,8 +185,8 @@ fn begin_heartbeat(shard: &Shard, plan: &Arc<Plan>, asked_to_stop: &Rc<Watch<boo
     });
 }
 
-/// Takes signals from the start on. Killing a node is safe at any time, so the second may be
-/// answered by that.
+/// Handles stop signals, including during startup. The second may exit the process immediately,
+/// because killing a node is always safe.
 async fn hear_signals(plan: Arc<Plan>, asked_to_stop: Rc<Watch<bool>>) {
     next_request_to_end().await;
     (plan.announce)(Milestone::Stopping);
@@ -199,7 +201,7 @@ async fn next_request_to_end() {
     }
 }
 
-/// Where a node listens, with the ports that the system chose.
+/// The bound addresses of a node, with the ports that the system chose.
 struct Listening {
     /// In the order of the configured listeners.
     clients: Vec<SocketAddr>,
@@ -246,7 +248,7 @@ async fn listen_admin(
     }
 }
 
-/// Takes the connections of all listeners, until what is returned is dropped.
+/// Accepts connections on all listeners until the returned tasks are dropped.
 fn accept_all(
     node: &Rc<Worker>,
     acceptor: &Rc<Acceptor>,
@@ -261,7 +263,7 @@ fn accept_all(
     accepting.collect()
 }
 
-/// Takes the connections of one listener and deals them out to the shards.
+/// Accepts connections on one listener and distributes them to the shards.
 async fn accept(
     node: Rc<Worker>,
     acceptor: Rc<Acceptor>,
@@ -289,7 +291,7 @@ async fn accept(
     }
 }
 
-/// Takes part in the controller quorum, which may consist of this node.
+/// Joins the controller quorum, which may consist of only this node.
 async fn open_member(
     node: &Rc<Worker>,
     plan: &Plan,
@@ -312,7 +314,7 @@ async fn open_member(
     }
 }
 
-/// Returns the addresses that clients are told of this broker, one for each listener.
+/// Returns this broker's advertised addresses, one per listener.
 fn advertised(config: &NodeConfig, listening: &[SocketAddr]) -> Result<Vec<Endpoint>, StartError> {
     let endpoint = |(listener, &address): (&ListenerAddress, &SocketAddr)| {
         let mut advertised = config.advertised.iter();
@@ -332,17 +334,17 @@ fn advertised(config: &NodeConfig, listening: &[SocketAddr]) -> Result<Vec<Endpo
     config.listen.iter().zip(listening).map(endpoint).collect()
 }
 
-/// This node's part in the controller quorum.
+/// This node's membership in the controller quorum.
 enum Member {
     Alone {
         controller: Rc<ControllerDriver>,
-        /// Where its metrics are, if it serves them.
+        /// The admin port's address, if it is enabled.
         admin: Option<SocketAddr>,
     },
     OfSeveral(Box<Joined>),
 }
 
-/// Replays the journals, opens every log, starts the controller, serves.
+/// Replays the journals, opens every log, registers the broker, and starts serving.
 async fn open_logs(
     node: &Rc<Worker>,
     plan: &Plan,
@@ -391,7 +393,8 @@ async fn open_logs(
     .await?;
     data.clear_power_failure().await?;
     shard.register(driver);
-    // Not earlier: metadata without this broker would send its clients nowhere.
+    // Serve only after registration. Metadata without this broker would leave its clients with no
+    // address.
     let serve = |shard: Rc<Shard>| async move {
         start_replication(&shard);
         shard.set_ready();
@@ -402,7 +405,7 @@ async fn open_logs(
     Ok(data)
 }
 
-/// Registers this start of the broker, with what was found of its logs.
+/// Registers the broker, and reports the condition of its logs.
 async fn register(
     node: &Rc<Worker>,
     plan: &Plan,
@@ -451,7 +454,7 @@ fn endpoint(told: &ListenerAddress) -> Endpoint {
     }
 }
 
-/// Reads the metadata log and takes part in the controller quorum.
+/// Reads the metadata log and starts the single-node quorum of a standalone node.
 async fn open_controller(
     shard: &Shard,
     plan: &Plan,
@@ -460,7 +463,7 @@ async fn open_controller(
     let metadata = initial_metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await?;
-    // Nobody sends to the one, or is sent to from the other.
+    // A single member exchanges no messages, so both queues stay empty.
     let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
     let quorum = QuorumDriver::open(id, log, metadata, outbox)?;
     if !quorum.is_self_sufficient() && !is_on(Mutant::LoneMemberWaits) {
@@ -472,7 +475,7 @@ async fn open_controller(
     Ok(Rc::new(controller))
 }
 
-/// Lists the log of every partition that a broker holds.
+/// Lists the log of every partition that has a replica on `node`.
 fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
     let mut logs = Vec::with_capacity(image.partition_count());
     for topic in image.topics() {
@@ -493,17 +496,17 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
     KnownLogs::new(logs, image.unused_incarnations().collect())
 }
 
-/// Has every shard prepare for other nodes to take over.
+/// Prepares every shard for other nodes to take over its partitions.
 async fn hand_over(node: &Worker) {
     let hand_over = |shard: Rc<Shard>| async move { shard.hand_over().await };
     for reply in node.shard.run_on_all(Queue::Latency, hand_over).await {
-        // A shard that is gone leads nothing.
+        // A shard that has stopped has nothing to hand over.
         let _gone = reply.await;
     }
 }
 
-/// Stops every shard and waits for them; says of each data directory whether everything in it is written
-/// out: else the next start replays its journals.
+/// Stops every shard and waits for them. Returns, for each data directory, whether it was flushed
+/// completely. If not, the next start replays its journals.
 async fn stop_shards(node: &Rc<Worker>) -> Vec<bool> {
     let shard = &node.shard;
     let mut is_clean = vec![true; shard.config.data_dirs.len()];
@@ -522,7 +525,7 @@ async fn stop_shards(node: &Rc<Worker>) -> Vec<bool> {
             if let Err(error) = outcome {
                 let directory = path.display();
                 let reason = with_causes(&error);
-                // Of a directory that was offline before, the log has said so.
+                // A directory that was already offline has been logged before.
                 if !shard.faults.has_offline(path) {
                     tracing::error!(shard = %peer, %directory, reason, "the store did not close cleanly");
                 }

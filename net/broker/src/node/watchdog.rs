@@ -7,8 +7,8 @@ use types::ShardId;
 
 use crate::shard::{ShardMesh, run_on};
 
-/// Calls `beat` after every interval in which all shards answered. Ends when a shard is gone, or when
-/// `is_over` says so.
+/// Calls `beat` after every interval in which all shards responded. Returns when a shard has
+/// stopped or `is_done` returns `true`.
 pub(super) async fn keep_beating(
     mesh: &ShardMesh,
     interval: Duration,
@@ -45,7 +45,7 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_secs(1);
 
-    /// Answers other shards, but not after so many pings.
+    /// Responds to the first `pings` pings, and then hangs.
     async fn answer(mesh: &ShardMesh, pings: usize) {
         for _ in 0..pings {
             let (_, request, responder) = mesh.incoming().await.expect("it is open");
@@ -55,7 +55,7 @@ mod tests {
         std::future::pending::<()>().await;
     }
 
-    /// Returns how often it beats in 100 intervals if the second shard hangs after so many pings.
+    /// Returns the number of beats in 100 intervals if the second shard hangs after `pings` pings.
     fn beats(pings: usize, is_over: fn(usize) -> bool) -> usize {
         let simulation = Simulation::new(1);
         let beats = Rc::new(Cell::new(0));

@@ -1,4 +1,4 @@
-//! One shard with its connections: what serves clients and other shards on one core.
+//! A shard together with its client connections and background tasks.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,10 +20,11 @@ use crate::partition::Partition;
 use crate::replication::{announce_offline, keep_led, keep_repaired};
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
-/// How long a stopping node waits for clients to take their last answers.
+/// The time that a stopping node gives clients to read their last responses.
 const FAREWELL: Duration = Duration::from_secs(3);
 
-/// How long requests to a stopping node wait for followers. Then they get an error, well before [`FAREWELL`] ends.
+/// The time that requests wait for followers on a stopping node. They then fail, well before
+/// [`DRAIN_TIMEOUT`] expires.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
 /// A shard and the connections it serves.
@@ -44,7 +45,6 @@ fn server_options(config: &NodeConfig) -> ServerOptions {
 }
 
 impl Worker {
-    /// Makes a shard's connections-to-be.
     pub(super) fn new(shard: Rc<Shard>) -> Self {
         let services = Rc::new(Services::register(&shard));
         let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
@@ -57,26 +57,26 @@ impl Worker {
         }
     }
 
-    /// Serves one connection to its end, here or where it moves to.
+    /// Serves a connection until it ends, on this shard or on the one that it moves to.
     pub(super) async fn serve_connection(&self, incoming: Box<IncomingConnection>) {
-        // An error has been logged.
+        // The server has already logged any error.
         if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
             Box::pin(self.hand_over(to, incoming)).await;
         }
     }
 
-    /// Gives a connection to another shard, and waits for its end.
+    /// Moves a connection to another shard, and waits until it ends.
     pub(super) async fn hand_over(&self, to: ShardId, incoming: Box<IncomingConnection>) {
         let reply = self
             .shard
             .mesh
             .call(to, ShardRequest::Adopt(incoming))
             .await;
-        // A shard that is gone has closed its connections.
+        // A shard that has stopped has closed its connections.
         let _over = reply.await;
     }
 
-    /// Deletes what is too old or too much, for ever.
+    /// Periodically enforces the retention limits. Never returns.
     pub(super) async fn keep_retention(self: Rc<Self>) {
         self.shard.ready().await;
         loop {
@@ -96,7 +96,7 @@ impl Worker {
         }
     }
 
-    /// Compacts the partitions whose topics ask for it, for ever.
+    /// Compacts the partitions of compacted topics. Never returns.
     async fn keep_compacting(self: Rc<Self>) {
         self.shard.ready().await;
         let config = &self.shard.config;
@@ -119,8 +119,8 @@ impl Worker {
         }
     }
 
-    /// Tells all shards of the partitions of each store that fails, or has failed, and of those that
-    /// fail alone; the first shard logs what is wrong.
+    /// Starts the tasks that monitor each store. They announce offline partitions to all shards,
+    /// and report faults to shard 0 for logging.
     async fn watch_stores(self: Rc<Self>) {
         self.shard.ready().await;
         let stores = self.shard.stores().expect("open, if ready");
@@ -154,13 +154,13 @@ impl Worker {
             });
         }
         for partition in self.shard.partitions() {
-            // What is denied is noted, and told by the tasks above.
+            // A denied access is recorded as a fault, which the tasks above report.
             let _told = partition.log().check_access().await;
             runtime::yield_if_due().await;
         }
     }
 
-    /// Tells the first shard what is newly wrong with partitions and data directories.
+    /// Reports new faults of partitions and data directories to shard 0.
     async fn tell_faults(&self, known: &RefCell<KnownFaults>) {
         let shard = &self.shard;
         let faulty = |partition: &Rc<Partition>| {
@@ -184,7 +184,7 @@ impl Worker {
         }
     }
 
-    /// Starts what a shard does besides answering.
+    /// Starts the shard's background tasks.
     pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
         tasks.spawn(Queue::Background, Rc::clone(self).keep_retention());
@@ -196,10 +196,10 @@ impl Worker {
         tasks.spawn(Queue::Background, Rc::clone(self).keep_compacting());
     }
 
-    /// Ends the connections, then writes everything out and closes the logs; says how that went in each
-    /// data directory.
+    /// Closes the connections, then flushes and closes the logs. Returns the result for each data
+    /// directory.
     pub(super) async fn stop(&self) -> Vec<Result<(), storage::Error>> {
-        // Members that wait for others would make the farewell as long as it may be.
+        // Otherwise members waiting for a rebalance would hold up the shutdown until its timeout.
         self.services.coordinators.resign();
         self.shard.stop();
         let replicas = Rc::clone(&self.services.replicas);
@@ -238,7 +238,7 @@ impl Worker {
         }
     }
 
-    /// Returns what this shard counted.
+    /// Collects this shard's metrics.
     pub(super) fn report(&self) -> ShardReport {
         let mut partitions = self.shard.partitions();
         let faults = partitions.iter().filter_map(|partition| {
@@ -250,7 +250,7 @@ impl Worker {
             })
         });
         let faults = faults.collect();
-        // Where the others stand may not be known.
+        // The offsets of offline partitions may be unknown.
         partitions.retain(|partition| partition.is_in_service());
         let image = self.shard.image();
         let partitions = partitions.into_iter().map(|partition| {
@@ -298,22 +298,22 @@ impl Worker {
     }
 }
 
-/// The pause between two rounds over all logs of a store.
+/// The pause between two inspections of all logs in a store.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// The pause after each log that has files, and again for every [`SEGMENTS_PER_PAUSE`] of its segments. So the cost
-/// does not grow with the number of logs.
+/// The pause per [`SEGMENTS_PER_PAUSE`] segments of a log, rounded up. It keeps the rate of
+/// inspection independent of the number of logs.
 const LOG_PAUSE: Duration = Duration::from_millis(20);
 const SEGMENTS_PER_PAUSE: usize = 100;
 
-/// The pause after the logs that could not be read were inspected. Their readers retry, and fail again.
+/// The pause after inspecting unreadable logs. Their readers keep retrying and failing.
 const FAULT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Inspects the logs of a store in turn, for ever.
+/// Inspects the logs of a store in turn, until the store goes offline.
 async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
     while store.offline().is_none() {
         for log in logs(&shard, &store) {
-            // An error has become the log's fault.
+            // An error is recorded as the log's fault.
             let segments = log.inspect_files().await.unwrap_or(1);
             let pauses = u32::try_from(segments.div_ceil(SEGMENTS_PER_PAUSE)).unwrap_or(u32::MAX);
             if pauses > 0 {
@@ -325,7 +325,7 @@ async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
     }
 }
 
-/// Inspects a log out of turn whenever it cannot be read, for ever.
+/// Inspects a log as soon as it becomes unreadable, until the store goes offline.
 async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
     while store.offline().is_none() {
         let noted = store.faults_changed();
@@ -339,7 +339,8 @@ async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
     }
 }
 
-/// Waits for a moment, and then until a disk is full: a shorter retention should free it without delay.
+/// Pauses briefly and then waits until a disk is full, so that a lowered retention limit frees
+/// space promptly.
 async fn until_full(shard: &Shard) {
     loop {
         runtime::sleep(ROUND_PAUSE).await;

@@ -1,4 +1,4 @@
-//! Requests to other nodes, over one connection to each.
+//! RPCs to other nodes, over one connection per node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,19 +12,19 @@ use wire::cluster::calls::{CallRejection, NodeCall, decode_response, encode_call
 
 use super::dialer::Dialer;
 
-/// Why a request to a node was not done.
+/// The reason why an RPC failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     #[error("the node cannot be reached")]
     Unreachable(#[from] peer::Error),
-    /// Whether the request was done is not known.
+    /// The request may or may not have been executed.
     #[error("the connection to the node was lost")]
     Lost,
     #[error("the node did not answer in time")]
     TimedOut,
     #[error("the node is not the controller")]
     NotController,
-    /// As the other node says.
+    /// The other node rejected the request.
     #[error("{reason}")]
     Refused { reason: String },
     #[error("the answer of the node cannot be read")]
@@ -40,7 +40,7 @@ impl From<CallRejection> for CallError {
     }
 }
 
-/// The connections over which this node asks others.
+/// An RPC client that keeps one connection to each node.
 pub struct Calls {
     dialer: Rc<Dialer>,
     callers: RefCell<BTreeMap<NodeId, Rc<Caller>>>,
@@ -58,9 +58,7 @@ impl Calls {
         &self.dialer
     }
 
-    /// Asks a node, and waits so long for it.
-    ///
-    /// *Errors*: [`CallError`].
+    /// Sends a request to a node and waits up to `timeout` for the response.
     pub async fn ask<C: NodeCall>(
         &self,
         node: NodeId,
@@ -93,7 +91,7 @@ impl Calls {
         Ok(response?)
     }
 
-    /// Returns the connection to a node, a new one if there is none.
+    /// Returns the connection to a node, opening one if necessary.
     pub async fn caller(&self, node: NodeId) -> Result<Rc<Caller>, CallError> {
         let known = self.callers.borrow().get(&node).map(Rc::clone);
         if let Some(known) = known.filter(|known| !known.is_lost()) {
@@ -106,11 +104,11 @@ impl Calls {
     }
 }
 
-/// Says one kind of thing about other nodes: each reason once, and then seldom.
+/// Logs one kind of warning about other nodes. Repeats of the same reason are rate-limited.
 pub(crate) struct Warnings {
     what: &'static str,
     told: LogRateLimiter,
-    /// The last reason that was told.
+    /// The last reason that was logged.
     last: RefCell<String>,
 }
 

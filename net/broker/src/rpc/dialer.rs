@@ -1,4 +1,4 @@
-//! A connection to another node: where it is, and the proof that this one belongs to its cluster.
+//! Finds the address of another node and opens an authenticated connection to it.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,13 +19,12 @@ use types::{NodeId, ShardId};
 use super::settings::ClusterSettings;
 use crate::mutants::{Mutant, is_on};
 
-/// How often a node is tried whose process may be ending.
+/// The number of connection attempts when probing whether a node's process has exited.
 const ATTEMPTS: u32 = 5;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(5);
 
-/// An attempt that takes longer goes on beside the next one.
-///
-/// *Source*: RFC 8305, "Connection Attempt Delay".
+/// The "Connection Attempt Delay" of RFC 8305. After this time, the next attempt starts in
+/// parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A host name or IP address, and a port.
@@ -38,7 +37,7 @@ pub struct Dialer {
     settings: Arc<ClusterSettings>,
     identity: Cell<Identity>,
     image: Rc<RefCell<Image>>,
-    /// Finds registered addresses in place of `image`.
+    /// If set, this looks up registered addresses instead of `image`.
     registry: OnceCell<Registry>,
     /// The address that each node gave in its last introduction.
     introduced: RefCell<BTreeMap<NodeId, HostPort>>,
@@ -68,12 +67,11 @@ impl Dialer {
         &self.settings
     }
 
-    /// Returns who this node is.
     pub fn identity(&self) -> Identity {
         self.identity.get()
     }
 
-    /// Notes the cluster that the node has founded or joined.
+    /// Records the ID of the cluster that the node has bootstrapped or joined.
     pub(crate) fn set_cluster(&self, cluster: [u8; 16]) {
         let identity = self.identity.get();
         let cluster = Some(cluster);
@@ -83,17 +81,18 @@ impl Dialer {
         });
     }
 
-    /// Takes registered addresses from elsewhere than the shard's image, which is empty until the logs are open.
+    /// Sets the source of registered addresses. It replaces the shard's image, which is empty until
+    /// the logs are open.
     pub(crate) fn use_registry(&self, registry: impl Fn(NodeId) -> Option<HostPort> + 'static) {
         self.registry.get_or_init(|| Box::new(registry));
     }
 
-    /// Notes the address that a node has given.
+    /// Records the address from a node's introduction.
     pub(crate) fn introduce(&self, node: NodeId, host: String, port: u16) {
         self.introduced.borrow_mut().insert(node, (host, port));
     }
 
-    /// Returns every address that is known of a node. Any of them may be outdated.
+    /// Returns all known addresses of a node. Any of them may be outdated.
     fn addresses(&self, node: NodeId) -> Vec<HostPort> {
         let listed = self.settings.voters.iter().find(|voter| voter.node == node);
         let listed = listed.map(|it| (it.address.host().to_owned(), it.address.port()));
@@ -106,7 +105,7 @@ impl Dialer {
         if is_on(Mutant::OneAddressDialed) {
             return known.take(1).collect();
         }
-        // The last good address comes first, since it needs no name server.
+        // The last good address comes first, since it needs no DNS lookup.
         let reached = self.reached_at(node);
         let mut addresses = Vec::from_iter(reached.map(|it| (it.ip().to_string(), it.port())));
         for address in known {
@@ -121,9 +120,9 @@ impl Dialer {
         self.reached.borrow().get(&node).copied()
     }
 
-    /// Connects to a shard of a node, at whichever of its addresses it responds.
+    /// Connects to a shard of a node, at whichever of its addresses responds first.
     ///
-    /// *Errors*: [`Error`]: that of the last good address, or else the most telling one.
+    /// If all fail, returns the error of the last good address, or else the most informative error.
     pub(crate) async fn dial(
         &self,
         node: NodeId,
@@ -165,7 +164,7 @@ impl Dialer {
         shard: ShardId,
     ) -> Result<Connected, Error> {
         let (identity, secret) = (self.identity.get(), &self.settings.secret);
-        // Boxed: who asks waits for it seldom, and is small otherwise.
+        // Boxed to keep the futures of callers small, since they rarely need to connect.
         let dialled = Box::pin(peer::dial(address, &identity, secret, purpose, shard));
         let connected = dialled.await?;
         if connected.peer.node != node {
@@ -177,12 +176,12 @@ impl Dialer {
         Ok(connected)
     }
 
-    /// Finds out whether the process of a node has ended whose connection was lost: nobody listens where it
-    /// was. Of a whole machine that is gone, nothing is heard.
+    /// Probes whether a node's process has exited, which shows as a refused connection. This cannot
+    /// detect the loss of a whole machine.
     pub async fn has_ended(&self, node: NodeId) -> bool {
         let (purpose, shard) = (Purpose::Quorum, ShardId(0));
         for _ in 0..ATTEMPTS {
-            // Outdated addresses and name servers must not delay a failover.
+            // Outdated addresses and DNS lookups must not delay a failover.
             let dialled = match self.reached_at(node) {
                 Some(address) => self.dial_at(address, node, purpose, shard).await,
                 None => self.dial(node, purpose, shard).await,
@@ -190,7 +189,7 @@ impl Dialer {
             match dialled {
                 Ok(_) => return false,
                 Err(error) if is_refused(&error) => return true,
-                // The system is taking it down.
+                // The kernel may still be tearing down the process.
                 Err(_) => runtime::sleep(BETWEEN_ATTEMPTS).await,
             }
         }
@@ -198,13 +197,13 @@ impl Dialer {
     }
 }
 
-/// Returns the address for other nodes that a broker has registered.
+/// Returns the registered address at which other nodes reach a broker.
 pub(crate) fn registered_address(image: &Image, node: NodeId) -> Option<HostPort> {
     let endpoint = image.broker(node)?.internal_endpoints.first()?;
     Some((endpoint.host.clone(), endpoint.port))
 }
 
-/// Returns whether nobody listens where a node should be: its process has ended.
+/// Returns whether the connection was refused, which means that the node's process has exited.
 pub(crate) fn is_refused(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }

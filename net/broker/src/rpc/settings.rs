@@ -1,4 +1,4 @@
-//! What the configuration says of the cluster.
+//! The cluster settings in a node's configuration.
 
 use std::path::PathBuf;
 
@@ -8,18 +8,18 @@ use wire::cluster::calls::Introduction;
 
 use crate::config::{Address, AddressUse, NodeConfig, Voter};
 
-/// The cluster as a node is told of it; shared by its shards.
+/// The cluster settings of a node, shared by its shards.
 #[derive(Clone, Debug)]
 pub struct ClusterSettings {
-    /// Where this node listens for others.
+    /// The address on which this node listens for other nodes.
     pub listen: Address,
-    /// Where others reach it.
+    /// The address at which other nodes reach it.
     pub(crate) advertised: Address,
     pub voters: Vec<Voter>,
     pub secret: Secret,
 }
 
-/// Why a node cannot be one of a cluster.
+/// The reason why the cluster settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     #[error("quorum.voters is set, but cluster.secret.file is not")]
@@ -39,7 +39,7 @@ pub enum SettingsError {
 }
 
 impl ClusterSettings {
-    /// Reads them; `None` for a node that is a cluster of its own.
+    /// Reads the settings and the secret file. Returns `None` for a standalone node.
     pub fn read(config: &NodeConfig) -> Result<Option<Self>, SettingsError> {
         if config.quorum_voters.is_empty() {
             return Ok(None);
@@ -57,15 +57,15 @@ impl ClusterSettings {
         Self::with_secret(config, secret).map(Some)
     }
 
-    /// Makes them of a configuration with `quorum.voters`, and a secret.
+    /// Builds the settings from a configuration that has `quorum.voters`, and a secret.
     ///
-    /// *Errors*: [`SettingsError::NoAddress`].
+    /// Fails with [`SettingsError::NoAddress`] if the node has no address to advertise.
     pub fn with_secret(config: &NodeConfig, secret: &str) -> Result<Self, SettingsError> {
         let voters = config.quorum_voters.clone();
         let node = config.node_id;
         let listed = voters.iter().find(|voter| voter.node == node);
         let listed = listed.map(|voter| voter.address.clone());
-        // Of an address for any interface, others could make nothing.
+        // A wildcard address cannot be advertised.
         let told = config.cluster_listen.clone().filter(|address| {
             let text = address.to_string();
             Address::parse(&text, AddressUse::Tell).is_ok()
@@ -80,7 +80,7 @@ impl ClusterSettings {
         })
     }
 
-    /// Returns the request with which this node tells another one its address.
+    /// Returns the request that announces this node's address to another node.
     pub(crate) fn introduction(&self, member: VoterId) -> Introduction {
         Introduction {
             member: member.get().cast_signed(),
@@ -90,7 +90,7 @@ impl ClusterSettings {
         }
     }
 
-    /// Returns the nodes that are to vote, in order.
+    /// Returns the IDs of the configured voters, in ascending order.
     pub(crate) fn voter_ids(&self) -> Vec<NodeId> {
         let mut ids: Vec<NodeId> = self.voters.iter().map(|voter| voter.node).collect();
         ids.sort_unstable();

@@ -1,5 +1,5 @@
-//! What the log says of faults: one line for each kind of fault in a data directory, however many
-//! partitions have it. Each shard finds its own faults; the first one adds them up and logs them.
+//! Logs storage faults, with one line per kind of fault and data directory however many partitions
+//! are affected. Each shard finds its own faults, and shard 0 aggregates and logs them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,25 +11,26 @@ use runtime::Watch;
 use storage::{FaultKind, LogFault};
 use types::TopicPartition;
 
-/// How long faults are gathered before they are logged: a lost disk shows in one partition after the other.
+/// The time for which faults are collected before they are logged. A failed disk shows up one
+/// partition at a time.
 pub(crate) const GATHER_TIME: Duration = Duration::from_secs(1);
 
-/// The data directory that logs are told to be in that no directory has.
+/// The placeholder directory of logs that are not in any data directory.
 pub(super) const LOST: &str = "missing";
 
 /// Faults of one kind in one data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Faults {
-    /// How many partitions have one. None, if the directory is offline and had none.
+    /// The number of affected partitions. Zero for an offline directory without partitions.
     partitions: usize,
     /// One of these partitions.
     example: Option<String>,
-    /// What is wrong with it: the file and the cause.
+    /// The file and the cause of the example's fault.
     reason: String,
 }
 
 impl Faults {
-    /// Adds newer ones, and takes their example.
+    /// Adds newer faults, and adopts their example.
     fn add(&mut self, newer: Self) {
         let partitions = self.partitions + newer.partitions;
         if newer.example.is_some() {
@@ -48,9 +49,8 @@ pub(crate) struct FaultyPartition {
     pub(crate) id: TopicPartition,
     /// The topic's name.
     pub(crate) topic: String,
-    /// The data directory that it is in.
+    /// The partition's data directory.
     pub(crate) directory: PathBuf,
-    /// What is wrong.
     pub(crate) fault: LogFault,
 }
 
@@ -58,11 +58,10 @@ pub(crate) struct FaultyPartition {
 #[derive(Clone, Debug)]
 pub(crate) struct OfflineDirectory {
     pub(crate) path: PathBuf,
-    /// Why it is offline.
     pub(crate) reason: String,
 }
 
-/// The faults of a shard when it last looked.
+/// The faults that a shard found in its last check.
 #[derive(Debug, Default)]
 pub(crate) struct KnownFaults {
     partitions: BTreeMap<TopicPartition, LogFault>,
@@ -70,7 +69,7 @@ pub(crate) struct KnownFaults {
 }
 
 impl KnownFaults {
-    /// Replaces them with the present ones, and returns those that are new.
+    /// Replaces the known faults with the current ones, and returns those that are new.
     pub(crate) fn update(
         &mut self,
         partitions: Vec<FaultyPartition>,
@@ -106,24 +105,24 @@ impl KnownFaults {
     }
 }
 
-/// The faults of all shards, at the first one.
+/// The faults of all shards, kept on shard 0.
 #[derive(Debug)]
 pub(crate) struct FaultLog {
     groups: RefCell<BTreeMap<(PathBuf, FaultKind), Logged>>,
-    /// Whether something new waits to be logged.
+    /// Whether there are new faults to log.
     is_due: Watch<bool>,
 }
 
 #[derive(Debug)]
 struct Logged {
     faults: Faults,
-    /// How many partitions the last line counted; `None` before the first.
+    /// The partition count in the last log line, or `None` before the first.
     count: Option<usize>,
 }
 
 impl Logged {
-    /// Returns whether there is enough news for another line: of a thousand faults that come one by one,
-    /// there are ten.
+    /// Returns whether the count has doubled since the last line. A thousand faults that arrive one
+    /// by one produce ten lines.
     fn is_due(&self) -> bool {
         let partitions = self.faults.partitions;
         self.count
@@ -141,7 +140,7 @@ impl Default for FaultLog {
 }
 
 impl FaultLog {
-    /// Adds what a shard has found.
+    /// Adds the new faults of a shard.
     pub(crate) fn note(&self, new: FaultGroups) {
         for (key, faults) in new {
             match self.groups.borrow_mut().entry(key) {
@@ -161,7 +160,7 @@ impl FaultLog {
         self.groups.borrow().contains_key(&key)
     }
 
-    /// Logs faults soon after they were noted, for ever.
+    /// Logs faults shortly after they are recorded. Never returns.
     pub(crate) async fn keep_writing(&self) {
         loop {
             self.is_due.wait_until(|&is_due| is_due).await;
@@ -170,7 +169,7 @@ impl FaultLog {
         }
     }
 
-    /// Logs what is due.
+    /// Logs the groups that are due.
     pub(crate) fn write(&self) {
         self.is_due.set(false);
         for ((directory, kind), faults) in self.take_due() {
@@ -234,7 +233,7 @@ mod tests {
         }
     }
 
-    /// Notes a fault in each of these partitions, as one shard does.
+    /// Reports a fault in each of these partitions, as a shard would.
     fn found(known: &mut KnownFaults, partitions: Range<i32>, kind: FaultKind) -> FaultGroups {
         let faulty = partitions.map(|index| faulty(index, kind));
         known.update(faulty.collect(), Vec::new())

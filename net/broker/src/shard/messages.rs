@@ -40,7 +40,7 @@ pub enum ShardRequest {
     },
     /// Responds when a partition has data beyond its offset, or when the wait is ended.
     AwaitData {
-        /// Identifies the wait among those of the sender.
+        /// Identifies the wait among those of the sending shard.
         wait: u64,
         parts: Vec<(TopicPartition, Offset)>,
     },
@@ -81,12 +81,12 @@ pub enum ShardResponse {
     Ran(Box<dyn Any + Send>),
 }
 
-/// When an append is answered.
+/// The point at which an append gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendAck {
-    /// When its place is fixed.
+    /// As soon as its offsets are assigned.
     Appended,
-    /// When it may be acknowledged.
+    /// Once it satisfies the producer's `acks`.
     Acknowledged(Acks),
 }
 
@@ -94,19 +94,21 @@ pub enum AppendAck {
 #[derive(Debug)]
 pub struct AppendPart {
     pub(crate) partition: TopicPartition,
-    /// What the client sent for it, unchecked, sharing the memory of its frame.
+    /// The records as the client sent them, not yet validated. They share the memory of the request
+    /// frame.
     pub(crate) records: Bytes,
     pub(crate) first_sequence: FirstSequence,
 }
 
-/// The limits of one shard's reads for one fetch. Once one is reached, further partitions give nothing.
+/// The limits on one shard's reads for one fetch. Once a limit is reached, the remaining partitions
+/// return no data.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadBudget {
-    /// The bytes of all batches.
+    /// The total size of the batches.
     pub(crate) size_max: ByteCount,
-    /// The memory that they hold, which is shared with the tails for the most part.
+    /// The memory that the batches keep alive, most of which is shared with the tails.
     pub(crate) shared_max: ByteCount,
-    /// The bytes that are read from the disk into memory.
+    /// The bytes that are read from disk into memory.
     pub(crate) checked_max: ByteCount,
 }
 
@@ -114,34 +116,34 @@ pub struct ReadBudget {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadPart {
     pub(crate) partition: TopicPartition,
-    /// The first offset wanted.
+    /// The fetch offset.
     pub(crate) from: Offset,
-    /// How much of it, except that one batch is always whole (KIP-74).
+    /// The size limit. The first batch is returned whole even if it is larger (KIP-74).
     pub(crate) size_max: ByteCount,
 }
 
-/// What a holder has used.
+/// Usage to charge to a quota entity.
 #[derive(Debug)]
 pub struct Charge {
     pub(crate) kind: QuotaKind,
     pub(crate) entity: QuotaEntity,
-    /// How much it may use a second.
+    /// The entity's quota per second.
     pub(crate) rate: f64,
-    /// How much it has used now.
+    /// The amount used.
     pub(crate) amount: f64,
 }
 
-/// What changed since a shard was told last.
+/// The metadata changes since the last update of a shard.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataChange {
-    /// A snapshot took the place of all that the shard knows.
+    /// A snapshot that replaces the shard's image before `records` are applied.
     pub(crate) image: Option<Image>,
     /// Committed records, in order.
     pub(crate) records: Vec<Record>,
-    /// The node whose controller decides now.
+    /// The active controller's node.
     pub(crate) leader: Option<NodeId>,
-    /// The last entry that this contains.
+    /// The index of the last log entry in this change.
     pub(crate) index: u64,
-    /// How many records the image has with this.
+    /// The image's revision after this change.
     pub(crate) revision: u64,
 }

@@ -12,9 +12,9 @@ use crate::metrics::{
 families! {
     SHARD_METRICS;
 
-    /// 1 if the shard serves its partitions.
+    /// 1 if the shard is serving its partitions.
     SHARD_READY = "riverrun_shard_ready", Gauge, ["shard"], "is 0 for longer than a start takes";
-    /// Times that a task blocked the shard for 100 ms or longer.
+    /// Number of times that a task blocked the shard for 100 ms or longer.
     SHARD_STALLS = "riverrun_shard_stalls_total", Counter, ["shard"], "keeps increasing";
     /// Longest time that a task blocked the shard.
     SHARD_STALL_MAX = "riverrun_shard_stall_seconds_max", Gauge, ["shard"], "";
@@ -34,10 +34,10 @@ families! {
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
-    /// Damaged segments that were repaired with records of other replicas.
+    /// Damaged segments that were repaired with records from other replicas.
     SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
         "increases: check the disk";
-    /// Gaps that were found where segment files were deleted by hand.
+    /// Gaps found where segment files were deleted by hand.
     SEGMENTS_MISSING = "riverrun_segments_missing_total", Counter, ["shard", "directory"],
         "increases: see `riverrun cluster health`";
     /// Journal files that were checkpointed.
@@ -52,7 +52,7 @@ families! {
     /// Bytes written by compaction.
     COMPACTION_WRITTEN_BYTES = "riverrun_compaction_written_bytes_total", Counter,
         ["shard", "directory"], "";
-    /// Bytes by which compaction has made segments smaller.
+    /// Bytes removed from segments by compaction.
     COMPACTION_REMOVED_BYTES = "riverrun_compaction_removed_bytes_total", Counter,
         ["shard", "directory"], "";
     /// Partitions with damaged segments, which are not compacted.
@@ -62,7 +62,7 @@ families! {
     TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";
     /// Open segment files.
     SEGMENT_FILES_OPEN = "riverrun_segment_files_open", Gauge, ["shard", "directory"], "";
-    /// Idempotent producers that the partitions remember.
+    /// Idempotent producers tracked by the partitions.
     PRODUCERS = "riverrun_producers", Gauge, ["shard", "directory"], "stays near `producer.ids.max`";
     /// Partitions that are stored in the directory.
     LOGS = "riverrun_logs", Gauge, ["shard", "directory"], "";
@@ -89,7 +89,7 @@ families! {
     PARTITIONS_FAULTY = "riverrun_partitions_faulty", Gauge, ["shard"], "is above 0";
     /// Bytes of record batches that producers wrote to the topic on this node.
     TOPIC_RECEIVED = "riverrun_topic_received_bytes_total", Counter, ["topic"], "";
-    /// Bytes of record batches that consumers read of the topic on this node.
+    /// Bytes of record batches that consumers read from the topic on this node.
     TOPIC_SENT = "riverrun_topic_sent_bytes_total", Counter, ["topic"], "";
     /// Log start offset: the first offset that the partition still has.
     LOG_START = "riverrun_log_start_offset", Gauge, ["topic", "partition"], "";
@@ -112,7 +112,7 @@ pub(crate) fn write_shard_metrics(page: &mut Exposition, reports: &[ShardReport]
     });
 }
 
-/// A family, and what of a store it tells.
+/// A metric family and the store metric that it exports.
 type StoreFamily<T> = (&'static Family, fn(&StoreMetrics) -> T);
 
 const STORE_FAMILIES: &[StoreFamily<u64>] = &[
@@ -140,7 +140,7 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&DIRECTORY_OFFLINE, |it| u64::from(it.offline.is_some())),
 ];
 
-/// What is told in fractions.
+/// The store metrics with floating-point values.
 const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
     (&CHECKPOINT_TIME_MAX, |it| {
         Duration::from_micros(it.checkpoint_us_max).as_secs_f64()
@@ -180,7 +180,7 @@ pub(crate) fn write_store_metrics(page: &mut Exposition, reports: &[ShardReport]
     }
 }
 
-/// A family, and which offset of a partition it tells.
+/// A metric family and the partition offset that it exports.
 type PartitionFamily = (&'static Family, fn(&PartitionReport) -> Offset);
 
 const PARTITION_FAMILIES: &[PartitionFamily] = &[

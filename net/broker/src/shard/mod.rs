@@ -1,4 +1,5 @@
-//! The state of one core, and the messages between cores. It knows no feature: `node` registers those as services.
+//! The state of one core, and the messages between cores. This module does not depend on any
+//! feature; `node` registers features as services.
 
 mod faults;
 mod messages;

@@ -1,4 +1,4 @@
-//! Operations other than append and read on many partitions of one shard.
+//! Executes operations other than append and read on a shard's partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use super::run_on::Pending;
 use super::state::Shard;
 use crate::partition::{PartitionError, PartitionOffset, PartitionOp, PartitionOpResult};
 
-/// Answers each inquiry.
+/// Executes operations on this shard's partitions, in order.
 pub(crate) async fn execute_each(
     shard: &Shard,
     ops: &[(TopicPartition, PartitionOp)],
@@ -38,7 +38,8 @@ pub(crate) async fn execute_on(
     shard.run_on(owner, Queue::Latency, execute).await
 }
 
-/// Finds the timestamp of the first record at or behind each place, on the shards that have them.
+/// Finds the timestamp of the first record at or after each offset, on the shards that own the
+/// partitions.
 pub(crate) async fn timestamps_of_all(
     shard: &Shard,
     places: &[PartitionOffset],
@@ -60,8 +61,7 @@ pub(crate) async fn timestamps_of_all(
     found
 }
 
-/// Finds the timestamp of the first record at or behind each place; a place where it cannot be read
-/// is left out.
+/// Finds the timestamp of the first record at or after each offset. Unreadable offsets are omitted.
 async fn timestamps_of_each(
     shard: &Shard,
     places: &[PartitionOffset],

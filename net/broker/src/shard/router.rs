@@ -1,4 +1,5 @@
-//! Which shard owns a partition, or counts for the holder of a quota: pure functions, the same on every shard and at every start.
+//! Maps partitions and quota entities to shards. The mapping is a pure function, so it is the same
+//! on every shard and across restarts.
 
 use controller::quota::{EntityName, QuotaEntity};
 use types::{ShardId, TopicPartition};
@@ -10,15 +11,12 @@ pub struct Router {
 }
 
 impl Router {
-    /// Makes the map for a node of `shards` shards.
-    ///
-    /// *Panics*: if there is no shard.
+    /// Panics if `shards` is zero.
     pub(crate) fn new(shards: u16) -> Self {
         assert!(shards > 0, "a node has at least one shard");
         Self { shards }
     }
 
-    /// Returns how many shards there are.
     pub(crate) fn shards(self) -> u16 {
         self.shards
     }
@@ -30,8 +28,8 @@ impl Router {
 
     /// Returns the shard that owns a partition.
     ///
-    /// The partitions of one topic go to the shards in turn, so that a topic with at least as many
-    /// partitions as shards uses all of them evenly; topics start at different shards.
+    /// A topic's partitions are assigned round-robin, so a topic with at least as many partitions
+    /// as shards uses all of them evenly. The starting shard depends on the topic ID.
     pub fn owner(self, partition: TopicPartition) -> ShardId {
         let first = partition
             .topic
@@ -41,7 +39,7 @@ impl Router {
         self.turn(first + u64::from(partition.partition.get().unsigned_abs()))
     }
 
-    /// Returns the shard that counts what the holder of a quota uses.
+    /// Returns the shard that tracks the usage of a quota entity.
     pub(crate) fn keeper(self, entity: &QuotaEntity) -> ShardId {
         let names = entity
             .parts()

@@ -45,11 +45,11 @@ impl<T: 'static> Future for Pending<T> {
 }
 
 impl Shard {
-    /// Sends `work` to a shard, which may be this one. When this returns, its place in the order of this shard's
-    /// messages is fixed.
+    /// Sends `work` to a shard, which may be this one. When this returns, its position among this
+    /// shard's messages is fixed.
     ///
-    /// The receiver calls closures in order of arrival and spawns their futures on `queue`. Anything that must stay
-    /// ordered therefore goes before the `async` block.
+    /// The receiver calls closures in order of arrival and spawns their futures on `queue`.
+    /// Anything that must stay ordered therefore goes before the `async` block.
     pub(crate) async fn run_on<F>(
         &self,
         to: ShardId,

@@ -1,10 +1,10 @@
-//! What one core owns: its partitions, its copy of the metadata, its end of the mesh.
+//! The state that one core owns: its partitions, its copy of the metadata and its end of the mesh.
 //!
 //! Invariants:
-//! 1. The partitions are those that the image gives to this shard: after every change of the image
-//!    they are made to agree with it, and nothing else adds or removes one.
-//! 2. A shard serves only when the whole node can (`ready`): every log of every shard is open, the
-//!    broker is registered, and the controller runs.
+//! 1. A shard has exactly the partitions that the image assigns to it. They are reconciled after
+//!    every change of the image, and nothing else adds or removes one.
+//! 2. A shard serves only once the whole node is ready: every log of every shard is open, the
+//!    broker is registered, and the controller is running.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
@@ -31,38 +31,32 @@ use crate::metrics::ShardReport;
 use crate::partition::{Partition, Role};
 use crate::rpc::{ClusterSettings, Dialer};
 
-/// How long a node that is about to stop waits for records to be committed.
+/// The time that a stopping node waits for appended records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(200);
 
-/// How many logs a shard deletes at a time.
+/// The maximum number of logs that a shard deletes concurrently.
 const REMOVALS_MAX: u64 = 16;
 
-/// What a shard needs to open its logs.
+/// The parameters with which a shard opens its logs.
 #[derive(Clone, Debug)]
 pub(crate) struct Opening {
-    /// The data directories.
     pub(crate) directories: Directories,
-    /// The metadata.
     pub(crate) image: Image,
-    /// The cluster's id as text.
     pub(crate) cluster_id: String,
-    /// What the shard needs to reach other nodes, if there are any.
+    /// The settings and identity for connecting to other nodes, or `None` on a standalone node.
     pub(crate) cluster: Option<(Arc<ClusterSettings>, Identity)>,
 }
 
 /// One core's share of the node.
 pub struct Shard {
-    /// This shard's end of the mesh.
     pub(crate) mesh: ShardMesh,
-    /// Which shard owns a partition.
     pub router: Router,
-    /// The node's configuration.
     pub(crate) config: Arc<NodeConfig>,
     /// The state of features, at most one value of each type.
     services: RefCell<Vec<Rc<dyn Any>>>,
-    /// The node whose controller decides, as far as it is known.
+    /// The active controller's node, if known.
     pub(crate) controller_node: Cell<Option<NodeId>>,
-    /// The faults of the whole node, on the first shard.
+    /// The faults of the whole node. Used only on shard 0.
     pub(crate) faults: FaultLog,
     /// Tasks that serve other shards.
     pub(crate) tasks: TaskGroup,
@@ -71,11 +65,11 @@ pub struct Shard {
     removals: Semaphore,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
-    /// How other nodes are reached, if there are any.
+    /// Unset on a standalone node.
     dialer: OnceCell<Rc<Dialer>>,
     topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
     pub(crate) table: PartitionTable,
-    /// Partitions of the whole node, as their shards have told.
+    /// The offline partitions of the whole node, as announced by their shards.
     out_of_service: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
     ready: Watch<bool>,
@@ -87,7 +81,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Makes a shard without partitions.
+    /// Creates a shard without partitions.
     pub fn new(mesh: ShardMesh, config: Arc<NodeConfig>) -> Self {
         let router = Router::new(mesh.shards());
         Self {
@@ -124,7 +118,7 @@ impl Shard {
 
     /// Makes a service available to [`Self::service`] on this shard.
     ///
-    /// *Panics*: if one of its type is registered.
+    /// Panics if a service of that type is already registered.
     pub(crate) fn register<T: 'static>(&self, service: Rc<T>) {
         assert!(
             self.try_service::<T>().is_none(),
@@ -135,7 +129,7 @@ impl Shard {
 
     /// Returns this shard's instance of a service that every shard has.
     ///
-    /// *Panics*: if it is not registered.
+    /// Panics if it is not registered.
     pub(crate) fn service<T: 'static>(&self) -> Rc<T> {
         self.try_service()
             .expect("every shard registers the service at its start")
@@ -143,18 +137,18 @@ impl Shard {
 
     /// Returns a service that runs only on shard 0, or only in a cluster, once it has started.
     ///
-    /// *Cost*: a linear search of a few entries. Produce, Fetch and OffsetCommit do not use it.
+    /// This is a linear search of a few entries. Produce, Fetch and OffsetCommit do not use it.
     pub fn try_service<T: 'static>(&self) -> Option<Rc<T>> {
         let services = self.services.borrow();
         services.iter().find_map(|it| Rc::clone(it).downcast().ok())
     }
 
-    /// Returns the metadata as this shard knows it. Do not hold it across an `await`.
+    /// Returns this shard's copy of the metadata. Do not hold it across an `await`.
     pub fn image(&self) -> Ref<'_, Image> {
         self.image.borrow()
     }
 
-    /// Returns the metadata for one who needs it later, as it is then.
+    /// Returns a handle to the metadata that reflects later changes.
     pub(crate) fn shared_image(&self) -> Rc<RefCell<Image>> {
         Rc::clone(&self.image)
     }
@@ -164,7 +158,6 @@ impl Shard {
         self.stores.get()
     }
 
-    /// Returns the cluster's id as text.
     pub(crate) fn cluster_id(&self) -> &str {
         self.cluster_id.get().map_or("", String::as_str)
     }
@@ -174,17 +167,18 @@ impl Shard {
         self.table.get(partition)
     }
 
-    /// Returns whether a partition that is not here is on other nodes; if not, its topic was deleted.
+    /// For a partition that this shard does not have, returns whether it exists on other nodes. If
+    /// not, its topic was deleted.
     pub(crate) fn is_elsewhere(&self, partition: TopicPartition) -> bool {
         self.is_clustered() && self.image().partition(partition).is_some()
     }
 
-    /// Returns the rules of a topic, once this shard is ready.
+    /// Returns the effective configuration of a topic, once this shard is ready.
     pub(crate) fn topic_config(&self, topic: TopicId) -> Option<Rc<TopicConfig>> {
         self.topic_configs.borrow().get(&topic).map(Rc::clone)
     }
 
-    /// Returns the name of a topic; nothing of one that is gone.
+    /// Returns the name of a topic, or an empty string if it was deleted.
     pub fn topic_name(&self, topic: TopicId) -> String {
         let image = self.image();
         let entry = image.topic(topic);
@@ -196,12 +190,12 @@ impl Shard {
         self.table.all()
     }
 
-    /// Returns whether a partition of the node is out of service, wherever it is.
+    /// Returns whether a partition on any shard of this node is offline.
     pub(crate) fn is_out_of_service(&self, partition: TopicPartition) -> bool {
         self.out_of_service.borrow().contains(&partition)
     }
 
-    /// Notes that partitions of the node are out of service, for ever.
+    /// Marks partitions of this node as offline until the next restart.
     pub(crate) fn note_out_of_service(&self, partitions: &[TopicPartition]) {
         self.out_of_service.borrow_mut().extend(partitions);
     }
@@ -218,7 +212,7 @@ impl Shard {
         self.ready.get()
     }
 
-    /// Asks every shard of the node what it counted; one that is gone is left out.
+    /// Collects the metrics of every shard. Shards that have stopped are omitted.
     pub(crate) async fn reports(&self) -> Vec<ShardReport> {
         let mut replies = Vec::new();
         for peer in self.router.all() {
@@ -270,20 +264,18 @@ impl Shard {
         Ok(image)
     }
 
-    /// Begins to serve (invariant 2).
-    ///
-    /// *Panics*: before the logs are open.
+    /// Starts serving (invariant 2). Panics if the logs are not open yet.
     pub(crate) fn set_ready(&self) {
         assert!(self.stores.get().is_some(), "logs are opened, then served");
         self.ready.set(true);
     }
 
-    /// Returns whether this is one node of several.
+    /// Returns whether this node is part of a multi-node cluster.
     pub(crate) fn is_clustered(&self) -> bool {
         self.dialer.get().is_some()
     }
 
-    /// Returns how other nodes are reached, if this is one of several.
+    /// Returns the dialer for other nodes, or `None` on a standalone node.
     pub(crate) fn dialer(&self) -> Option<&Rc<Dialer>> {
         self.dialer.get()
     }
@@ -293,22 +285,23 @@ impl Shard {
         self.metadata_changed.changed()
     }
 
-    /// Returns whether other nodes are about to take over the partitions here.
+    /// Returns whether other nodes are about to take over this shard's partitions.
     pub(crate) fn hands_over(&self) -> bool {
         self.hands_over.get()
     }
 
-    /// Begins to hand the partitions over: whoever asks [`Self::hands_over`] takes no more batches for them.
+    /// Starts the handover of partitions. From now on, code that checks [`Self::is_handing_over`]
+    /// accepts no more batches.
     ///
-    /// Returns when those that were taken are committed: what only this node has would be lost with its
-    /// leaderships, and its producers would have to send it again.
+    /// Waits up to [`COMMIT_WAIT`] for accepted batches to be committed. Records that only this
+    /// node has would be lost when leadership moves, and producers would have to resend them.
     pub(crate) async fn hand_over(&self) {
         self.hands_over.set(true);
         let committed = async {
             for partition in self.partitions() {
                 if partition.has_others() && partition.role() != Role::Follower {
                     let log = partition.log();
-                    // One that is out of service has nothing to hand over.
+                    // An offline partition has nothing to hand over.
                     let _offline = log.committed_to(log.positions().end).await;
                 }
             }
@@ -341,7 +334,8 @@ impl Shard {
             })
     }
 
-    /// Tells the requests of this shard to respond without further waiting: the node stops.
+    /// Signals that the node is stopping, so that requests on this shard respond without further
+    /// waiting.
     pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
     }
@@ -357,7 +351,8 @@ impl Shard {
             .await;
     }
 
-    /// Records the controller of a metadata change that has been applied, and wakes those who wait for one.
+    /// Records the active controller after a metadata change, and wakes the callers of
+    /// [`Self::metadata_changed`].
     pub(crate) fn note_metadata_applied(&self, controller: Option<NodeId>) {
         self.controller_node.set(controller);
         self.metadata_changed.set(());
@@ -392,7 +387,8 @@ impl Shard {
     }
 }
 
-/// Works out the configuration of many topics of one image. All that set nothing share one value.
+/// Computes the effective configurations of the topics in one image. Topics without overrides share
+/// one value.
 pub(crate) struct TopicConfigs<'a> {
     node: &'a NodeConfig,
     image: &'a Image,
@@ -415,7 +411,8 @@ impl<'a> TopicConfigs<'a> {
     }
 }
 
-/// Partitions by their ID. Tests count how many are visited, to find work that grows too fast.
+/// Partitions by ID. Tests count the visits to detect work that scales with the number of
+/// partitions.
 #[derive(Default)]
 pub(crate) struct PartitionTable {
     partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,

@@ -1,12 +1,13 @@
-//! The stores of one shard, one in each data directory, and which of them a log is in.
+//! The stores of one shard, one per data directory, and the assignment of logs to them.
 //!
-//! Nothing says where a log is: it is looked for. The journals of a directory and its list of ends know
-//! every log in it, but for an empty one that was made a moment before a crash.
+//! A log's directory is not recorded anywhere, but discovered at startup. A directory's journals
+//! and its list of log ends cover every log in it, except an empty one that was created just before
+//! a crash.
 //!
 //! Invariants:
-//! 1. A log stays in the directory that it is in.
-//! 2. A log that no directory knows is empty if all of them were looked at. Otherwise it is lost: out
-//!    of service until it is found, and never begun anew.
+//! 1. A log never moves to another directory.
+//! 2. A log that is in no directory is empty if all directories could be searched. Otherwise it is
+//!    lost: it stays offline until it is found, and is never recreated.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -23,17 +24,17 @@ use types::{Incarnation, ShardId};
 use super::faults::{LOST, OfflineDirectory};
 use crate::causes::with_causes;
 
-/// The data directories of the node as a shard needs them. `Send`: one clone per shard.
+/// The node's data directories after journal replay. Each shard gets its own clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Directories {
-    /// In the order of the configuration; the first one is in service.
+    /// The directories in configuration order. The first is always online.
     pub(crate) list: Vec<Directory>,
-    /// Whether the node has no others, and all of these are in service.
+    /// Whether `list` has all of the node's directories, and all are online.
     pub(crate) is_complete: bool,
 }
 
 impl Directories {
-    /// Returns the newest log that a journal in any of them knows.
+    /// Returns the highest log incarnation in any directory's journals.
     pub(crate) fn newest_log(&self) -> Option<Incarnation> {
         let found = self.list.iter().filter_map(|it| it.found.as_ref().ok());
         found.filter_map(|(_, replayed)| replayed.newest()).max()
@@ -41,25 +42,26 @@ impl Directories {
 }
 
 impl Directories {
-    /// Returns where a log ends, and whether the power of its directory may have failed since it was
-    /// written; `None` if no directory knows it.
+    /// Returns a log's end, and whether its directory may have lost power since it was written.
+    /// Returns `None` if no directory has the log.
     pub(crate) fn end_of(&self, log: Incarnation) -> Option<(LogEnd, bool)> {
         let mut ends = self.list.iter();
         ends.find_map(|it| Some((it.end_of(log)?, it.has_lost_power)))
     }
 
-    /// Returns whether logs may be gone that were written and not synced.
+    /// Returns whether unsynced data may have been lost in any directory.
     pub(crate) fn have_lost_power(&self) -> bool {
         self.list.iter().any(|it| it.has_lost_power)
     }
 
-    /// Returns whether two directories have a log, so that neither can be believed.
+    /// Returns whether two directories have the same log, in which case neither copy can be
+    /// trusted.
     pub(crate) fn has_twice(&self, log: Incarnation) -> bool {
         let known = self.list.iter().filter(|it| it.end_of(log).is_some());
         known.count() > 1
     }
 
-    /// Returns whether the folder of a log is gone.
+    /// Returns whether a log's own directory is missing.
     pub(crate) fn has_lost(&self, log: Incarnation) -> bool {
         self.list.iter().any(|it| it.has_lost(log))
     }
@@ -69,9 +71,9 @@ impl Directories {
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
-    /// Whether what was written and not synced may be gone.
+    /// Whether unsynced data may have been lost.
     pub(crate) has_lost_power: bool,
-    /// Its parts and the ends of its logs; else why it is out of service.
+    /// The directory's layout and log ends, or the reason why it is offline.
     pub(crate) found: Result<(Layout, Arc<Replayed>), String>,
 }
 
@@ -87,11 +89,11 @@ impl Directory {
     }
 }
 
-/// Logs by the directory that they are in.
+/// Logs grouped by data directory.
 struct Sorted {
     by_directory: Vec<Vec<OpenLog>>,
     lost: Vec<OpenLog>,
-    /// Why logs are lost.
+    /// The reasons why logs are lost.
     causes: BTreeSet<&'static str>,
 }
 
@@ -99,14 +101,14 @@ struct Sorted {
 #[derive(Clone, Debug)]
 pub(crate) struct Stores {
     shard: ShardId,
-    /// In the order of the directories; behind them one of lost logs, if there are any.
+    /// The stores in directory order, followed by one for lost logs if there are any.
     stores: Vec<ShardStore>,
 }
 
 impl Stores {
     /// Opens a store in each directory, with the shard's logs.
     ///
-    /// *Errors*: those of the first directory; any other is out of service instead.
+    /// Fails if the first directory fails. Any other directory that fails is taken offline.
     pub(crate) async fn open(
         shard: ShardId,
         options: StoreOptions,
@@ -151,14 +153,14 @@ impl Stores {
         self.stores.iter().find_map(|store| store.log(incarnation))
     }
 
-    /// Makes an empty log, in the directory in service that has the fewest of this shard's.
+    /// Creates an empty log in the online directory that has the fewest of this shard's logs.
     ///
-    /// *Panics*: if the incarnation was used before.
+    /// Panics if the incarnation was used before.
     pub(crate) fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
         let in_service = self.stores.iter().enumerate();
         let in_service = in_service.filter(|(_, store)| store.offline().is_none());
         let counts = in_service.map(|(index, store)| (index, store.log_count()));
-        // If none is, the log is out of service like all others.
+        // If no directory is online, the new log is offline like all the others.
         let index = fewest(self.shard, self.stores.len(), counts).unwrap_or(0);
         let log = self.stores[index].create_log(id, config);
         if self.stores.len() > 1 && log.check_online().is_ok() {
@@ -167,9 +169,9 @@ impl Stores {
         log
     }
 
-    /// Deletes a log and its files; its deletion must be durable in the metadata before.
+    /// Deletes a log and its files. The deletion must already be durable in the metadata.
     ///
-    /// *Errors*: what is left is removed at the next start.
+    /// After an error, any remaining files are removed at the next start.
     pub(super) async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
         for store in &self.stores {
             store.remove_log(incarnation).await?;
@@ -177,7 +179,7 @@ impl Stores {
         Ok(())
     }
 
-    /// Writes everything out and closes; the outcomes are in the order of the directories.
+    /// Flushes and closes the stores. The results are in directory order.
     pub(crate) async fn close(&self) -> Vec<Result<(), Error>> {
         let mut outcomes = Vec::with_capacity(self.stores.len());
         for store in &self.stores {
@@ -203,14 +205,13 @@ impl Stores {
         self.stores.iter().filter(failed).filter_map(tell).collect()
     }
 
-    /// Returns what each store counts.
     pub(crate) fn metrics(&self) -> Vec<StoreMetrics> {
         self.stores.iter().map(ShardStore::metrics).collect()
     }
 }
 
 impl Sorted {
-    /// Looks in which directory each log is; those that are in none and empty are shared out.
+    /// Finds the directory of each log. Empty logs that are in no directory are spread evenly.
     fn new(shard: ShardId, directories: &Directories, logs: Vec<(LogId, LogConfig)>) -> Self {
         let mut sorted = Self {
             by_directory: directories.list.iter().map(|_| Vec::new()).collect(),
@@ -253,7 +254,8 @@ impl Sorted {
     }
 }
 
-/// Finds the directory with the fewest logs; of several, each shard begins with another one.
+/// Finds the directory with the fewest logs. Each shard breaks ties starting from a different
+/// directory.
 fn fewest(
     shard: ShardId,
     directories: usize,
