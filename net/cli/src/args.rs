@@ -4,10 +4,10 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
-/// How to reach a cluster.
+/// The brokers to use for the initial connection.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Bootstrap {
-    /// A broker of the cluster; several, separated by commas, are tried in turn
+    /// The broker to connect to, or a comma-separated list to try in order
     #[arg(
         short = 'b',
         long = "bootstrap",
@@ -20,25 +20,25 @@ pub(crate) struct Bootstrap {
     pub(crate) addresses: Vec<String>,
 }
 
-/// How answers are printed.
+/// The format of a command's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// Text for people
+    /// Human-readable text
     Text,
-    /// JSON for programs
+    /// Machine-readable JSON
     Json,
 }
 
-/// A name and what it is set to, typed as `KEY=VALUE`.
+/// A `KEY=VALUE` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
-    /// What stands before the first `=`; not empty.
+    /// The text before the first `=`. Never empty.
     pub(crate) key: String,
-    /// What stands behind it; may be empty.
+    /// The text after the first `=`. May be empty.
     pub(crate) value: String,
 }
 
-/// A setting without a name or without `=`.
+/// The argument has no key or no `=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected KEY=VALUE")]
 pub(crate) struct InvalidSetting;
@@ -57,16 +57,15 @@ impl FromStr for Setting {
     }
 }
 
-/// A quota and what it is set to, typed as `QUOTA=NUMBER`.
+/// A `QUOTA=NUMBER` argument.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Rate {
-    /// Which quota; not empty.
+    /// The name of the quota. Never empty.
     pub(crate) key: String,
-    /// How much.
     pub(crate) value: f64,
 }
 
-/// A quota without a name or without a number.
+/// The argument has no quota name or no valid number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected QUOTA=NUMBER")]
 pub(crate) struct InvalidRate;
@@ -81,7 +80,7 @@ impl FromStr for Rate {
     }
 }
 
-/// How records are written and printed.
+/// The format of records for `produce` and `consume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RecordFormat {
     /// One value per line

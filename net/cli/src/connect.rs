@@ -1,4 +1,4 @@
-//! Reaching a cluster and its topics, and what to say when it fails.
+//! Connects to a cluster and to partition leaders, and turns failures into helpful messages.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,16 +14,16 @@ use types::{ErrorCode, NodeId};
 use crate::args::Bootstrap;
 use crate::failure::{Failure, complain};
 
-/// How long the first answer may take until something is said about it.
+/// A notice is printed if the first response takes longer than this.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// Connects to the first broker that answers.
+/// Connects to the first bootstrap broker that responds.
 pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
     let addresses: Vec<&str> = bootstrap.addresses.iter().map(String::as_str).collect();
     let (answered, waiting) = mpsc::channel::<()>();
     let asked = addresses.join(", ");
     let patience = thread::Builder::new().name("patience".to_owned());
-    // Without a thread nothing is said, and nothing else is lost.
+    // If the thread cannot be spawned, only the notice is lost.
     let _told = patience.spawn(move || {
         if waiting.recv_timeout(QUIET_MAX) == Err(RecvTimeoutError::Timeout) {
             complain(&format!(
@@ -50,12 +50,12 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
     })
 }
 
-/// Says in one line what is wrong with the cluster.
+/// Formats a client error as one line.
 pub(crate) fn trouble(error: &Error) -> String {
     let Error::Unreachable { address, source } = error else {
         return with_causes(error);
     };
-    // The kind reads better than the system's text, where it has one.
+    // For these errors, the kind is more readable than the operating system's message.
     let reason = match source.kind() {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => source.kind().to_string(),
         _ => source.to_string(),
@@ -63,7 +63,7 @@ pub(crate) fn trouble(error: &Error) -> String {
     format!("cannot connect to {address}: {reason}")
 }
 
-/// Says what starts a broker, if the address that does not answer is one of this machine.
+/// Returns a hint to start a broker if the unreachable address is a loopback address.
 fn way_out(error: &Error) -> &'static str {
     let Error::Unreachable { address, .. } = error else {
         return "";
@@ -75,7 +75,7 @@ fn way_out(error: &Error) -> &'static str {
     }
 }
 
-/// Makes sure that a topic is there, whether its partitions have leaders or not.
+/// Checks that a topic exists. Its partitions do not need to have leaders.
 pub(crate) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
     cluster.refresh(Some(&[name]), false)?;
     let metadata = cluster.metadata();
@@ -87,10 +87,10 @@ pub(crate) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failur
     Err(missing(name, Error::refused(name, refusal)))
 }
 
-/// Makes sure that a topic is there and that the leaders of its partitions can be reached.
+/// Checks that a topic exists and that its partition leaders are reachable.
 ///
-/// Without this a cluster that advertises an address which only it can reach looks like one that
-/// is slow.
+/// Without this check, a cluster that advertises an unreachable address would only appear to be
+/// slow.
 pub(crate) fn reach_topic(
     cluster: &mut Cluster,
     name: &str,
@@ -99,7 +99,7 @@ pub(crate) fn reach_topic(
     cluster.refresh(Some(&[name]), may_create)?;
     let places = places_of(cluster, name);
     if !places.is_empty() && leaders(cluster, name).is_empty() {
-        // Waiting for a leader is in vain then.
+        // There is no point in waiting for a leader if the replicas are faulty.
         check_faults(cluster, &places)?;
     }
     reach(cluster, name, |cluster| {
@@ -107,14 +107,15 @@ pub(crate) fn reach_topic(
     })
 }
 
-/// Makes sure that the leaders which a topic has now can be reached; there may be none.
+/// Checks that the topic's current leaders, if any, are reachable.
 pub(crate) fn reach_leaders(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
     reach(cluster, name, |cluster| {
         cluster.refresh(Some(&[name]), false)
     })
 }
 
-/// Connects to the leaders of a topic as `look` finds them, which it does again when a node is lost.
+/// Connects to the leaders of a topic. `refresh` updates the metadata, and is called again after a
+/// node turns out to be unreachable.
 fn reach(
     cluster: &mut Cluster,
     name: &str,
@@ -147,7 +148,7 @@ fn reach(
     }
 }
 
-/// What is wrong with a partition, in the words of the broker that keeps it.
+/// A partition fault, as reported by a broker that has a replica.
 #[derive(Debug, thiserror::Error)]
 #[error("{topic} partition {partition}: {reason}")]
 pub(crate) struct Faulty {
@@ -156,9 +157,7 @@ pub(crate) struct Faulty {
     reason: String,
 }
 
-/// Asks the brokers that keep partitions whether something is wrong with them.
-///
-/// *Errors*: the first of which they say so.
+/// Queries the brokers for faults of these partitions, and fails with the first one.
 pub(crate) fn check_faults(cluster: &mut Cluster, places: &[PartitionKey]) -> Result<(), Faulty> {
     let faults = Admin::new(cluster).partition_faults(places);
     match faults.into_iter().next() {
@@ -171,7 +170,8 @@ pub(crate) fn check_faults(cluster: &mut Cluster, places: &[PartitionKey]) -> Re
     }
 }
 
-/// Says which file it is and why, if a broker could not read a partition and tells.
+/// Replaces a storage or corruption error with the broker's fault report, if there is one, because
+/// the report names the file and the cause.
 pub(crate) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
     let is_unreadable = match failure.downcast_ref() {
         Some(Error::Refused { refusal, .. }) => matches!(
@@ -190,7 +190,7 @@ pub(crate) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) ->
     }
 }
 
-/// Says that a topic is not there.
+/// Adds a hint to the error if it means that the topic does not exist.
 pub(crate) fn missing(name: &str, error: Error) -> Failure {
     match &error {
         Error::Refused { refusal, .. }
@@ -202,7 +202,7 @@ pub(crate) fn missing(name: &str, error: Error) -> Failure {
     }
 }
 
-/// Returns the partitions of a topic, as far as the metadata is known.
+/// Returns the partitions of a topic according to the cached metadata.
 pub(crate) fn places_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey> {
     let known = cluster.metadata().topics.get(topic);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
@@ -211,7 +211,7 @@ pub(crate) fn places_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey> {
         .collect()
 }
 
-/// Tells which nodes lead partitions of a topic.
+/// Returns the nodes that lead at least one partition of the topic.
 fn leaders(cluster: &Cluster, topic: &str) -> BTreeSet<NodeId> {
     let metadata = cluster.metadata();
     let partitions = metadata.topics.get(topic).map(|topic| &topic.partitions);

@@ -1,6 +1,7 @@
-//! `riverrun debug bundle`: what somebody needs to find a fault from afar, in one file.
+//! `riverrun debug bundle`: collects diagnostic information into one archive.
 //!
-//! Nothing of it is secret by itself: keys are told, the files that they name are not read, and no records.
+//! The archive contains no secrets. It has config values, but no records and none of the files that
+//! the values refer to.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -22,14 +23,14 @@ use crate::output::Stdout;
 use crate::top::admin_addresses;
 use crate::{http, port_owner, web};
 
-/// `riverrun debug`
+/// Subcommands of `riverrun debug`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Debug {
-    /// Gather what helps to find a fault into one file: configuration, metrics, logs, limits, checks
+    /// Collect configuration, metrics, logs, limits and checks into one archive
     Bundle(Bundle),
 }
 
-/// `riverrun debug bundle`
+/// Arguments of `riverrun debug bundle`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Bundle {
     /// The file to write [default: riverrun-debug-TIME.tar.gz]
@@ -38,10 +39,9 @@ pub(crate) struct Bundle {
     /// The configuration file of the node on this machine
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The systemd unit whose log is included
+    /// The systemd unit whose log to include
     #[arg(long, value_name = "NAME", default_value = "riverrun")]
     pub(crate) unit: String,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
 }
@@ -57,7 +57,7 @@ nodes/                                                  the metrics of each node
 machine/                                                the machine on which the command ran
 ";
 
-/// Gathers everything that can be found out.
+/// Writes the archive. Anything that cannot be collected is listed in `missing.txt`.
 pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
     let path = command.out.clone();
     let path = path.unwrap_or_else(|| {
@@ -103,7 +103,8 @@ fn document(cluster: Cluster, question: &ConsoleQuery) -> Result<String, Failure
     Ok(serde_json::to_string_pretty(&document)?)
 }
 
-/// Returns the keys that a file sets. The file itself may hold passwords that riverrun has no use for.
+/// Returns the settings that riverrun uses from a file. The file is not copied, because its ignored
+/// keys may hold passwords.
 fn given(path: &Path) -> Result<String, Failure> {
     let config = load(Some(path), &[])?.config;
     let lines = config
@@ -112,14 +113,14 @@ fn given(path: &Path) -> Result<String, Failure> {
     Ok(lines.collect())
 }
 
-/// A file in the making.
+/// The archive being written.
 struct Archive {
     tar: tar::Builder<GzEncoder<File>>,
     missing: String,
 }
 
 impl Archive {
-    /// Makes a file that is not there yet.
+    /// Creates the archive. Fails if the file already exists.
     pub(crate) fn create(path: &Path) -> std::io::Result<Self> {
         let file = GzEncoder::new(File::create_new(path)?, Compression::default());
         Ok(Self {
@@ -128,7 +129,7 @@ impl Archive {
         })
     }
 
-    /// Ends the file; returns what is missing from it, a line each.
+    /// Completes the archive and returns the missing items, one per line.
     pub(crate) fn finish(mut self) -> std::io::Result<String> {
         let missing = std::mem::take(&mut self.missing);
         self.add("missing.txt", missing.as_bytes())?;
@@ -145,7 +146,7 @@ impl Archive {
             .append_data(&mut header, format!("riverrun-debug/{name}"), content)
     }
 
-    /// Adds what was found out, or notes why it was not.
+    /// Adds a collected item, or records why it is missing.
     pub(crate) fn add_found(
         &mut self,
         name: &str,
@@ -161,7 +162,7 @@ impl Archive {
     }
 }
 
-/// Files that the kernel makes: name here, path there. *Source*: proc(5).
+/// Files from proc(5), as pairs of the name in the archive and the path.
 const FILES: &[(&str, &str)] = &[
     ("kernel", "/proc/version"),
     ("processors", "/proc/cpuinfo"),
@@ -177,10 +178,10 @@ const FILES: &[(&str, &str)] = &[
     ("open-files", "/proc/sys/fs/file-nr"),
 ];
 
-/// How many lines of the service's log are taken.
+/// The number of lines to include from the service's log.
 const LOG_LINES: &str = "20000";
 
-/// Adds what can be found out.
+/// Adds information about the local machine and the node that runs on it.
 fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
     for (name, path) in FILES {
         let found = std::fs::read(path).map_err(|error| format!("{path}: {error}").into());
@@ -210,7 +211,7 @@ fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
     )
 }
 
-/// Finds the process of the node on this machine.
+/// Finds the PID of the local process that listens on the bootstrap port.
 fn running(command: &Bundle) -> Result<u32, Failure> {
     let address = command.bootstrap.addresses.first();
     let port = address.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
@@ -220,7 +221,8 @@ fn running(command: &Bundle) -> Result<u32, Failure> {
     Ok(owner.pid)
 }
 
-/// Runs a program and returns what it printed, whatever it thinks of its success.
+/// Runs a program and returns its standard output, regardless of the exit status. Fails if the
+/// output is empty.
 fn output(program: &str, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Result<Vec<u8>, Failure> {
     let output = Command::new(program).args(arguments).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
@@ -231,7 +233,7 @@ fn output(program: &str, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Result<Ve
     Ok(output.stdout)
 }
 
-/// The time between two looks at the metrics, from which rates can be computed.
+/// The time between the two metrics samples, from which rates can be computed.
 const BETWEEN: Duration = Duration::from_secs(5);
 
 /// Adds the metrics and the health of all nodes.
@@ -259,7 +261,7 @@ fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()
     ])?;
     let later = cluster.now().after(BETWEEN);
     while cluster.now() < later {
-        // Nothing is under way: this only waits.
+        // No request is in flight, so this only sleeps.
         let _nothing = cluster.receive(BETWEEN);
     }
     add(&[("/metrics", "metrics-later")])

@@ -1,4 +1,5 @@
-//! `riverrun doctor`: can this machine run a node, and how fast are its disk and its loopback?
+//! `riverrun doctor`: checks that this machine can run a node, and measures disk and loopback
+//! latency.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -10,10 +11,10 @@ use std::{fs, io};
 
 use broker::causes::with_causes;
 use broker::config::NodeConfig;
-use broker::controller::{clocks_differ, own_status};
+use broker::controller::{clock_skew, own_status};
 use broker::http::unknown_logs_notice;
 use broker::node::descriptors;
-use broker::rpc::{CallError, Calls, ClusterSettings, Dialer};
+use broker::rpc::{CallError, ClusterSettings, Dialer, RpcClient};
 use controller::Image;
 use peer::Identity;
 use runtime::{
@@ -27,10 +28,10 @@ use crate::config::load;
 use crate::failure::{Failure, OutputFailed};
 use crate::output::Stdout;
 
-/// `riverrun doctor`
+/// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {
-    /// The configuration of a node to check, with its data directories and the other nodes of its cluster
+    /// Check the data directories and the other voters listed in this configuration file
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     pub(crate) config: Option<PathBuf>,
     /// The data directories to check, separated by commas
@@ -46,15 +47,15 @@ pub(crate) struct Doctor {
     pub(crate) output: OutputFormat,
 }
 
-/// How often each thing is measured.
+/// The number of samples per measurement.
 const SAMPLES: usize = 500;
 
 #[derive(Debug)]
 struct Measured {
     name: &'static str,
-    /// In which data directory.
+    /// The data directory, for a disk measurement.
     directory: Option<PathBuf>,
-    /// Sorted.
+    /// The samples in ascending order.
     times: Vec<Duration>,
 }
 
@@ -68,7 +69,7 @@ impl Measured {
         }
     }
 
-    /// The values below which half of the samples lie, and 99 in 100, in microseconds.
+    /// Returns the 50th and 99th percentiles in microseconds.
     fn percentiles_us(&self) -> [u128; 2] {
         [50, 99].map(|percent| {
             let index = self.times.len().saturating_sub(1) * percent / 100;
@@ -81,13 +82,13 @@ impl Measured {
     }
 }
 
-/// The machine lacks something; the table said what.
+/// At least one check failed. The details have already been printed.
 #[derive(Debug, thiserror::Error)]
 #[error("this machine cannot run a node yet")]
 struct Unfit;
 
-/// Checks and measures what can be, prints it all, and leaves the data directories as they were;
-/// fails if a check failed.
+/// Runs the checks and measurements and prints the results, leaving the data directories unchanged.
+/// Fails if any check fails.
 pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     let config = if let Some(path) = &command.config {
         load(Some(path), &[])?.config
@@ -140,7 +141,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     if fit { Ok(()) } else { Err(Unfit.into()) }
 }
 
-/// Checks the limit for a node on all cores that there are.
+/// Checks the open file limit for a node that uses all available cores.
 fn open_files(config: &NodeConfig) -> Result<Check, Failure> {
     let shards = runtime::allowed_cpus()?.len();
     Ok(descriptors::check(config, shards))
@@ -152,7 +153,7 @@ fn unmade(path: &Path, error: &io::Error) -> Check {
     failed("data directory", what, fix)
 }
 
-/// Looks for files that a node started by this user could not use: most often it was started as root once.
+/// Looks for files that this user cannot access, usually because the node was once run as root.
 fn owners(path: &Path) -> Check {
     const NAME: &str = "file ownership";
     let denied = match runtime::denied_below(path) {
@@ -226,7 +227,7 @@ async fn measure_here(directories: &[PathBuf]) -> io::Result<Vec<Measured>> {
     Ok(measured)
 }
 
-/// One block written and synced at a time, over blocks that were written before.
+/// Measures synced writes of one block each, overwriting blocks that are already allocated.
 async fn syncs(path: &Path) -> io::Result<Vec<Duration>> {
     const BLOCKS: u64 = 256;
     let block = ByteCount(BLOCK_SIZE).as_usize();
@@ -246,7 +247,7 @@ async fn syncs(path: &Path) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// One small frame to ourselves and back at a time.
+/// Measures round trips of a small message over the loopback interface.
 async fn round_trips() -> io::Result<Vec<Duration>> {
     let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
     let address = listener.local_addr();
@@ -329,10 +330,10 @@ fn document(checks: &[Check], measured: &[Measured]) -> serde_json::Value {
     serde_json::json!({ "checks": checks, "measured": measured })
 }
 
-/// How long a node may take to answer.
+/// The timeout for a status request to another node.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Asks every voter that the configuration lists, but for this node.
+/// Checks that every other configured voter is reachable and that its clock agrees with ours.
 fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
     let Some(settings) = ClusterSettings::read(config)? else {
         return Ok(Vec::new());
@@ -358,10 +359,10 @@ async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
         shards: 1,
     };
     let image = Rc::new(RefCell::new(Image::empty()));
-    let calls = Calls::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));
+    let calls = RpcClient::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));
     let others = settings.voters.iter().filter(|voter| voter.node != own);
     let asked = others.map(async |voter| {
-        let answer = calls.ask(voter.node, &own_status(), PATIENCE).await;
+        let answer = calls.call(voter.node, &own_status(), PATIENCE).await;
         let place = format!("node {} at {}", voter.node, voter.address);
         Check {
             name: "other nodes",
@@ -373,7 +374,7 @@ async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
 
 fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
     match answer {
-        Ok(NodeStatus { clock, release }) => match clocks_differ(clock) {
+        Ok(NodeStatus { clock, release }) => match clock_skew(clock) {
             None => Outcome::Ok {
                 detail: format!("{place} runs release {release}, and its clock is right"),
             },
@@ -397,17 +398,15 @@ fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
     }
 }
 
-/// A directory that is there as long as this is.
+/// Creates a directory if necessary, and removes what it created when dropped.
 #[derive(Debug)]
 struct ScratchDirectory {
-    /// What was made, the outermost first.
+    /// The directories that were created, outermost first.
     made: Vec<PathBuf>,
 }
 
 impl ScratchDirectory {
-    /// Makes the directory, and those above it, unless they are there.
-    ///
-    /// *Errors*: what cannot be made; what was made until then is removed.
+    /// Creates the directory and any missing parents. On failure, removes those it has created.
     pub(crate) fn begin(path: &Path) -> io::Result<Self> {
         let named = path.ancestors().filter(|it| !it.as_os_str().is_empty());
         let missing: Vec<&Path> = named.take_while(|it| !it.exists()).collect();
@@ -426,7 +425,8 @@ impl ScratchDirectory {
 impl Drop for ScratchDirectory {
     fn drop(&mut self) {
         for path in self.made.iter().rev() {
-            // A directory that somebody else uses since stays.
+            // This fails if the directory has been used in the meantime, in which case it must
+            // stay.
             let _in_use = fs::remove_dir(path);
         }
     }

@@ -1,4 +1,4 @@
-//! Durations on the command line, read as those of the configuration are.
+//! Parses and formats durations. The syntax is the same as in the configuration.
 
 use std::time::Duration;
 
@@ -8,19 +8,15 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// A duration that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a duration such as 90s, 15m, 1h30m, 2d, or PT1H30M")]
 pub(crate) struct NoDuration;
 
-/// Reads what was typed.
-///
-/// *Errors*: [`NoDuration`].
 pub(crate) fn parse(text: &str) -> Result<Duration, NoDuration> {
     config::duration(text).ok_or(NoDuration)
 }
 
-/// Writes a duration, rounded down to its two largest units: `3d 4h`, `12m 5s`, `0s`.
+/// Formats a duration, rounded down to its two largest units: `3d 4h`, `12m 5s`, `0s`.
 pub(crate) fn written(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (days, hours) = (seconds / DAY, seconds % DAY / HOUR);

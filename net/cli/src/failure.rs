@@ -1,4 +1,4 @@
-//! What is said when a command fails.
+//! The error type of commands, and messages on standard error.
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -7,31 +7,29 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::table::plain;
 
-/// How long who reads standard error may let a command wait.
+/// The longest that one write to standard error may block.
 const UNREAD_TIME_MAX: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 500_000_000,
 };
 
-/// What a pipe takes without waiting if it takes anything.
-///
-/// *Source*: pipe(7), `PIPE_BUF`.
+/// The largest write that cannot block on a writable pipe (`PIPE_BUF` in pipe(7)).
 const PIECE_SIZE: usize = 4096;
 
-/// Why a command failed; [`broker::causes::with_causes`] makes it readable.
+/// The error of a command. Format it with [`broker::causes::with_causes`].
 pub(crate) type Failure = Box<dyn Error>;
 
-/// Standard output does not take what is written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to standard output")]
 pub(crate) struct OutputFailed(#[from] io::Error);
 
-/// Says something on standard error. If nobody reads that either, there is nobody to tell.
+/// Prints a message to standard error. Write errors are ignored, because they cannot be reported
+/// anywhere.
 pub(crate) fn complain(text: &str) {
     let _unread = write_in_time(complaint(text).as_bytes());
 }
 
-/// Writes down what is said on standard error, with its newline.
+/// Formats a message for standard error, with the program name and a trailing newline.
 pub(crate) fn complaint(text: &str) -> String {
     let lines: Vec<_> = text.lines().map(plain).collect();
     format!("riverrun: {}\n", lines.join("\n"))
@@ -49,8 +47,8 @@ fn write_in_time(text: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the command ended because nobody reads its output any more, as in
-/// `riverrun consume t | head`: the reader has what it wanted.
+/// Returns whether the error is a broken pipe on standard output, as in
+/// `riverrun consume t | head`. That counts as success.
 pub(crate) fn is_output_unwanted(error: &(dyn Error + 'static)) -> bool {
     error
         .downcast_ref::<OutputFailed>()

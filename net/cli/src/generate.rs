@@ -1,4 +1,4 @@
-//! `riverrun generate`: completions and manual pages, from the definitions that the command line is parsed by.
+//! `riverrun generate`: generates shell completions and man pages from the clap definitions.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,6 @@ use clap_mangen::Man;
 use crate::failure::Failure;
 use crate::output::Stdout;
 
-/// Generates one of them.
 pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
     match command {
         Generate::Completions { shell } => {
@@ -29,7 +28,7 @@ pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the command line without hidden subcommands, which completions would offer.
+/// Returns the command without its hidden subcommands, which completions would otherwise offer.
 fn shown(all: &Command) -> Command {
     let shown = all.get_subcommands().filter(|it| !it.is_hide_set());
     Command::new("riverrun")
@@ -37,9 +36,9 @@ fn shown(all: &Command) -> Command {
         .subcommands(shown.cloned())
 }
 
-/// Writes the page of a command and those of its subcommands.
+/// Writes the man pages of a command and its subcommands.
 fn write_pages(command: &Command, folder: &Path) -> std::io::Result<()> {
-    // Without a date, or with an empty one, the other fields of the footer change places.
+    // A missing or empty date would shift the other fields of the footer.
     let page = Man::new(command.clone())
         .date(" ")
         .source(concat!("riverrun ", env!("CARGO_PKG_VERSION")))
@@ -51,18 +50,18 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// `riverrun generate`
+/// Subcommands of `riverrun generate`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Generate {
-    /// Print the completions for a shell
+    /// Print a shell completion script
     Completions {
         /// The shell
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Write a manual page for each subcommand
+    /// Write a man page for each subcommand
     Man {
-        /// The folder to write them to
+        /// The output directory
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },

@@ -1,4 +1,4 @@
-//! One page of an admin port.
+//! A minimal HTTP client for the admin port.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::failure::Failure;
 
-/// How long a node may take for a part of its answer.
+/// The timeout for connecting and for each read.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The largest page that is read: a cluster's partitions and groups make a few dozen MiB.
+/// The maximum response size. The metrics of a large cluster take a few dozen MiB.
 const SIZE_MAX: u64 = 512 << 20;
 
-/// Reads a page; its status need not be that of success.
+/// Returns the response body, regardless of the HTTP status.
 pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let mut read = || -> std::io::Result<()> {
@@ -33,7 +33,7 @@ pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
     }
 }
 
-/// Connects to the first address of a name that accepts.
+/// Tries each address that the name resolves to.
 fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut failure = std::io::ErrorKind::AddrNotAvailable.into();
     for resolved in address.to_socket_addrs()? {

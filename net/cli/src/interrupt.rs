@@ -1,4 +1,5 @@
-//! Ctrl-C at a client command: the first asks it to end, the second ends it, and so does time.
+//! Ctrl-C handling for client commands. The first signal requests a graceful stop. A second signal
+//! or a timeout exits the process.
 
 use std::io::{self, Read as _};
 use std::os::unix::net::UnixStream;
@@ -12,24 +13,24 @@ use signal_hook::{flag, low_level};
 
 use crate::failure::complain;
 
-/// What is added to a signal's number for the exit code of a process that it ended.
+/// A process that is ended by a signal exits with this value plus the signal number.
 const EXIT_CODE_BASE: u8 = 128;
 
-/// How long a command may take to end by itself: whatever it waits for, a broker that hangs or a reader
-/// that does not read, it is gone within two seconds.
+/// The time allowed for a graceful stop. The process exits within two seconds even if a broker
+/// hangs or the output is blocked.
 const ENDING_TIME_MAX: Duration = Duration::from_millis(1800);
 
-/// Says how far a command has come.
+/// Produces the progress message that is printed on a forced exit.
 type LastWords = Box<dyn Fn() -> String + Send + Sync>;
 
-/// The user wants no more.
+/// A signal requested a stop. Commands convert this to [`Interrupted`].
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
 pub(crate) struct Stopped;
 
-/// Whether somebody asked the process to end.
+/// Tracks whether SIGINT or SIGTERM has been received.
 pub(crate) struct Interrupt {
-    /// The latest signal; 0 before the first.
+    /// The number of the latest signal, or 0 if there was none.
     signal: Arc<AtomicUsize>,
     last_words: Arc<OnceLock<LastWords>>,
 }
@@ -40,7 +41,7 @@ impl fmt::Debug for Interrupt {
     }
 }
 
-/// A signal ended a command before it was done.
+/// A signal stopped a command before it finished.
 #[derive(Debug, thiserror::Error)]
 #[error("{told}")]
 pub(crate) struct Interrupted {
@@ -49,15 +50,15 @@ pub(crate) struct Interrupted {
 }
 
 impl Interrupted {
-    /// Returns the exit code that a shell gives to a process ended by the signal.
+    /// Returns the exit code that a shell reports for a process ended by the signal.
     pub(crate) fn exit_code(&self) -> u8 {
         EXIT_CODE_BASE.saturating_add(self.signal)
     }
 }
 
 impl Interrupt {
-    /// Listens for SIGINT and SIGTERM from here on; a second one ends the process at once, with
-    /// the exit code that a shell gives to a process ended by that signal.
+    /// Installs handlers for SIGINT and SIGTERM. A second signal exits the process immediately,
+    /// with the shell's exit code for that signal.
     pub(crate) fn listen() -> io::Result<Self> {
         let asked = Arc::new(AtomicBool::new(false));
         let interrupt = Self {
@@ -66,7 +67,7 @@ impl Interrupt {
         };
         let (heard, told) = UnixStream::pair()?;
         for signal in [SIGINT, SIGTERM] {
-            // In this order: the first signal finds the flag down, then raises it.
+            // The order matters: the first signal must test the flag before setting it.
             let exit_code = i32::from(EXIT_CODE_BASE) + signal;
             flag::register_conditional_shutdown(signal, exit_code, Arc::clone(&asked))?;
             flag::register(signal, Arc::clone(&asked))?;
@@ -83,26 +84,24 @@ impl Interrupt {
         Ok(interrupt)
     }
 
-    /// Returns whether a signal came.
+    /// Returns whether a signal has been received.
     pub(crate) fn is_asked(&self) -> bool {
         self.signal.load(Ordering::Relaxed) != 0
     }
 
-    /// Sets what is said of a command that does not end by itself.
-    ///
-    /// *Panics*: if it was set before.
+    /// Sets the message to print if the command does not stop in time. Panics if called twice.
     pub(crate) fn set_last_words(&self, words: impl Fn() -> String + Send + Sync + 'static) {
         let set = self.last_words.set(Box::new(words));
         assert!(set.is_ok(), "a command has its last words once");
     }
 
-    /// Says what was left undone when a signal came.
+    /// Builds the error for an interrupted command. `message` describes the unfinished work.
     pub(crate) fn ended(&self, told: String) -> Interrupted {
         let signal = u8::try_from(self.signal.load(Ordering::Relaxed)).unwrap_or(0);
         Interrupted { told, signal }
     }
 
-    /// Waits for the first signal, and ends the process when the time after it is over.
+    /// Waits for the first signal, then exits the process after [`GRACE_PERIOD`].
     fn end_in_time(&self, mut heard: UnixStream) {
         let mut signal = [0];
         let first = heard.read_exact(&mut signal);
@@ -110,7 +109,7 @@ impl Interrupt {
         if limited.is_err() {
             return;
         }
-        // Nothing comes: a second signal has ended the process.
+        // This read only waits for the timeout, because a second signal exits the process.
         let _passed = heard.read_exact(&mut signal);
         let words = self.last_words.get();
         let told = words.map_or_else(|| "interrupted".to_owned(), |words| words());

@@ -1,13 +1,14 @@
-//! Records as JSON, one object a line: what `consume` prints and `produce` takes.
+//! The JSON record format that `consume` prints and `produce` reads, with one object per line.
 //!
 //! ```text
 //! {"topic":"t","partition":0,"offset":7,"timestamp":1767225600000,
 //!  "key":"k","value":"v","headers":[{"key":"h","value":"x"}]}
 //! ```
 //!
-//! Bytes that are not UTF-8 stand in base64 under another name: `key_base64`, `value_base64`, also
-//! within a header. Null is `null`. Taken in, everything may be missing, and where a record lay
-//! (`topic`, `partition`, `offset`) is ignored. A time is a number of milliseconds, or text.
+//! Bytes that are not UTF-8 are written as `key_base64` or `value_base64`, in headers too. A null
+//! key or value is `null`. On input, every field is optional, and `topic`, `partition` and `offset`
+//! do not affect where the record is written. A timestamp is a number of milliseconds or an RFC
+//! 3339 string.
 
 use std::ops::Range;
 
@@ -20,14 +21,14 @@ use types::TimestampMs;
 
 use crate::rfc3339;
 
-/// Times typed as numbers: from 1973 to 5138. Seconds, microseconds and nanoseconds of our days lie
-/// outside, taken for milliseconds.
+/// The accepted numeric timestamps, covering the years 1973 to 5138. A current time in seconds,
+/// microseconds or nanoseconds falls outside this range.
 const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
-/// What some editors put in front of a text, and concatenated files have within.
+/// Some editors start a file with this, so it can also appear within concatenated files.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The names of a value as text and in base64.
+/// The field names for text and for base64.
 const KEY: [&str; 2] = ["key", "key_base64"];
 const VALUE: [&str; 2] = ["value", "value_base64"];
 
@@ -82,47 +83,44 @@ fn entry<S: Serializer>(
     }
 }
 
-/// A record as it is taken in.
+/// A record parsed from a line of JSON.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Typed {
-    /// The key; `None` is null.
+    /// `None` is a null key.
     pub(crate) key: Option<Vec<u8>>,
-    /// The value; `None` is null.
+    /// `None` is a null value.
     pub(crate) value: Option<Vec<u8>>,
-    /// The headers, in order: key, and value or null.
+    /// The key and nullable value of each header, in order.
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Its time in milliseconds since 1970; now without.
+    /// Milliseconds since the Unix epoch. `None` means the current time.
     pub(crate) timestamp: Option<i64>,
 }
 
-/// A line that is not a record.
+/// The reason why a line is not a valid record.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotARecord {
-    /// It is not JSON, or not of the right form.
+    /// The line is not JSON, or does not match the schema.
     #[error("{}", without_line(.0))]
     Json(serde_json::Error),
-    /// JSON goes on in the next line, or a list begins.
+    /// The object continues on the next line, or the line starts an array.
     #[error("expected one JSON object per line; jq -c converts other JSON ('.[]' for an array)")]
     NotALine,
-    /// Bytes are given twice.
+    /// Both the text field and the base64 field are present.
     #[error("{0} and {0}_base64 cannot be used together")]
     Twice(&'static str),
-    /// Base64 is expected and something else there.
     #[error("{0} is not base64")]
     NotBase64(&'static str),
-    /// A header has a null key.
     #[error("a header has no key")]
     HeaderWithoutKey,
-    /// A number that is no time of our days in milliseconds.
+    /// A numeric timestamp is outside [`TIMESTAMP_RANGE_MS`].
     #[error(
         "timestamp {0} is not a time in milliseconds since 1970{hint}; or use text: \
          \"2026-01-31T12:00:00Z\"", hint = in_milliseconds(*.0)
     )]
     ImplausibleTime(i64),
-    /// Text that is no time.
     #[error("timestamp {0:?} is not a time such as \"2026-01-31T12:00:00Z\"")]
     NotATime(String),
-    /// Every character takes two bytes.
+    /// The line starts with a UTF-16 byte order mark.
     #[error("this is UTF-16: save it as UTF-8, or convert it: iconv -f UTF-16 -t UTF-8")]
     Utf16,
 }
@@ -137,7 +135,8 @@ impl From<serde_json::Error> for NotARecord {
     }
 }
 
-/// To the parser each line is the first.
+/// Formats the error without its line number, which is always 1 because lines are parsed
+/// separately.
 fn without_line(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let told = text
@@ -146,7 +145,7 @@ fn without_line(error: &serde_json::Error) -> String {
     format!("{told}, at column {}", error.column())
 }
 
-/// Says what a time of our days that was typed in another unit is in milliseconds.
+/// Returns a hint with the value in milliseconds, if the timestamp appears to be in another unit.
 fn in_milliseconds(typed: i64) -> String {
     let in_seconds = typed.checked_mul(1_000);
     let units = [
@@ -161,7 +160,7 @@ fn in_milliseconds(typed: i64) -> String {
     meant.unwrap_or_default()
 }
 
-/// A time as it is typed.
+/// The `timestamp` field of an input record.
 #[derive(Deserialize)]
 #[serde(
     untagged,
@@ -173,7 +172,8 @@ enum Time {
 }
 
 impl Time {
-    /// `is_printed`: a record that says where it lay was printed, and its time is what it is.
+    /// Converts to milliseconds. `is_printed` means that the record has an offset and thus came
+    /// from `consume`, so any timestamp is accepted.
     fn read(self, is_printed: bool) -> Result<i64, NotARecord> {
         match self {
             Self::Milliseconds(time)
@@ -216,9 +216,7 @@ struct HeaderObject {
     value_base64: Option<String>,
 }
 
-/// Reads one line; `None` if it is blank.
-///
-/// *Errors*: [`NotARecord`].
+/// Parses one line. Returns `None` if it is blank.
 pub(crate) fn parse(line: &[u8]) -> Result<Option<Typed>, NotARecord> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
         return Err(NotARecord::Utf16);

@@ -1,7 +1,7 @@
-//! The command line of `riverrun`. Each subcommand has one module, with its arguments.
+//! The `riverrun` command line. Each subcommand has a module that also defines its arguments.
 //!
-//! Exit codes: 0 for success, 1 for a failure, 2 for invalid arguments. A command exits with 0 if the reader of its
-//! standard output goes away.
+//! The exit code is 0 for success, 1 for a failure and 2 for invalid arguments. A command also
+//! exits with 0 if the reader of its standard output closes the pipe.
 
 mod args;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Moves partitions to other brokers, and watches them move.
+//! Starts, cancels and waits for partition reassignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,10 +16,11 @@ use crate::output::Answer;
 use crate::placement::Replicas;
 use crate::progress::{Progress, Unit};
 
-/// How often the replicas are read while reassignments start and complete.
+/// The maximum number of attempts to read a consistent assignment while reassignments start and
+/// complete.
 const READS_MAX: usize = 10;
 
-/// Returns the brokers that are up, each with its rack.
+/// Returns the unfenced brokers and their racks.
 pub(crate) fn brokers_up(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
@@ -28,13 +29,12 @@ pub(crate) fn brokers_up(
     Ok(up.map(|broker| (broker.node, broker.rack)).collect())
 }
 
-/// Returns whether a broker is kept free of new replicas.
+/// Returns whether a broker is drained, which excludes it from new assignments.
 pub(crate) fn is_drained(cluster: &mut Cluster, node: NodeId) -> Result<bool, client::Error> {
     let value = Admin::new(cluster).broker_config(node, DRAINED)?;
     Ok(value.is_some_and(|value| value == "true"))
 }
 
-/// Leaves those out that are kept free of new replicas.
 pub(crate) fn without_drained(
     cluster: &mut Cluster,
     mut brokers: BTreeMap<NodeId, Option<String>>,
@@ -48,8 +48,8 @@ pub(crate) fn without_drained(
     Ok(brokers)
 }
 
-/// Returns the replicas of all partitions of these topics; without names of all topics. Of a partition that is
-/// being reassigned, these are the target replicas.
+/// Returns the replicas of every partition of the named topics, or of all topics for `None`. For a
+/// partition that is being reassigned, these are the target replicas.
 pub(crate) fn replicas_of(
     cluster: &mut Cluster,
     names: Option<&[&str]>,
@@ -67,10 +67,11 @@ pub(crate) fn replicas_of(
     Err("nothing was moved: the replicas of partitions keep changing; try again".into())
 }
 
-/// Adds the targets that are certain, and returns whether all partitions have one.
+/// Adds the targets that are certain, and returns whether every partition has one.
 ///
-/// Metadata lists the old and the new replicas of a moving partition together. So its list is only a target if
-/// it is the same before and after a moment in which the partition did not move.
+/// During a reassignment, Metadata lists both the old and the new replicas. Its list is therefore a
+/// target only if it was the same before and after a moment at which no reassignment was in
+/// progress.
 fn note_targets(
     targets: &mut Replicas,
     earlier: &Replicas,
@@ -83,12 +84,12 @@ fn note_targets(
     targets.extend(unchanged.map(|(place, nodes)| (place.clone(), nodes.clone())));
     targets.extend(moves.iter().map(|it| (it.partition.clone(), it.target())));
     targets.retain(|place, _| later.contains_key(place));
-    // A partition that has only just been created is left out.
+    // Ignore partitions that were created between the two reads.
     let mut known = later.keys().filter(|place| earlier.contains_key(*place));
     known.all(|place| targets.contains_key(place))
 }
 
-/// Returns the brokers that have a replica of each partition now.
+/// Returns the replicas of each partition as Metadata lists them.
 pub(crate) fn current_replicas(
     cluster: &mut Cluster,
     names: Option<&[&str]>,
@@ -107,8 +108,8 @@ pub(crate) fn current_replicas(
     Ok(replicas)
 }
 
-/// Starts the moves that make `before` into `after`. If `is_awaited`, waits for them, and for earlier moves
-/// that `is_related` selects.
+/// Starts the reassignments that turn `before` into `after`. If `should_wait` is set, waits for
+/// them and for earlier reassignments that match `is_related`.
 pub(crate) fn carry_out(
     cluster: &mut Cluster,
     before: &Replicas,
@@ -169,7 +170,7 @@ pub(crate) fn carry_out(
     Ok(Answer { text, json })
 }
 
-/// Gives up all moves of these partitions.
+/// Cancels the ongoing reassignments of these partitions.
 pub(crate) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
     let moves = Admin::new(cluster).reassignments()?;
     let moving = moves.into_iter().map(|it| it.partition);
@@ -195,7 +196,7 @@ pub(crate) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer,
 
 fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
     let results = Admin::new(cluster).reassign(targets)?;
-    // A topic that was deleted meanwhile needs no move.
+    // Ignore topics that were deleted in the meantime.
     let mut refused = results
         .iter()
         .filter_map(|(place, result)| Some((place, result.as_ref().err()?)))
@@ -210,7 +211,7 @@ fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
     Err(format!("{topic} partition {partition}: {refusal}{more}").into())
 }
 
-/// Waits until none of `count` selected moves is in progress any more.
+/// Waits until the `count` reassignments that match `is_selected` have finished.
 fn wait_for(
     cluster: &mut Cluster,
     count: usize,
@@ -241,7 +242,7 @@ fn wait_for(
     }
 }
 
-/// Makes the first replica of each partition its leader, where it is in sync; returns how many were not.
+/// Runs preferred leader elections where needed, and returns the number of leaders that changed.
 fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> {
     let names: BTreeSet<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
     cluster.refresh(Some(&Vec::from_iter(names)), false)?;
@@ -254,7 +255,8 @@ fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> 
     let mut elected = 0;
     for places in places.chunks(REQUEST_PARTITIONS_MAX) {
         let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(places))?;
-        // One that is not in sync does not lead yet: that is no failure of a move.
+        // The election fails if the preferred replica is not in the ISR yet. The reassignment has
+        // still succeeded.
         elected += results.values().filter(|result| result.is_ok()).count();
     }
     Ok(elected)

@@ -1,4 +1,4 @@
-//! Where logs begin and end, and which of their offsets a time has, as their leaders tell.
+//! Queries partition leaders for log start offsets, high watermarks and offsets by timestamp.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use types::{ErrorCode, Offset, OffsetRange};
 use crate::connect::missing;
 use crate::failure::Failure;
 
-/// How long leaders that move are looked for.
+/// The time limit for retries while leadership changes.
 const LEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// How long a report waits for a new leader to learn its high watermark. With too few replicas in sync, it never does.
+/// The time that a report waits for a new leader to learn its high watermark. With too few in-sync
+/// replicas, the leader never does.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The pause before they are asked again.
 const LEADERS_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why the offsets of a partition are not known.
+/// The offsets of a partition could not be listed.
 #[derive(Debug, thiserror::Error)]
 #[error("{topic} partition {partition}")]
 struct Unknown {
@@ -30,11 +30,8 @@ struct Unknown {
     refusal: BrokerError,
 }
 
-/// Tells where the logs of some partitions of one topic begin and end.
-///
-/// *Units*: offsets; the end is the high watermark.
-///
-/// *Errors*: that of a partition whose leader does not tell.
+/// Returns the log start offset and high watermark of partitions of one topic. Fails if any leader
+/// returns an error.
 pub(crate) fn log_ends(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -42,7 +39,7 @@ pub(crate) fn log_ends(
     by_partition(all_log_ends(cluster, places)?)
 }
 
-/// As [`log_ends`], but leaves out partitions whose leader does not know its high watermark.
+/// Like [`log_ends`], but omits partitions whose leader does not know its high watermark.
 pub(crate) fn known_log_ends(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -62,9 +59,7 @@ fn by_partition(
     ends.into_iter().map(range).collect()
 }
 
-/// Tells where logs begin and end.
-///
-/// *Units*: as [`log_ends`].
+/// Returns the log start offset and high watermark of each partition, or its error.
 pub(crate) fn all_log_ends(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -72,7 +67,8 @@ pub(crate) fn all_log_ends(
     ranges(cluster, places, LEADERS_WAIT_MAX)
 }
 
-/// As [`all_log_ends`], for what only shows them: it is needed most while a partition is in trouble.
+/// Like [`all_log_ends`], but with a short wait for unknown high watermarks, because reports are
+/// needed most when a partition is unhealthy.
 pub(crate) fn reported_log_ends(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -85,7 +81,7 @@ fn ranges(
     places: &[PartitionKey],
     patience: Duration,
 ) -> Result<PartitionResults<OffsetRange>, Failure> {
-    // The ends first: what is deleted meanwhile moves the beginning, not the end.
+    // Query the ends first, because retention can move the start in the meantime but not the end.
     let ends = ask(cluster, places, OffsetQuery::End, patience)?;
     let told = ends.iter().filter(|(_, end)| end.is_ok());
     let told: Vec<PartitionKey> = told.map(|(place, _)| place.clone()).collect();
@@ -103,7 +99,7 @@ fn ranges(
     Ok(ranges.collect())
 }
 
-/// Asks the leaders, until all have answered, for an offset of each of their partitions.
+/// Sends ListOffsets to the leaders, retrying retriable errors for up to [`LEADERS_WAIT_MAX`].
 pub(crate) fn offsets(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -112,7 +108,7 @@ pub(crate) fn offsets(
     ask(cluster, places, query, LEADERS_WAIT_MAX)
 }
 
-/// `patience` is for leaders that do not know their high watermark.
+/// `watermark_timeout` limits the wait for leaders that do not know their high watermark.
 fn ask(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -133,13 +129,13 @@ fn ask(
         if refusals.all(stays) || waited >= LEADERS_WAIT_MAX {
             return Ok(found);
         }
-        // Nothing is under way: this only waits.
+        // No request is in flight, so this only sleeps.
         let _nothing = cluster.receive(LEADERS_PAUSE);
     }
 }
 
-/// Adds what is wrong with partitions to their refusals, where a broker says it: no leader is to be waited
-/// for then.
+/// Attaches the faults that brokers report to retriable errors. An error with a fault is not
+/// retried.
 fn tell_faults(cluster: &mut Cluster, found: &mut PartitionResults<Option<Offset>>) {
     let refused = found.iter().filter(|(_, result)| {
         let refusal = result.as_ref().err();
@@ -160,12 +156,12 @@ fn is_not_known_yet(refusal: &BrokerError) -> bool {
     refusal.known() == Some(ErrorCode::OffsetNotAvailable)
 }
 
-/// Returns whether a topic will not come back by itself.
+/// Returns whether retrying is pointless.
 pub(crate) fn is_final(refusal: &BrokerError) -> bool {
     refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) || !refusal.is_retriable()
 }
 
-/// Says why the offsets of a partition are not known.
+/// Builds the error for a partition whose offsets could not be listed.
 pub(crate) fn unknown((topic, partition): PartitionKey, refusal: BrokerError) -> Failure {
     if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) {
         let subject = topic.clone();

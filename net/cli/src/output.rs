@@ -1,4 +1,4 @@
-//! Buffered standard output, and results in text or JSON form. The writer must flush.
+//! Buffered standard output, and command results as text or JSON.
 
 use std::fmt;
 use std::fs::File;
@@ -14,14 +14,12 @@ use crate::failure::OutputFailed;
 /// Large enough that a stream of short records costs few system calls.
 const BUFFER_SIZE: usize = 256 * 1024;
 
-/// Standard output with a buffer of its own, whole blocks at a time.
-///
-/// *Errors* of its methods: [`OutputFailed`].
+/// Block-buffered standard output. The caller must flush it.
 #[derive(Debug)]
 pub(crate) struct Stdout(BufWriter<File>);
 
 impl Stdout {
-    /// Opens it, past the buffer of the standard library, which looks for the end of each line.
+    /// Duplicates the descriptor to bypass the standard library's line buffering.
     pub(crate) fn open() -> Result<Self, OutputFailed> {
         let descriptor = io::stdout().as_fd().try_clone_to_owned()?;
         Ok(Self(BufWriter::with_capacity(
@@ -39,27 +37,25 @@ impl Stdout {
         Ok(writeln!(self.0, "{text}")?)
     }
 
-    /// Writes a value as JSON.
     pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputFailed> {
         Ok(serde_json::to_writer(&mut self.0, value).map_err(io::Error::from)?)
     }
 
-    /// Makes sure that somebody may still read: only who writes to a pipe learns otherwise.
-    ///
-    /// *Errors*: as a write to a pipe without a reader.
+    /// Fails with a broken pipe if the reader is gone. Otherwise this would be noticed only at the
+    /// next write.
     pub(crate) fn check_reader(&self) -> Result<(), OutputFailed> {
         Ok(check_reader(self.0.get_ref().as_fd())?)
     }
 
-    /// Hands over everything that was written.
     pub(crate) fn flush(&mut self) -> Result<(), OutputFailed> {
         Ok(self.0.flush()?)
     }
 }
 
-/// Asks without waiting whether the other end of a pipe or of a terminal is gone; files have none.
+/// Checks without blocking whether the other end of a pipe or terminal is closed. Always succeeds
+/// for a file.
 fn check_reader(descriptor: BorrowedFd<'_>) -> io::Result<()> {
-    // What is looked for is told unasked.
+    // `POLLERR` and `POLLHUP` are reported even if no events are requested.
     let mut looked_at = [PollFd::from_borrowed_fd(descriptor, PollFlags::empty())];
     poll(&mut looked_at, Some(&Timespec::default()))?;
     let gone = PollFlags::ERR | PollFlags::HUP;
@@ -69,17 +65,15 @@ fn check_reader(descriptor: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
-/// What is printed, in both forms.
+/// The result of a command in both output formats.
 #[derive(Debug)]
 pub(crate) struct Answer {
-    /// Whole lines.
+    /// Complete lines, including the final newline.
     pub(crate) text: String,
-    /// One document.
     pub(crate) json: Value,
 }
 
 impl Answer {
-    /// Prints one of the forms.
     pub(crate) fn print(&self, format: OutputFormat) -> Result<(), OutputFailed> {
         let mut stdout = Stdout::open()?;
         match format {

@@ -1,20 +1,20 @@
-//! Where replicas belong: on as many racks as possible, and as many on one broker as on another.
+//! Assigns replicas to brokers, spreading them across racks and evenly across brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::PartitionKey;
 use types::NodeId;
 
-/// The replicas of partitions, the preferred leader first.
+/// The replicas of each partition, with the preferred leader first.
 pub(crate) type Replicas = BTreeMap<PartitionKey, Vec<NodeId>>;
 
-/// Brokers, and what they hold.
+/// A replica assignment that is being planned.
 #[derive(Clone, Debug)]
 pub(crate) struct Placement {
-    /// The brokers that may get replicas, each with its rack.
+    /// The brokers that may receive replicas, and their racks.
     brokers: BTreeMap<NodeId, Option<String>>,
     replicas: Replicas,
-    /// How many replicas each of `brokers` has.
+    /// The number of replicas on each of `brokers`.
     counts: BTreeMap<NodeId, usize>,
 }
 
@@ -32,14 +32,13 @@ impl Placement {
         placement
     }
 
-    /// Returns where replicas are to be.
     pub(crate) fn replicas(&self) -> &Replicas {
         &self.replicas
     }
 
-    /// Gives a partition so many replicas, all on the nodes of `allowed`. Those that are there stay, even on
-    /// a broker that is down, and a new one takes the place of one that goes. Returns `false`, and changes
-    /// nothing, if the brokers are too few.
+    /// Gives a partition `count` replicas, all on nodes in `allowed`. Existing replicas on those
+    /// nodes stay, even if the broker is down, and a new replica takes the list position of the one
+    /// it replaces. Returns `false` and changes nothing if there are too few brokers.
     pub(crate) fn place(
         &mut self,
         place: &PartitionKey,
@@ -49,7 +48,7 @@ impl Placement {
         let Some(mut nodes) = self.replicas.get(place).cloned() else {
             return false;
         };
-        // What is more than enough goes before anything new comes.
+        // Remove surplus replicas first, starting with those that are not allowed.
         while nodes.len() > count {
             let leaving = nodes.iter().rposition(|node| !allowed.contains(node));
             nodes.remove(leaving.unwrap_or(nodes.len() - 1));
@@ -80,7 +79,8 @@ impl Placement {
         }
     }
 
-    /// Chooses the broker for one more replica: first a rack that has none, then the broker with the fewest.
+    /// Chooses the broker for a new replica, preferring the least used rack, then the broker with
+    /// the fewest replicas.
     fn choose(&self, allowed: &BTreeSet<NodeId>, holders: &[NodeId]) -> Option<NodeId> {
         let known = self.brokers.keys().copied();
         let free = known.filter(|node| allowed.contains(node) && !holders.contains(node));
@@ -95,7 +95,7 @@ impl Placement {
         rack(one).is_some() && rack(one) == rack(other)
     }
 
-    /// Evens out replicas, then preferred leaders, with few moves.
+    /// Balances replicas and then preferred leaders, using few moves.
     pub(crate) fn balance(&mut self) {
         self.balance_replicas();
         self.balance_leaders();
@@ -120,7 +120,7 @@ impl Placement {
         }
     }
 
-    /// Finds a move of one replica that makes the brokers more even and the racks no fewer.
+    /// Finds a replica move that improves the balance without reducing rack diversity.
     fn better(
         &self,
         place: &PartitionKey,
@@ -130,7 +130,7 @@ impl Placement {
         let mut from = nodes.clone();
         from.retain(|node| counts.contains_key(node));
         from.sort_by_key(|node| std::cmp::Reverse((counts.get(node), *node)));
-        // The fullest may have a rack to itself.
+        // The most loaded broker may be alone in its rack, so try the others too.
         (from.into_iter()).find_map(|from| self.better_than(from, nodes, counts))
     }
 
@@ -148,7 +148,7 @@ impl Placement {
         (count + 2 <= counts.get(&from).copied()?).then_some((from, *to))
     }
 
-    /// Lets another replica of a partition lead where that makes the brokers more even.
+    /// Changes the preferred leader of a partition wherever that improves the balance.
     fn balance_leaders(&mut self) {
         let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
         for first in self.replicas.values().filter_map(|nodes| nodes.first()) {
@@ -189,7 +189,7 @@ mod tests {
         ("t".to_owned(), partition)
     }
 
-    /// Brokers 1 to `count`; every second one is in another rack if there are racks.
+    /// Creates brokers 1 to `count`, which alternate between two racks if `has_racks` is set.
     fn placement(count: i32, has_racks: bool, replicas: &[&[i32]]) -> Placement {
         let rack = |id: i32| has_racks.then(|| (id % 2).to_string());
         let brokers = (1..=count).map(|id| (NodeId(id), rack(id))).collect();
@@ -240,7 +240,7 @@ mod tests {
     fn a_rack_without_a_replica_comes_first() {
         let mut placement = placement(4, true, &[&[1], &[2], &[2], &[4]]);
         assert!(placement.place(&place(0), &allowed(&[1, 2, 3, 4]), 2));
-        // Broker 3 has none, and is in the rack of broker 1.
+        // Broker 3 has no replicas, but shares a rack with broker 1.
         assert_eq!(placement.replicas()[&place(0)], nodes(&[1, 4]));
     }
 

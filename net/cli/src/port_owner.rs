@@ -1,15 +1,15 @@
-//! Who listens on a port of this machine, as far as this user may see.
+//! Finds the local process that listens on a port, if this user is allowed to see it.
 //!
-//! *Source*: proc(5): `/proc/net/tcp` gives the socket's inode, `/proc/<pid>/fd` who holds it.
+//! `/proc/net/tcp` gives the socket's inode, and `/proc/<pid>/fd` the process that holds it. See
+//! proc(5).
 
 use std::fs;
 
-/// A process that holds a port.
+/// A process that listens on a port.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
-    /// Its id.
     pub(crate) pid: u32,
-    /// What it is called.
+    /// The command name from `/proc/<pid>/comm`.
     pub(crate) command: String,
 }
 

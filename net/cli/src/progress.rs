@@ -1,4 +1,4 @@
-//! A progress bar on standard error, when a person watches and the work takes long.
+//! A progress bar for long operations, shown if standard error is a terminal.
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};
@@ -9,10 +9,9 @@ use types::Monotonic;
 
 use crate::failure::complain;
 
-/// Work that is done sooner shows no bar.
+/// The bar appears only after this delay, so that short operations do not show one.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 
-/// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     Bytes,
@@ -20,19 +19,20 @@ pub(crate) enum Unit {
     Records,
 }
 
-/// How far long work has come. Dropping it wipes the bar.
+/// The progress of an operation. Dropping it clears the bar.
 #[derive(Debug)]
 pub(crate) struct Progress {
     started: Monotonic,
     done: u64,
-    /// Counts from the start, so that its rates are right, and is shown later.
+    /// Created at the start and hidden at first, so that its rates cover the whole operation.
     bar: ProgressBar,
     is_shown: bool,
     is_watched: bool,
 }
 
 impl Progress {
-    /// Starts to count, towards a total if it is known; silent unless standard error is a terminal.
+    /// Starts counting towards `total`, if known. Shows nothing unless standard error is a
+    /// terminal.
     pub(crate) fn start(unit: Unit, total: Option<u64>, now: Monotonic) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());
         bar.set_style(style(unit, total));
@@ -45,14 +45,13 @@ impl Progress {
         }
     }
 
-    /// Shows nothing, whoever watches.
+    /// Creates a progress counter that never shows a bar.
     pub(crate) fn silent(now: Monotonic) -> Self {
         let mut progress = Self::start(Unit::Records, None, now);
         progress.is_watched = false;
         progress
     }
 
-    /// Counts further work.
     pub(crate) fn advance(&mut self, now: Monotonic, count: u64) {
         self.done += count;
         if !self.is_watched {
@@ -65,7 +64,7 @@ impl Progress {
         }
     }
 
-    /// Says something on standard error, above the bar if there is one.
+    /// Prints a message to standard error, above the bar if it is shown.
     pub(crate) fn note(&self, text: &str) {
         self.bar.suspend(|| complain(text));
     }
@@ -90,7 +89,7 @@ fn style(unit: Unit, total: Option<u64>) -> ProgressStyle {
     style.with_key(
         "rate",
         |state: &ProgressState, text: &mut dyn fmt::Write| {
-            // What does not fit is not shown; a bar has no other way to fail.
+            // Writing to the bar's buffer cannot fail in a way that matters.
             let _cut_off = write!(text, "{:.0}/s", HumanFloatCount(state.per_sec()));
         },
     )

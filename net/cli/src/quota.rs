@@ -14,10 +14,8 @@ use crate::failure::Failure;
 use crate::output::Stdout;
 use crate::table::plain;
 
-/// Whole lines for a person, one document for a machine.
 type Answer = (String, Value);
 
-/// Carries out one action.
 pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let (text, json) = match &command.action {
@@ -48,7 +46,8 @@ pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
     Ok(stdout.flush()?)
 }
 
-/// The parts that were typed; an address stands alone.
+/// Builds the quota entity from the arguments. clap ensures that an IP address is not combined with
+/// other components.
 fn entity_of(typed: &Entity) -> QuotaEntity {
     let kinds = [
         ("user", &typed.user, typed.default_user),
@@ -87,7 +86,7 @@ fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
     Ok((text, Value::Array(rows.collect())))
 }
 
-/// Asks for the quotas of exactly one entity.
+/// Returns the quotas of exactly this entity.
 fn quotas_of(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Quotas, client::Error> {
     let filter = |name: &Option<String>| match name {
         Some(name) => EntityFilter::Name(name.clone()),
@@ -97,12 +96,12 @@ fn quotas_of(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Quotas, clie
         .iter()
         .map(|(kind, name)| (kind.clone(), filter(name)));
     let found = Admin::new(cluster).quotas(&filters.collect())?;
-    // Those with more parts match too.
+    // The filter also matches entities with additional components.
     let own = found.into_iter().find(|(found, _)| found == entity);
     Ok(own.map(|(_, quotas)| quotas).unwrap_or_default())
 }
 
-/// Refuses a quota that there is not: a broker takes it away without a word.
+/// Rejects unknown quota names, because a broker silently accepts their removal.
 fn check_known(
     cluster: &mut Cluster,
     entity: &QuotaEntity,
@@ -122,7 +121,7 @@ fn check_known(
     if quotas.iter().all(is_known) {
         return Ok(());
     }
-    // Brokers may have more of them than we know.
+    // The broker may support quotas that are not listed above.
     let set = quotas_of(cluster, entity)?;
     let is_unknown = |key: &&String| !is_known(key) && !set.contains_key(*key);
     match quotas.iter().find(is_unknown) {
@@ -183,7 +182,7 @@ fn words(entity: &QuotaEntity) -> String {
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
 
-/// `riverrun quota`
+/// Arguments of `riverrun quota`.
 #[derive(Debug, clap::Args)]
 #[command(
     arg_required_else_help = true,
@@ -202,10 +201,8 @@ fn words(entity: &QuotaEntity) -> String {
         riverrun quota set --default-client-id request_percentage=50"
 )]
 pub(crate) struct Quota {
-    /// What to do with which quotas.
     #[command(subcommand)]
     pub(crate) action: QuotaAction,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -213,20 +210,17 @@ pub(crate) struct Quota {
     pub(crate) output: OutputFormat,
 }
 
-/// What may be done with quotas.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaAction {
-    /// List all users, client IDs and addresses with quotas
+    /// List all users, client IDs and IP addresses that have quotas
     List,
-    /// Show the quotas set for exactly this user, client ID, both, or address
+    /// Show the quotas set for exactly this entity
     Describe {
-        /// Whose quotas.
         #[command(flatten)]
         entity: Entity,
     },
     /// Set quotas
     Set {
-        /// Whose quotas.
         #[command(flatten)]
         entity: Entity,
         /// The quotas and their values
@@ -235,32 +229,31 @@ pub(crate) enum QuotaAction {
     },
     /// Remove quotas
     Unset {
-        /// Whose quotas.
         #[command(flatten)]
         entity: Entity,
-        /// The quotas
+        /// The quotas to remove
         #[arg(required = true, value_name = "QUOTA")]
         quotas: Vec<String>,
     },
 }
 
-/// Whose quotas are meant.
+/// Selects the quota entity.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("entity").required(true).multiple(true))]
 pub(crate) struct Entity {
-    /// A user
+    /// Select a user
     #[arg(long, value_name = "NAME", group = "entity", conflicts_with_all = ["default_user", "ip", "default_ip"])]
     pub(crate) user: Option<String>,
-    /// Every user without quotas of their own
+    /// Select the default for users without their own quotas
     #[arg(long, group = "entity", conflicts_with_all = ["ip", "default_ip"])]
     pub(crate) default_user: bool,
-    /// A client ID
+    /// Select a client ID
     #[arg(long, value_name = "NAME", group = "entity", conflicts_with_all = ["default_client_id", "ip", "default_ip"])]
     pub(crate) client_id: Option<String>,
-    /// Every client ID without quotas of its own
+    /// Select the default for client IDs without their own quotas
     #[arg(long, group = "entity", conflicts_with_all = ["ip", "default_ip"])]
     pub(crate) default_client_id: bool,
-    /// An address that clients connect from
+    /// Select a client IP address
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -268,7 +261,7 @@ pub(crate) struct Entity {
         conflicts_with = "default_ip"
     )]
     pub(crate) ip: Option<String>,
-    /// Every address without quotas of its own
+    /// Select the default for IP addresses without their own quotas
     #[arg(long, group = "entity")]
     pub(crate) default_ip: bool,
 }

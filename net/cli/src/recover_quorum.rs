@@ -1,4 +1,4 @@
-//! `riverrun recover-quorum`
+//! `riverrun recover-quorum`: recovers the controller quorum after a majority of voters is lost.
 
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,21 +13,20 @@ use crate::failure::Failure;
 use crate::output::Stdout;
 use crate::start::Serve;
 
-/// `riverrun recover-quorum`
+/// Arguments of `riverrun recover-quorum`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverQuorum {
-    /// The configuration of the node.
     #[command(flatten)]
     pub(crate) node: Serve,
-    /// Confirm that the other voters are lost, with all metadata that only they had
+    /// Confirm that the other voters are lost, along with any metadata that only they had
     #[arg(long, required = true)]
     pub(crate) accept_data_loss: bool,
 }
 
-/// How long a voter may take to accept a connection.
+/// The timeout for connecting to another voter.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Makes a node that does not run the only voter, and says so.
+/// Makes this stopped node the only voter. Fails if a majority of the voters is still running.
 pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
     let config = Arc::new(load(args.node.config.as_deref(), &args.node.set)?.config);
     let running: Vec<String> = running_voters(&config);
@@ -56,7 +55,7 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
     Ok(stdout.flush()?)
 }
 
-/// Lists the other voters that run: something listens where they should.
+/// Returns the IDs of the other voters whose address accepts a connection.
 fn running_voters(config: &NodeConfig) -> Vec<String> {
     let others = config.quorum_voters.iter();
     let others = others.filter(|voter| voter.node != config.node_id);

@@ -1,6 +1,7 @@
-//! Times as people write them: `2026-01-31T12:00:00Z`.
+//! Parses timestamps such as `2026-01-31T12:00:00Z`.
 //!
-//! *Source*: RFC 3339, section 5.6, without the leap second that no clock of a record shows.
+//! The syntax is that of RFC 3339, section 5.6, without leap seconds, which record timestamps
+//! cannot represent.
 
 use types::TimestampMs;
 
@@ -8,7 +9,7 @@ const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
-/// Reads a time; `None` if it is not one. Digits beyond the millisecond are cut off.
+/// Parses a timestamp, truncating it to milliseconds.
 pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
     let mut reader = Reader(text.as_bytes());
     let year = reader.number(4)?;
@@ -35,7 +36,7 @@ pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
     Some(TimestampMs(seconds * 1000 + milliseconds))
 }
 
-/// What is left to read.
+/// The remaining input.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
@@ -45,7 +46,7 @@ impl Reader<'_> {
         Some(first)
     }
 
-    /// Takes one byte if it is one of these.
+    /// Consumes the next byte if it is in `any_of`.
     fn mark(&mut self, any_of: &[u8]) -> Option<u8> {
         let next = self.0.first().filter(|next| any_of.contains(next));
         next.is_some().then(|| self.byte()).flatten()
@@ -64,7 +65,7 @@ impl Reader<'_> {
         Some(number)
     }
 
-    /// Takes a fraction of a second, if there is one, in milliseconds.
+    /// Consumes an optional fraction of a second and returns it in milliseconds.
     fn fraction(&mut self) -> Option<i64> {
         if self.mark(b".").is_none() {
             return Some(0);
@@ -77,7 +78,7 @@ impl Reader<'_> {
         Some(milliseconds)
     }
 
-    /// Takes the distance to UTC, in seconds.
+    /// Consumes the UTC offset and returns it in seconds.
     fn ahead_of_utc(&mut self) -> Option<i64> {
         let sign = match self.mark(b"Zz+-")? {
             b'+' => 1,
@@ -120,7 +121,8 @@ mod tests {
         parse(text).map(|time| time.0)
     }
 
-    /// Writes a time by walking the calendar day by day from the year 2000.
+    /// Formats a timestamp by stepping through the calendar from the year 2000, independently of
+    /// `days_before`.
     fn written(time: i64, ahead_minutes: i64) -> String {
         let local = time + ahead_minutes * 60_000;
         let (mut days, rest) = (

@@ -1,4 +1,4 @@
-//! The subcommands, and the exit code of a run.
+//! The top-level arguments, and dispatch to the subcommands.
 
 use std::process::ExitCode;
 
@@ -22,7 +22,7 @@ use crate::start::{self, Dev, Serve};
 use crate::top::{self, Top};
 use crate::topic::{self, Topic};
 
-/// A Kafka-compatible log broker on io_uring: acknowledged means on disk.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "riverrun",
@@ -36,51 +36,50 @@ use crate::topic::{self, Topic};
         riverrun consume demo                 read it"
 )]
 pub struct Args {
-    /// What to do.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run one node for development: no format step, no configuration file
+    /// Run a broker for development, with no setup or configuration file
     Dev(Dev),
     /// Run a node from a configuration file
     Serve(Serve),
-    /// Let a stopped node go on as the only voter of the controller quorum, if a majority is lost for good
+    /// Make a stopped node the only voter of the controller quorum, after a majority is permanently
+    /// lost
     RecoverQuorum(RecoverQuorum),
-    /// Create, list, describe, alter and delete topics of any Kafka broker
+    /// Create, list, describe, alter and delete topics on any Kafka cluster
     Topic(Topic),
-    /// List, describe, set and unset quotas of clients of any Kafka broker
+    /// List, describe, set and unset client quotas on any Kafka cluster
     Quota(Quota),
-    /// Write lines or JSON to a topic of any Kafka broker
+    /// Write lines or JSON to a topic on any Kafka cluster
     Produce(Produce),
-    /// Read a topic of any Kafka broker as lines or JSON
+    /// Read a topic on any Kafka cluster as lines or JSON
     Consume(Consume),
-    /// List, describe, reset and delete groups of any Kafka broker, and show their lag
+    /// List, describe, reset and delete consumer groups on any Kafka cluster, and show their lag
     Group(Group),
-    /// Show and change configurations of any Kafka broker, explain those of riverrun
+    /// Show and change configurations on any Kafka cluster, and explain riverrun's keys
     #[command(subcommand)]
     Config(Config),
-    /// Describe the cluster of any Kafka broker, and check its health
+    /// Describe any Kafka cluster, check its health and manage its brokers
     Cluster(Cluster),
-    /// Show what the nodes of a riverrun cluster do, live
+    /// Show live activity of the nodes in a riverrun cluster
     Top(Top),
-    /// Check whether this machine can run a node, and measure its disk and loopback
+    /// Check whether this machine can run a node, and measure disk and loopback latency
     Doctor(Doctor),
-    /// Help to find a fault
+    /// Collect diagnostic information
     #[command(subcommand)]
     Debug(Debug),
     /// Print the version
     #[command(hide = true)]
     Version,
-    /// Write what packages of riverrun contain besides the program
+    /// Generate shell completions and man pages
     #[command(subcommand, hide = true)]
     Generate(Generate),
 }
 
-/// Runs what was typed.
+/// Runs the subcommand, prints any error and returns the exit code.
 pub fn run(args: Args) -> ExitCode {
     let done = match args.command {
         Command::Dev(dev) => start::dev(&dev),

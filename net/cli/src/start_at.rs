@@ -1,20 +1,16 @@
-//! Where `consume -o` begins: an end of the log, an offset, or a time.
+//! Parses a start position for consuming: either end of the log, an offset or a timestamp.
 
 use client::consumer::Start;
 use types::{Offset, TimestampMs};
 
 use crate::rfc3339;
 
-/// A place that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or @MILLISECONDS"
 )]
 pub(crate) struct NoPlace;
 
-/// Reads what was typed.
-///
-/// *Errors*: [`NoPlace`].
 pub(crate) fn parse(text: &str) -> Result<Start, NoPlace> {
     match text {
         "beginning" => return Ok(Start::Beginning),
@@ -31,7 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<Start, NoPlace> {
         .ok_or(NoPlace)
 }
 
-/// Reads decimal digits and nothing else: no sign, no blank.
+/// Parses decimal digits, with no sign or whitespace.
 pub(crate) fn digits(text: &str) -> Option<i64> {
     let plain = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| plain)

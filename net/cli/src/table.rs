@@ -1,14 +1,14 @@
-//! Columns that line up: two blanks between them, numbers to the right, no lines.
+//! Text tables with aligned columns, separated by two spaces.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 
-/// To which side the cells of a column lean.
+/// The alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// Words.
+    /// For text.
     Left,
-    /// Numbers.
+    /// For numbers.
     Right,
 }
 
@@ -20,7 +20,7 @@ pub(crate) struct Table<const N: usize> {
 }
 
 impl<const N: usize> Table<N> {
-    /// Makes a table of nothing but its heads.
+    /// Creates a table that has only its header row.
     pub(crate) fn new(columns: [(&str, Side); N]) -> Self {
         Self {
             sides: columns.map(|(_, side)| side),
@@ -28,7 +28,7 @@ impl<const N: usize> Table<N> {
         }
     }
 
-    /// Adds a row; what would steer a terminal is shown as [`plain`] shows it.
+    /// Adds a row, escaping its cells with [`escape_control`].
     pub(crate) fn row(&mut self, cells: [String; N]) {
         self.rows.push(cells.map(|cell| match plain(&cell) {
             Cow::Borrowed(_) => cell,
@@ -61,8 +61,8 @@ impl<const N: usize> fmt::Display for Table<N> {
     }
 }
 
-/// Writes text so that it steers no terminal: control characters, and those that turn the direction
-/// of writing, as Rust escapes them.
+/// Escapes control characters and bidirectional overrides in Rust syntax, so that untrusted text
+/// cannot control the terminal.
 pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     let steers = |it: char| {
         it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -81,10 +81,8 @@ pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Returns how many columns of a terminal text takes, roughly: marks take none, East Asian letters and
-/// pictures two.
-///
-/// *Source*: UAX #11, by blocks and not by letters.
+/// Estimates the display width of text. Combining marks take no columns, and East Asian characters
+/// and emoji take two. This approximates UAX #11 by Unicode block.
 fn columns(text: &str) -> usize {
     let of = |it: char| match u32::from(it) {
         0x0300..=0x036f | 0x200b..=0x200f | 0x20d0..=0x20ff | 0xfe00..=0xfe0f => 0,
@@ -104,7 +102,7 @@ fn columns(text: &str) -> usize {
     text.chars().map(of).sum()
 }
 
-/// Writes a value, or a dash where there is none.
+/// Formats a value, or a dash for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

@@ -1,4 +1,4 @@
-//! The command: which action.
+//! Arguments and dispatch of `riverrun cluster`.
 
 use clap::Subcommand;
 use client::blocking::Admin;
@@ -12,12 +12,11 @@ use crate::connect::connect;
 use crate::failure::Failure;
 use crate::output::Answer;
 
-/// The cluster has problems; the answer said which.
+/// The health check found problems, which have already been printed.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster is not healthy")]
 struct Unhealthy;
 
-/// Carries out one action.
 pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     match command.action {
@@ -76,14 +75,12 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
     }
 }
 
-/// `riverrun cluster`
+/// Arguments of `riverrun cluster`.
 #[derive(Debug, clap::Args)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct Cluster {
-    /// What to do.
     #[command(subcommand)]
     pub(crate) action: ClusterAction,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -91,46 +88,46 @@ pub(crate) struct Cluster {
     pub(crate) output: OutputFormat,
 }
 
-/// What may be done with a cluster.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum ClusterAction {
-    /// Show the brokers, the controller, the features and the log directories
+    /// Show the brokers, controller, feature levels and log directories
     Describe,
-    /// Check brokers, partitions and log directories; exit code 1 if something is wrong
+    /// Check brokers, partitions and log directories; exit with 1 if there are problems
     Health,
-    /// Show the controller quorum: who leads, who votes, how far each has come
+    /// Show the controller quorum's leader, voters, observers and their lag
     Quorum {
-        /// Let this node vote, whether quorum.voters lists it or not
+        /// Add this node as a voter, even if it is not listed in quorum.voters
         #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..), conflicts_with = "remove")]
         add: Option<i32>,
-        /// Take the vote of this node, whether it runs or not
+        /// Remove this node from the voters; it does not have to be running
         #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
         remove: Option<i32>,
     },
-    /// Move all partitions off a broker and place no new ones there, before it is taken out of service
+    /// Move all replicas off a broker and stop assigning new ones to it, before decommissioning it
     Drain {
         /// The broker's node.id
         #[arg(value_parser = clap::value_parser!(i32).range(0..))]
         broker: i32,
-        /// Place new partitions on the broker again
+        /// Allow new replicas on the broker again
         #[arg(long, conflicts_with = "no_wait")]
         undo: bool,
-        /// Return as soon as the moves have begun
+        /// Start the reassignments without waiting for them to finish
         #[arg(long)]
         no_wait: bool,
     },
-    /// Remove a broker that does not run from the cluster
+    /// Unregister a stopped broker from the cluster
     Remove {
         /// The broker's node.id
         #[arg(value_parser = clap::value_parser!(i32).range(0..))]
         broker: i32,
     },
-    /// Spread partitions and leaders evenly over the brokers and their racks
+    /// Spread replicas and leaders evenly across brokers and racks
     Rebalance {
-        /// Return as soon as the moves have begun
+        /// Start the reassignments without waiting for them to finish
         #[arg(long)]
         no_wait: bool,
     },
-    /// Finish an upgrade once all nodes run the new release; earlier releases cannot read the metadata afterwards
+    /// Finalize an upgrade once all nodes run the new release; older releases can then no longer
+    /// read the metadata
     Upgrade,
 }

@@ -15,17 +15,17 @@ use crate::moves;
 use crate::output::Answer;
 use crate::table::{Side, Table, or_dash};
 
-/// The directories of one broker, or why they are not told.
+/// A broker's log directories, or the error from DescribeLogDirs.
 type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
 
-/// Whether brokers are kept free of new replicas, of those that say so.
+/// Whether each broker is drained. Brokers that did not respond are absent.
 type Drained = BTreeMap<NodeId, bool>;
 
 pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     let described = Admin::new(cluster).describe_cluster()?;
     let quorum = match Admin::new(cluster).quorum() {
         Ok(quorum) => quorum,
-        // Without a quorum that is told, the controller is the broker that says it is it.
+        // Without DescribeQuorum, fall back to the controller that DescribeCluster reports.
         Err(client::Error::UnsupportedApi { .. } | client::Error::Refused { .. }) => Quorum {
             leader: described.controller,
             ..Quorum::default()
@@ -34,7 +34,7 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     };
     cluster.refresh(Some(&[]), false)?;
     let up: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
-    // One that is down may still be listed, while there is no controller.
+    // Try each broker, because one that is down stays listed while there is no controller.
     let features = up
         .iter()
         .find_map(|&node| Admin::new(cluster).features(node).ok());
@@ -63,13 +63,13 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     Ok(Answer { text, json })
 }
 
-/// What the listener of a node is for that other nodes reach it by.
+/// The name of the listener for traffic between nodes.
 const CLUSTER_LISTENER: &str = "CLUSTER";
 
-/// What the listener of a node is for that has its metrics.
+/// The name of the listener that serves metrics.
 const ADMIN_LISTENER: &str = "ADMIN";
 
-/// Returns where a node listens for this; other clusters than those of riverrun may not tell.
+/// Returns the address of a node's named listener. Clusters other than riverrun may not report it.
 fn address(quorum: &Quorum, node: NodeId, listener: &str) -> Option<String> {
     let mut listeners = quorum.listeners.get(&node)?.iter();
     let found = listeners.find(|it| it.name == listener)?;

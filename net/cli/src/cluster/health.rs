@@ -1,4 +1,4 @@
-//! `riverrun cluster health`: is everything as it should be?
+//! `riverrun cluster health`: checks the controller, brokers, log directories and partitions.
 
 use std::collections::BTreeMap;
 
@@ -13,36 +13,35 @@ use crate::connect::{places_of, trouble};
 use crate::failure::Failure;
 use crate::output::Answer;
 
-/// The key that says how many replicas must be in sync.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// The key that says how many replicas the topic of committed offsets gets.
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 
-/// A key that only brokers of riverrun have.
+/// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
 
-/// How a cluster is.
+/// The result of a health check.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     brokers: usize,
     topics: usize,
     partitions: usize,
     log_directories: usize,
-    /// The brokers that have responded.
+    /// The brokers that responded.
     responding: Vec<NodeId>,
-    /// What is wrong; nothing, if it is healthy.
+    /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
 
 impl Health {
-    /// Looks at everything.
+    /// Runs all checks.
     pub(crate) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
         let mut health = Self::default();
         health.look_at_controller(cluster)?;
         let answering = health.look_at_brokers(cluster)?;
-        // One that is down may still be listed, while there is no controller.
+        // Use a broker that responded, because one that is down stays listed while there is no
+        // controller.
         let configs = match answering {
             Some(node) => Admin::new(cluster).configs(&ConfigResource::Broker(node))?,
             None => Vec::new(),
@@ -63,7 +62,7 @@ impl Health {
         Ok(())
     }
 
-    /// Returns a broker that answers.
+    /// Checks every broker, and returns one that responded.
     fn look_at_brokers(&mut self, cluster: &mut Cluster) -> Result<Option<NodeId>, Failure> {
         let described = Admin::new(cluster).describe_cluster()?;
         self.brokers = described.brokers.len();
@@ -80,7 +79,7 @@ impl Health {
         Ok(answering)
     }
 
-    /// Returns whether the broker answers.
+    /// Checks a broker's log directories, and returns whether the broker responded.
     fn look_at_directories(&mut self, cluster: &mut Cluster, node: NodeId) -> bool {
         let directories = match Admin::new(cluster).log_directories(node) {
             Ok(directories) => directories,
@@ -102,12 +101,13 @@ impl Health {
         cluster: &mut Cluster,
         broker: &[Config],
     ) -> Result<(), Failure> {
-        // Kafka refuses writes to a partition that has fewer replicas than must be in sync.
+        // riverrun caps `min.insync.replicas` at the replication factor. Kafka does not, and
+        // rejects writes to a partition that has fewer replicas.
         let asks_for_all_at_most = broker.iter().any(|it| it.name == DURABILITY);
         let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let values = Admin::new(cluster).topics_config(&names, MIN_IN_SYNC)?;
-        // A topic that was deleted meanwhile wants nothing.
+        // Skip topics that were deleted in the meantime.
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
@@ -140,7 +140,7 @@ impl Health {
         Ok(())
     }
 
-    /// Returns the fault of each partition: that of its leader, or else that of another replica.
+    /// Returns the fault of each faulty partition, preferring the leader's fault to a follower's.
     fn faults(
         &self,
         cluster: &mut Cluster,
@@ -162,7 +162,8 @@ impl Health {
         faults
     }
 
-    /// Finds out whether the committed offsets of groups have as many replicas as they should.
+    /// Checks that the offsets topic has the configured replication factor, as far as there are
+    /// enough brokers.
     fn look_at_offsets_topic(&mut self, cluster: &Cluster, broker: &[Config]) {
         let known = cluster.metadata().topics.get(OFFSETS_TOPIC);
         let replicas = known.and_then(|it| Some(it.partitions.first()?.replicas.len()));
@@ -181,7 +182,6 @@ impl Health {
         }
     }
 
-    /// Says how it is.
     pub(crate) fn answer(&self) -> Answer {
         let extent = format!(
             "{}, {}, {}, {}",

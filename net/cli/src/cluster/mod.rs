@@ -1,4 +1,4 @@
-//! `riverrun cluster`: what a cluster is, how it is, and where its partitions are.
+//! `riverrun cluster`: inspects a cluster, changes its voters and moves its replicas.
 
 mod command;
 mod description;

@@ -1,4 +1,4 @@
-//! `riverrun cluster drain` and `rebalance`: all partitions of a cluster are placed anew.
+//! `riverrun cluster drain` and `rebalance`, which reassign partitions across the whole cluster.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +13,22 @@ use crate::moves::{brokers_up, carry_out, replicas_of, without_drained};
 use crate::output::Answer;
 use crate::placement::{Placement, Replicas};
 
-/// Moves every replica off a broker, and keeps it free of new ones. Running it again starts only the moves that
-/// are missing, and waits for all of them.
+/// Moves every replica off a broker and marks the broker as drained. A second run starts only the
+/// reassignments that are missing, and waits for all of them.
 pub(super) fn drain(
     cluster: &mut Cluster,
     broker: NodeId,
     is_awaited: bool,
 ) -> Result<Answer, Failure> {
-    // A broker that cannot be emptied is not marked.
+    // Plan first, so that a broker that cannot be emptied is not marked as drained.
     without(cluster, broker)?;
     match set_drained(cluster, broker, Some("true")) {
         Ok(()) => {}
-        // Kafka has no such configuration, and a broker that was removed gets no partitions anyway.
+        // Kafka does not have this config, and an unregistered broker gets no new replicas anyway.
         Err(client::Error::Refused { refusal, .. }) if !refusal.is_retriable() => {}
         Err(error) => return Err(error.into()),
     }
-    // It may have got partitions until now.
+    // Plan again, because the broker may have received replicas before it was marked.
     let (before, after) = without(cluster, broker)?;
     let is_related = |it: &Reassignment| it.replicas.contains(&broker);
     let answer = carry_out(cluster, &before, &after, is_awaited, is_related)?;
@@ -50,7 +50,7 @@ fn is_registered(cluster: &mut Cluster, broker: NodeId) -> Result<bool, Failure>
     Ok(described.brokers.iter().any(|it| it.node == broker))
 }
 
-/// Returns where all replicas are, and where they can be without a broker.
+/// Returns the current assignment and a new one that does not use `broker`.
 fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas), Failure> {
     let before = replicas_of(cluster, None)?;
     let brokers = brokers_up(cluster)?;
@@ -79,7 +79,7 @@ fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas)
     Ok((before, after))
 }
 
-/// Lets a broker have replicas again.
+/// Allows new replicas on a drained broker again.
 pub(super) fn undo_drain(cluster: &mut Cluster, broker: NodeId) -> Result<Answer, Failure> {
     if !is_registered(cluster, broker)? {
         return Err(format!("the cluster has no broker {broker}").into());
@@ -105,7 +105,7 @@ fn set_drained(
     Admin::new(cluster).alter_broker_configs_at_controller(broker, &[change])
 }
 
-/// Evens out replicas and leaders.
+/// Spreads replicas and leaders evenly across the brokers that are up and not drained.
 pub(super) fn rebalance(cluster: &mut Cluster, is_awaited: bool) -> Result<Answer, Failure> {
     let before = replicas_of(cluster, None)?;
     let brokers = brokers_up(cluster)?;

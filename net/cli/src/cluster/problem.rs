@@ -1,4 +1,4 @@
-//! What may be wrong with a cluster, and with a partition of it.
+//! The problems that `riverrun cluster health` reports.
 
 use std::fmt;
 
@@ -7,84 +7,64 @@ use client::metadata;
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
-/// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
-    /// No controller decides.
+    /// The cluster has no active controller.
     NoController,
-    /// A broker is registered and not up.
-    Fenced {
-        /// The broker.
-        node: NodeId,
-    },
-    /// A broker does not answer.
-    Unreachable {
-        /// The broker.
-        node: NodeId,
-        /// What it says, or why it says nothing.
-        reason: String,
-    },
-    /// A directory is out of use.
+    /// A broker is registered but fenced.
+    Fenced { node: NodeId },
+    /// A request to a broker failed.
+    Unreachable { node: NodeId, reason: String },
+    /// A log directory is offline.
     LogDirectory {
-        /// The broker.
         node: NodeId,
-        /// The directory.
         path: String,
-        /// Why.
         reason: String,
     },
-    /// Nearly nothing is free where a directory is.
+    /// The volume of a log directory is almost full.
     DiskFull {
-        /// The broker.
         node: NodeId,
-        /// The directory.
         path: String,
         free: ByteCount,
     },
-    /// A topic was made when the cluster was smaller.
+    /// A topic has too few replicas, because it was created when the cluster was smaller.
     FewReplicas {
         topic: &'static str,
         replicas: usize,
-        /// How many it would get today.
+        /// The replication factor that the topic would get now.
         wanted: usize,
     },
-    /// Something about one partition.
+    /// A problem with a single partition.
     Partition {
         topic: String,
-        /// Its number.
         partition: i32,
         flaw: Flaw,
-        /// Why, if a broker that keeps it says so.
+        /// The cause, if a replica reported one.
         reason: Option<String>,
     },
 }
 
-/// What may be wrong with a partition; the worst first.
+/// A problem with a partition, in order of decreasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// It has no leader: nobody can write or read it.
+    /// The partition has no leader, so it cannot be read or written.
     Leaderless,
-    /// One of its replicas cannot read all of it.
+    /// A replica cannot read or write part of its log.
     Faulty,
-    /// Too few replicas are in sync: writes that want all of them are refused.
+    /// The ISR is smaller than `min.insync.replicas`, so writes with `acks=all` are rejected.
     UnderMinInSync {
         in_sync: usize,
-        /// How many the topic wants.
+        /// The effective `min.insync.replicas`.
         wanted: usize,
     },
     /// Some replicas are not in sync.
-    UnderReplicated {
-        in_sync: usize,
-        /// How many there are.
-        replicas: usize,
-    },
+    UnderReplicated { in_sync: usize, replicas: usize },
 }
 
-/// A directory with less than this free is full: a riverrun node with its default
-/// `disk.reserve.bytes` refuses appends until it can keep so much back.
+/// A directory with less free space counts as full. This is the default of `disk.reserve.bytes`: a
+/// node rejects appends until it can reserve that much.
 const FREE_SIZE_MIN: ByteCount = ByteCount::mib(16);
 
-/// Finds what is wrong with a directory of a broker.
 pub(super) fn directory_problem(node: NodeId, directory: LogDirectory) -> Option<Problem> {
     let path = directory.path;
     if let Some(fault) = directory.fault {
@@ -95,10 +75,9 @@ pub(super) fn directory_problem(node: NodeId, directory: LogDirectory) -> Option
     Some(Problem::DiskFull { node, path, free })
 }
 
-/// Finds what is wrong with a partition of a topic that wants so many replicas in sync.
 pub(super) fn flaws(partition: &metadata::Partition, min_in_sync: Option<usize>) -> Vec<Flaw> {
     if partition.leader.is_none() {
-        // Who is in sync with nobody says nothing.
+        // The ISR size is meaningless without a leader.
         return vec![Flaw::Leaderless];
     }
     let (in_sync, replicas) = (partition.in_sync.len(), partition.replicas.len());
@@ -109,7 +88,6 @@ pub(super) fn flaws(partition: &metadata::Partition, min_in_sync: Option<usize>)
 }
 
 impl Problem {
-    /// Writes it for a machine.
     pub(crate) fn document(&self) -> Value {
         let kind = self.kind();
         match self {

@@ -1,4 +1,4 @@
-//! `riverrun cluster quorum`: who votes on metadata, and how far each has come.
+//! `riverrun cluster quorum`: shows and changes the members of the controller quorum.
 
 use std::time::Duration;
 
@@ -58,7 +58,8 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
 pub(super) fn add_voter(cluster: &mut Cluster, node: NodeId) -> Result<(), Failure> {
     let quorum = Admin::new(cluster).quorum()?;
     let member = quorum.observers.into_iter().find(|it| it.node == node);
-    // One that is about to follow has no directory yet: the controller waits for it.
+    // A node that is not an observer yet has no known directory ID. The controller waits for it to
+    // catch up.
     let member = member.unwrap_or(QuorumMember {
         node,
         directory: [0; 16],

@@ -1,4 +1,4 @@
-//! Changes of configurations: from what was typed to what is said when they are made.
+//! Builds, validates and prints config changes, for `riverrun config` and `riverrun topic`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::args::Setting;
 use crate::failure::Failure;
 
-/// Makes changes of keys to set and of keys to put back to their defaults.
+/// Builds the changes that set the keys in `set` and reset those in `unset` to their defaults.
 pub(crate) fn changes(set: &[Setting], unset: &[String]) -> Vec<ConfigChange> {
     let set = set.iter().map(|Setting { key, value }| ConfigChange {
         name: key.clone(),
@@ -23,7 +23,7 @@ pub(crate) fn changes(set: &[Setting], unset: &[String]) -> Vec<ConfigChange> {
     set.chain(unset).collect()
 }
 
-/// Says what was changed, a line each.
+/// Formats the changes, one per line.
 pub(crate) fn told(subject: &str, changes: &[ConfigChange]) -> String {
     let line = |ConfigChange { name, value }: &ConfigChange| match value {
         Some(value) => format!("{subject}: {name} = {value}\n"),
@@ -32,22 +32,21 @@ pub(crate) fn told(subject: &str, changes: &[ConfigChange]) -> String {
     changes.iter().map(line).collect()
 }
 
-/// Says what was changed: the value of each key, null for the default.
+/// Returns the changes as a JSON object. A key that was reset is null.
 pub(crate) fn document(changes: &[ConfigChange]) -> Value {
     let pair = |change: &'_ ConfigChange| (change.name.clone(), change.value.clone());
     json!(changes.iter().map(pair).collect::<BTreeMap<_, _>>())
 }
 
-/// Finds a key among those to put back that the resource does not have, and says so.
-///
-/// *Errors*: the configurations are not told.
+/// Returns an error message for the first key to reset that the resource does not have. Fails if
+/// DescribeConfigs fails.
 pub(crate) fn unknown_key(
     cluster: &mut Cluster,
     resource: &ConfigResource,
     changes: &[ConfigChange],
 ) -> Result<Option<Failure>, client::Error> {
     let unset: Vec<&ConfigChange> = changes.iter().filter(|it| it.value.is_none()).collect();
-    // Of all brokers only what is set is told, of one of them everything.
+    // The cluster-wide resource lists only keys that are set, so use one broker's full list.
     let told = match resource {
         ConfigResource::Brokers => {
             let first = cluster.metadata().brokers.keys().next();
@@ -64,7 +63,7 @@ pub(crate) fn unknown_key(
     Ok(found.map(|change| unknown(&told, &change.name)))
 }
 
-/// Says that a resource has no such key.
+/// Builds the error for a key that the resource does not have.
 pub(super) fn unknown(resource: &ConfigResource, key: &str) -> Failure {
     let option = match resource {
         ConfigResource::Topic(name) => format!("--topic {name}"),
@@ -75,7 +74,7 @@ pub(super) fn unknown(resource: &ConfigResource, key: &str) -> Failure {
     format!("{name} has no configuration {key}; see: riverrun config get {option} --all").into()
 }
 
-/// Says what has the configurations.
+/// Returns the name of a resource for use in messages.
 pub(super) fn name(resource: &ConfigResource) -> String {
     match resource {
         ConfigResource::Topic(name) => name.clone(),

@@ -1,4 +1,4 @@
-//! `riverrun config`: what the keys mean, and what they are set to in a cluster.
+//! `riverrun config`: explains config keys, and reads and changes them in a cluster.
 
 use broker::config::{explain, explain_all};
 use clap::Subcommand;
@@ -15,7 +15,6 @@ use crate::failure::Failure;
 use crate::output::{Answer, Stdout};
 use crate::table::{Side, Table, or_dash};
 
-/// Carries out one action.
 pub(crate) fn run(command: &Config) -> Result<(), Failure> {
     match command {
         Config::Explain { key } => explained(key.as_deref()),
@@ -88,7 +87,7 @@ fn text(resource: &ConfigResource, configs: &[Configuration]) -> String {
     table.to_string()
 }
 
-/// An empty value is not the same as none.
+/// Formats a value so that an empty string differs from a missing value.
 fn shown(value: Option<&str>) -> String {
     or_dash(value.map(|value| if value.is_empty() { "\"\"" } else { value }))
 }
@@ -136,7 +135,7 @@ pub(crate) fn source(source: ConfigSource) -> &'static str {
     }
 }
 
-/// Says that a topic or a broker is not there, if that is what went wrong.
+/// Adds a hint to the error if it means that the topic or broker does not exist.
 fn absent(cluster: &Cluster, resource: &ConfigResource, error: client::Error) -> Failure {
     match (resource, error) {
         (ConfigResource::Topic(name), error) => missing(name, error),
@@ -150,55 +149,50 @@ fn absent(cluster: &Cluster, resource: &ConfigResource, error: client::Error) ->
     }
 }
 
-/// `riverrun config`
+/// Subcommands of `riverrun config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Describe a key of riverrun's configuration, with its unit, default and range
+    /// Describe a riverrun configuration key, with its unit, default and range
     Explain {
-        /// The key [default: all keys]
+        /// The key to describe [default: all keys]
         key: Option<String>,
     },
-    /// Check the configuration file of a node, and show what it sets
+    /// Validate a node's configuration file and show its settings
     Check(ConfigCheck),
-    /// Show configurations of a topic or of brokers, with their source and default
+    /// Show topic or broker configurations, with their source and default
     Get {
-        /// Whose configurations.
         #[command(flatten)]
         place: ConfigPlace,
-        /// The keys [default: those that differ from their default]
+        /// The keys to show [default: those that differ from their default]
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
         /// Include configurations that have their default value
         #[arg(short, long, conflicts_with = "keys")]
         all: bool,
     },
-    /// Set configurations of a topic or of brokers
+    /// Set topic or broker configurations
     Set {
-        /// Whose configurations.
         #[command(flatten)]
         place: ConfigPlace,
         /// The keys and their new values
         #[arg(value_name = "KEY=VALUE", required = true)]
         settings: Vec<Setting>,
     },
-    /// Remove configurations of a topic or of brokers, so that their defaults apply
+    /// Reset topic or broker configurations to their defaults
     Unset {
-        /// Whose configurations.
         #[command(flatten)]
         place: ConfigPlace,
-        /// The keys
+        /// The keys to reset
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
     },
 }
 
-/// Whose configurations are meant, and how to reach them.
+/// Arguments shared by `config get`, `config set` and `config unset`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConfigPlace {
-    /// Whose configurations.
     #[command(flatten)]
     pub(crate) owner: ConfigOwner,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -206,23 +200,22 @@ pub(crate) struct ConfigPlace {
     pub(crate) output: OutputFormat,
 }
 
-/// Whose configurations are meant.
+/// Selects the config resource.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct ConfigOwner {
-    /// A topic
+    /// Select a topic
     #[arg(short, long, value_name = "NAME")]
     pub(crate) topic: Option<String>,
-    /// One broker
+    /// Select one broker
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) broker: Option<i32>,
-    /// All brokers without a value of their own
+    /// Select the cluster-wide default for brokers
     #[arg(long)]
     pub(crate) brokers: bool,
 }
 
 impl ConfigOwner {
-    /// Returns what was typed as the protocol has it.
     pub(crate) fn resource(&self) -> ConfigResource {
         match (&self.topic, self.broker) {
             (Some(name), _) => ConfigResource::Topic(name.clone()),

@@ -1,4 +1,4 @@
-//! The configuration of a node, as its file, the environment and the command line have it.
+//! Loads a node's configuration from its file, the environment and the command line.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use crate::failure::Failure;
 use crate::output::Answer;
 use crate::table::{Side, Table};
 
-/// `riverrun config check`
+/// Arguments of `riverrun config check`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConfigCheck {
-    /// The file: TOML, or a server.properties of Kafka
+    /// The file to check, in TOML or Kafka's server.properties format
     pub(crate) file: PathBuf,
     /// Set a configuration key; overrides the file
     #[arg(long = "set", value_name = "KEY=VALUE")]
@@ -25,7 +25,7 @@ pub(crate) struct ConfigCheck {
     pub(crate) output: OutputFormat,
 }
 
-/// The configuration file cannot be used.
+/// The configuration file is unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
 enum ConfigFile {
     #[error("cannot read {path}")]
@@ -42,7 +42,7 @@ enum ConfigFile {
     },
 }
 
-/// A configuration, and what of it has no effect.
+/// A node's configuration, with the settings that were ignored.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) config: NodeConfig,
@@ -50,7 +50,7 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Logs what has no effect; the log must have been started.
+    /// Logs a warning for each ignored setting. Logging must have been started.
     pub(crate) fn warn(&self) {
         for ignored in &self.ignored {
             tracing::warn!("{ignored}");
@@ -58,9 +58,8 @@ impl Loaded {
     }
 }
 
-/// Reads a file, if there is one, then the environment and the settings.
-///
-/// *Layout*: a file whose name ends in `.properties` is one of Kafka's.
+/// Loads the file, if any, then applies the environment and `set`. A file whose name ends in
+/// `.properties` is parsed in Kafka's format, any other as TOML.
 pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failure> {
     let environment = environment();
     let Some(path) = path else {
@@ -85,7 +84,7 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
     Ok(Loaded { config, ignored })
 }
 
-/// Returns the variables that may be meant for us. One that is no text names no key.
+/// Returns the `RIVERRUN_*` environment variables. Those that are not UTF-8 are skipped.
 fn environment() -> Vec<(String, String)> {
     let all = std::env::vars_os();
     let text =
@@ -94,10 +93,10 @@ fn environment() -> Vec<(String, String)> {
         .collect()
 }
 
-/// `riverrun config check`: says what a node would make of a file.
+/// Runs `riverrun config check`, which shows how a node would interpret a file.
 pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     let Loaded { config, ignored } = load(Some(&command.file), &command.set)?;
-    // What `serve` refuses when it looks at all keys together.
+    // Run the same checks across keys as `serve` does.
     ClusterSettings::read(&config)?;
     let mut table = Table::new([("key", Side::Left), ("value", Side::Left)]);
     for (key, value) in config.all_given() {

@@ -31,16 +31,15 @@ Examples:
   riverrun consume events -p 0 -o 1000 -n 10
   riverrun consume events --group billing";
 
-/// `riverrun consume`
+/// Arguments of `riverrun consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = CONSUME_HELP)]
 pub(crate) struct Consume {
-    /// The topic
+    /// The topic to read
     pub(crate) topic: String,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
-    /// Where to start
+    /// The position to start reading at
     #[arg(
         short,
         long,
@@ -53,10 +52,10 @@ pub(crate) struct Consume {
     /// Start at the beginning, which is the default
     #[arg(long, conflicts_with = "offset", hide = true)]
     pub(super) from_beginning: bool,
-    /// Read this partition only
+    /// Read only this partition
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) partition: Option<i32>,
-    /// Join this consumer group, and commit the offsets of printed records
+    /// Join this consumer group and commit the offsets of printed records
     #[arg(
         short,
         long,
@@ -68,7 +67,7 @@ pub(crate) struct Consume {
     /// Stop after this many records
     #[arg(short = 'n', long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) count: Option<u64>,
-    /// Stop at the current end of the topic instead of waiting for more
+    /// Exit at the current end of the topic instead of waiting for more records
     #[arg(short, long)]
     pub(crate) exit: bool,
     /// The output format of records

@@ -1,10 +1,7 @@
-//! Reads the partitions that the arguments select, or those that a group assigns.
+//! Reads the partitions that the arguments select, or those that a consumer group assigns.
 //!
-//! Takes records as a member of a group: which partitions, the group says, and how far it has read
-//! is committed.
-//!
-//! What is committed was printed: each record is handed to the reader of standard output before
-//! the next is asked for, because from then on the group may commit it.
+//! In a group, only printed records are committed. Each record is flushed to standard output before
+//! the next one is requested, because the consumer may commit it from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -27,7 +24,6 @@ use crate::offsets::log_ends;
 use crate::output::Stdout;
 use crate::progress::{Progress, Unit};
 
-/// Prints the records of a topic.
 pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
     let stdout = Stdout::open()?;
@@ -39,7 +35,7 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
         return Membership::join((args, group), cluster, logs, stdout)?.run(&interrupt);
     }
     let plan = Plan::new(args, &logs)?;
-    // A bar and records on one screen would disturb each other; reading for ever gets nowhere.
+    // Show no progress bar if there is no known end, or if records go to the terminal too.
     let progress = if plan.span.is_none() || io::stdout().is_terminal() {
         Progress::silent(cluster.now())
     } else {
@@ -49,7 +45,7 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     Reading::new(args, consumer, stdout, progress).run(&plan, &interrupt)
 }
 
-/// The one partition that is asked for, if the topic has it, or all.
+/// Returns the requested partition if the topic has it, and all partitions otherwise.
 fn asked(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
     let all = places_of(cluster, &args.topic);
     let one = all.iter().find(|(_, index)| args.partition == Some(*index));
@@ -59,21 +55,20 @@ fn asked(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
     }
 }
 
-/// How many records are counted before the bar moves.
+/// The number of records between updates of the progress bar.
 const PROGRESS_STEP: u64 = 1024;
 
-/// Records of partitions that were planned.
+/// Reads the partitions of a [`Plan`], without a group.
 struct Reading<'a> {
     args: &'a Consume,
     consumer: Consumer,
     printer: Printer<'a>,
 
-    /// Where partitions end that are not read to their end yet; empty without `--exit`.
+    /// The end offsets of the partitions that are not finished yet. Empty without `--exit`.
     ends: BTreeMap<i32, Offset>,
 }
 
 impl<'a> Reading<'a> {
-    /// Begins with nothing to read.
     pub(super) fn new(
         args: &'a Consume,
         mut consumer: Consumer,
@@ -89,7 +84,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Prints what is planned, until its end, a failure or a signal.
+    /// Prints records until the plan is complete, an error occurs or a signal arrives.
     pub(super) fn run(mut self, plan: &Plan, interrupt: &Interrupt) -> Result<(), Failure> {
         for (&partition, share) in &plan.shares {
             self.consumer
@@ -97,7 +92,7 @@ impl<'a> Reading<'a> {
             self.ends.extend(share.end.map(|end| (partition, end)));
         }
         let read = self.print_all(interrupt);
-        // What came before a failure is printed in any case.
+        // Flush the records that were read before any error.
         self.printer.flush()?;
         let cluster = self.consumer.cluster();
         read.map_err(|failure| explained(cluster, &self.args.topic, failure))
@@ -110,7 +105,8 @@ impl<'a> Reading<'a> {
                 continue;
             }
             self.printer.flush()?;
-            // Markers of transactions take offsets, so that no record may have the last one.
+            // The last offset may be a transaction marker, so a record with that offset may never
+            // arrive.
             if self.args.exit && self.consumer.is_at_end() {
                 return Ok(());
             }
@@ -153,7 +149,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// An offset is typed for a topic whose partitions the group may share.
+/// `--offset` was given a number together with `--group`.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "with --group, --offset applies to partitions without a committed offset, and can be beginning, \
@@ -163,20 +159,20 @@ struct NoStart {
     group: String,
 }
 
-/// Records of what the group gives to this member.
+/// Reads the partitions that a consumer group assigns to this member.
 struct Membership<'a> {
     args: &'a Consume,
     consumer: GroupConsumer,
     printer: Printer<'a>,
 
-    /// What there was of each partition at the beginning.
+    /// The offset range of each partition when the command started.
     logs: BTreeMap<i32, OffsetRange>,
-    /// The partitions of which all that is printed.
+    /// The partitions that have been printed to the end of that range.
     past: BTreeSet<i32>,
 }
 
 impl<'a> Membership<'a> {
-    /// Begins to join; `logs` is what there is of each partition.
+    /// Starts joining the group. `logs` holds the current offset range of each partition.
     pub(super) fn join(
         (args, group): (&'a Consume, &str),
         mut cluster: Cluster,
@@ -187,10 +183,10 @@ impl<'a> Membership<'a> {
             let group = group.to_owned();
             return Err(NoStart { group }.into());
         }
-        // A member asks for ever, also those who serve no groups.
+        // Fail early if the broker does not support groups, because the member would retry forever.
         cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
         let options = ConsumerOptions {
-            // What the group has committed may have been deleted since.
+            // Retention may have deleted the records at the committed offset.
             out_of_range: match args.offset {
                 Start::End => OutOfRange::End,
                 _ => OutOfRange::Beginning,
@@ -216,8 +212,8 @@ impl<'a> Membership<'a> {
         })
     }
 
-    /// Prints what comes, until its end, a failure or a signal; commits what was printed, and
-    /// leaves.
+    /// Prints records until done, an error occurs or a signal arrives. Then commits the printed
+    /// records and leaves the group.
     pub(super) fn run(mut self, interrupt: &Interrupt) -> Result<(), Failure> {
         let read = self.print_all(interrupt);
         let cluster = self.consumer.cluster();
@@ -242,8 +238,8 @@ impl<'a> Membership<'a> {
         self.printer.has_enough() || (self.args.exit && self.is_through())
     }
 
-    /// Returns whether nothing is left to read now, or all is printed that there was of this
-    /// member's partitions: others may be written to without end.
+    /// Returns whether the consumer has caught up, or has printed everything that its partitions
+    /// held at the start. The second condition ends the command even if producers keep writing.
     fn is_through(&self) -> bool {
         let places = self.consumer.assignment();
         let is_printed = |(_, partition): &PartitionKey| self.past.contains(partition);
@@ -254,7 +250,7 @@ impl<'a> Membership<'a> {
     fn take(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         let printed = self.printer.print(record);
         if let Err(failed) = printed.and_then(|()| self.printer.flush()) {
-            // Nobody has seen it: it is left to the next member.
+            // The record was not printed, so leave it uncommitted for the next member.
             self.consumer.discard_last_record();
             return Err(failed.into());
         }

@@ -1,4 +1,4 @@
-//! What is to be read: which partitions, from where, up to where.
+//! Determines the partitions and offset ranges to read.
 
 use std::collections::BTreeMap;
 
@@ -7,35 +7,32 @@ use types::{Offset, OffsetRange};
 
 use super::args::Consume;
 
-/// What is to be read of one partition.
+/// The range to read from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Share {
-    /// Where to begin.
     pub(super) start: Start,
-    /// The first offset that is not wanted any more; `None` to read on for ever.
+    /// The exclusive end offset, or `None` to keep reading.
     pub(super) end: Option<Offset>,
 }
 
-/// What is to be read.
+/// The ranges to read from a topic.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// By partition; those that have nothing to give are left out.
+    /// The range of each partition. Partitions with nothing to read are omitted.
     pub(super) shares: BTreeMap<i32, Share>,
-    /// How many offsets that spans, if it is known.
+    /// The total number of offsets, if known.
     pub(super) span: Option<u64>,
 }
 
-/// What cannot be read.
+/// The arguments select a partition or offset that does not exist.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlan {
-    /// There is no such partition.
     #[error("{topic} has no partition {partition}: it has {count}, numbered from 0")]
     NoPartition {
         topic: String,
         partition: i32,
         count: usize,
     },
-    /// The offset to start at is outside of a partition.
     #[error(
         "offset {wanted} is out of range for {topic} partition {partition}: it must be from {start} \
          to {end}",
@@ -51,7 +48,7 @@ pub(super) enum NoPlan {
 }
 
 impl Plan {
-    /// Makes a plan for logs that lie so at the moment.
+    /// Builds the plan from the current offset range of each partition.
     pub(super) fn new(args: &Consume, logs: &BTreeMap<i32, OffsetRange>) -> Result<Self, NoPlan> {
         if let Some(partition) = args.partition.filter(|wanted| !logs.contains_key(wanted)) {
             return Err(NoPlan::NoPartition {
@@ -88,7 +85,7 @@ impl Plan {
             shares.insert(partition, Share { start, end });
             span = span.map(|span| span + left);
         }
-        // How much lies behind a time is not known, nor what is still to come.
+        // The total is unknown when starting at a timestamp or waiting for new records.
         let known = args.exit && !matches!(args.offset, Start::Since(_));
         let span = span.filter(|_| known);
         let span = span.into_iter().chain(args.count).min();

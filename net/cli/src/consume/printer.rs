@@ -1,4 +1,4 @@
-//! Records on their way to standard output.
+//! Prints records to standard output, and checks the cluster while none arrive.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::offsets::is_final;
 use crate::output::Stdout;
 use crate::progress::Progress;
 
-/// How often signals are looked at while there are no records.
+/// The interval between checks for signals while no records arrive.
 pub(super) const IDLE_WAIT: Duration = Duration::from_millis(100);
 
-/// Prints records as it was asked to, and counts them.
+/// Prints records in the requested format and counts them.
 pub(super) struct Printer<'a> {
     args: &'a Consume,
     stdout: Stdout,
@@ -28,7 +28,6 @@ pub(super) struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    /// Begins with nothing printed.
     pub(super) fn new(
         args: &'a Consume,
         stdout: Stdout,
@@ -44,12 +43,12 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Returns how many records were printed.
+    /// Returns the number of records printed.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Returns whether as many were printed as were asked for.
+    /// Returns whether `--count` has been reached.
     pub(super) fn has_enough(&self) -> bool {
         self.args.count.is_some_and(|count| self.count >= count)
     }
@@ -72,42 +71,40 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
-    /// Hands over everything that was printed.
     pub(super) fn flush(&mut self) -> Result<(), OutputFailed> {
         self.stdout.flush()
     }
 
-    /// Notes that records have arrived, and advances the progress bar by `count`.
+    /// Resets the idle timer and advances the progress bar by `count`.
     pub(super) fn note_records(&mut self, now: Monotonic, count: u64) {
         self.silence.broken(now);
         self.progress.advance(now, count);
     }
 
-    /// Checks, while no records arrive, that the reader of the output, the cluster and the topic still exist.
+    /// Checks that the output's reader, the cluster and the topic still exist. Called while no
+    /// records arrive.
     pub(super) fn check_idle(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         self.stdout.check_reader()?;
         self.silence.check(cluster, &self.progress)
     }
 }
 
-/// How often the cluster is asked whether it and the topic are still there while there are no
-/// records.
+/// The interval between metadata requests while no records arrive.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a cluster that is gone is waited for if the end of the topic is wanted.
+/// With `--exit`, the command fails once the cluster has been unreachable for this long.
 const ABSENCE_MAX: Duration = Duration::from_secs(30);
 
-/// A silence that is listened to.
+/// Detects an unreachable cluster or a deleted topic while no records arrive.
 struct Silence<'a> {
     args: &'a Consume,
-    /// When a record came, or the cluster answered that all is well.
+    /// The time of the last record or check.
     heard: Monotonic,
-    /// Since when the cluster is gone.
+    /// The time at which the cluster became unreachable.
     gone_since: Option<Monotonic>,
 }
 
 impl<'a> Silence<'a> {
-    /// Begins to listen.
     pub(super) fn new(args: &'a Consume, now: Monotonic) -> Self {
         Self {
             args,
@@ -116,12 +113,12 @@ impl<'a> Silence<'a> {
         }
     }
 
-    /// Notes that there is none.
+    /// Restarts the idle timer.
     pub(super) fn broken(&mut self, now: Monotonic) {
         self.heard = now;
     }
 
-    /// Looks, now and then, whether cluster and topic are still there.
+    /// Checks the cluster and the topic, at most once per [`CHECK_INTERVAL`].
     pub(super) fn check(
         &mut self,
         cluster: &mut Cluster,

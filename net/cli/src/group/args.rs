@@ -9,14 +9,12 @@ use types::{Offset, TimestampMs};
 use crate::args::{Bootstrap, OutputFormat};
 use crate::{duration, rfc3339, start_at};
 
-/// `riverrun group`
+/// Arguments of `riverrun group`.
 #[derive(Debug, clap::Args)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct Group {
-    /// What to do with which group.
     #[command(subcommand)]
     pub(crate) action: GroupAction,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -24,26 +22,25 @@ pub(crate) struct Group {
     pub(crate) output: OutputFormat,
 }
 
-/// What may be done with groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupAction {
-    /// List the groups
+    /// List consumer groups
     List,
-    /// Show a group's state, its members and their partitions
+    /// Show a group's state, members and partition assignments
     Describe {
-        /// Its name
+        /// The group ID
         name: String,
     },
-    /// Show a group's committed offsets and its lag, in records and in time
+    /// Show a group's committed offsets and its lag in records and time
     Lag {
-        /// Its name
+        /// The group ID
         name: String,
     },
-    /// Change a group's committed offsets; only shows the changes unless --execute is given
+    /// Reset a group's committed offsets; a dry run unless --execute is given
     Reset(Reset),
     /// Delete a group and its committed offsets
     Delete {
-        /// Its name
+        /// The group ID
         name: String,
     },
 }
@@ -58,16 +55,14 @@ Examples:
   riverrun group reset g --topic orders --to-datetime 2026-01-31T12:00:00Z --execute
   riverrun group reset g --topic orders --topic bills --by-duration 1h30m --execute";
 
-/// `riverrun group reset`
+/// Arguments of `riverrun group reset`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESET_HELP)]
 pub(crate) struct Reset {
-    /// The group
+    /// The group ID
     pub(crate) name: String,
-    /// Which partitions.
     #[command(flatten)]
     pub(super) scope: ResetScope,
-    /// Where to.
     #[command(flatten)]
     pub(crate) target: ResetTarget,
     /// Apply the changes
@@ -75,46 +70,46 @@ pub(crate) struct Reset {
     pub(super) execute: bool,
 }
 
-/// Which partitions are reset.
+/// Selects the partitions to reset.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct ResetScope {
-    /// A topic, or some of its partitions; can be repeated
+    /// Reset a topic, or some of its partitions; can be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:N,N...]")]
     pub(super) topics: Vec<TopicPart>,
-    /// Every partition for which the group has a committed offset
+    /// Reset every partition for which the group has a committed offset
     #[arg(long)]
     pub(super) all_topics: bool,
 }
 
-/// Where a group is reset to.
+/// Selects the new offsets.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct ResetTarget {
-    /// To the start of the log
+    /// Reset to the start of the log
     #[arg(long)]
     pub(super) to_earliest: bool,
-    /// To the end of the log
+    /// Reset to the end of the log
     #[arg(long)]
     pub(super) to_latest: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, value_name = "N", value_parser = offset, allow_negative_numbers = true)]
     pub(super) to_offset: Option<Offset>,
-    /// To the first record at or after this time (RFC 3339)
+    /// Reset to the first record at or after this time (RFC 3339)
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(super) to_datetime: Option<TimestampMs>,
-    /// The same, in milliseconds since 1970
+    /// Like --to-datetime, in milliseconds since the Unix epoch
     #[arg(long, value_name = "MS", value_parser = milliseconds, allow_negative_numbers = true)]
     pub(super) to_timestamp: Option<TimestampMs>,
-    /// To the first record that is not older than this
+    /// Reset to the first record that is not older than this
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     pub(super) by_duration: Option<Duration>,
-    /// Forward by N records, or back if N is negative
+    /// Move forward by N offsets, or back if N is negative
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(super) shift_by: Option<i64>,
 }
 
-/// Something typed that is not what is wanted.
+/// An invalid value for a reset target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum Unclear {
     #[error("expected an offset: a number from 0")]
@@ -139,16 +134,15 @@ fn milliseconds(text: &str) -> Result<TimestampMs, Unclear> {
     milliseconds.ok_or(Unclear::Milliseconds)
 }
 
-/// A topic, or some of its partitions, typed as `TOPIC` or `TOPIC:N,N`.
+/// A `TOPIC` or `TOPIC:N,N` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TopicPart {
-    /// The topic; not empty.
+    /// Never empty.
     pub(super) topic: String,
-    /// The partitions; `None` for all of them.
+    /// `None` selects all partitions.
     pub(super) partitions: Option<Vec<i32>>,
 }
 
-/// What is neither a topic nor partitions of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected TOPIC, or TOPIC:N,N with partition numbers")]
 pub(super) struct InvalidTopicPart;

@@ -1,4 +1,4 @@
-//! The command: which action, and the two that are short.
+//! Dispatches `riverrun group`, and implements `list` and `delete`.
 
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::output::Answer;
 use crate::table::{Side, Table, or_dash};
 
-/// Carries out one action.
 pub(crate) fn run(command: &Group) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let answer = match &command.action {
@@ -36,7 +35,7 @@ fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
     ]);
     let mut rows = Vec::new();
     for group in &groups {
-        // Older brokers do not tell all of it.
+        // Older brokers leave some of these fields empty.
         let told = |text: &String| Some(text).filter(|text| !text.is_empty()).cloned();
         let (state, kind) = (told(&group.state), told(&group.group_type));
         let protocol = told(&group.protocol_type);

@@ -1,4 +1,4 @@
-//! `riverrun group describe`: a group's state, and its members with their parts.
+//! `riverrun group describe`: a group's state, members and partition assignments.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,7 +12,6 @@ use crate::failure::Failure;
 use crate::output::Answer;
 use crate::table::{Side, Table, or_dash};
 
-/// Describes one group.
 pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     let group = match Standing::of(cluster, name)? {
         Standing::Absent => return Err(no_such_group(name)),
@@ -78,7 +77,7 @@ fn table(members: &[&GroupMember]) -> Table<5> {
     table
 }
 
-/// Writes partitions by topic, neighbours as a range: `t:0-2,5 u:1`.
+/// Formats partitions by topic, with consecutive ones as a range: `t:0-2,5 u:1`.
 fn listed(places: Vec<PartitionKey>) -> String {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in places {

@@ -1,9 +1,8 @@
-//! `riverrun group lag`: how far a group has read, and what is left.
+//! `riverrun group lag`: a group's committed offsets, and its lag in records and in time.
 //!
-//! How long records have been waiting to be read.
-//!
-//! ListOffsets tells the offset of a time and not the time of an offset, so the first record of
-//! each partition that is not read yet is fetched, and little more: one fetch for many partitions.
+//! ListOffsets maps a timestamp to an offset, but not the reverse. The time lag therefore comes
+//! from fetching the first unread record of each partition, with small fetches that cover many
+//! partitions at once.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -22,7 +21,7 @@ use crate::offsets::reported_log_ends;
 use crate::output::Answer;
 use crate::table::{Side, Table, or_dash};
 
-/// What is known of one partition; `None` as far as it is not.
+/// The state of one partition. Unknown values are `None`.
 #[derive(Debug, Default)]
 struct Row {
     committed: Option<Offset>,
@@ -32,12 +31,13 @@ struct Row {
 }
 
 impl Row {
-    /// Returns the first offset that the group has not read and the log still has.
+    /// Returns the first unread offset that is still in the log.
     fn unread(&self) -> Option<Offset> {
         Some(self.committed?.max(self.log?.start))
     }
 
-    /// Returns how many offsets are left to read: none of a log that has none, wherever the group is.
+    /// Returns the number of unread offsets. An empty log has no lag, even without a committed
+    /// offset.
     fn lag(&self) -> Option<u64> {
         let log = self.log?;
         if log.start == log.end {
@@ -47,7 +47,6 @@ impl Row {
     }
 }
 
-/// Tells the lag of one group.
 pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Failure> {
     let standing = Standing::of(&mut cluster, name)?;
     standing.check_commits(name)?;
@@ -68,7 +67,7 @@ pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Failure> {
     }
     let places: Vec<PartitionKey> = rows.keys().cloned().collect();
     for (place, range) in reported_log_ends(&mut cluster, &places)? {
-        // A partition that is gone, or has no leader now, has no lag.
+        // The lag of a deleted or leaderless partition is unknown.
         rows.entry(place).or_default().log = range.ok();
     }
     let unread = rows.iter().filter(|(_, row)| row.lag() > Some(0));
@@ -85,7 +84,7 @@ fn answer(
     rows: &BTreeMap<PartitionKey, Row>,
 ) -> Result<Answer, std::fmt::Error> {
     let state = standing.state();
-    // Members whose parts are not told may read anything.
+    // An active group without visible assignments may be reading anything, so its lag is unknown.
     let is_told = !rows.is_empty() || standing.is_idle();
     let total: Option<u64> = rows.values().map(Row::lag).sum();
     let total = total.filter(|_| is_told);
@@ -144,7 +143,7 @@ fn answer(
     Ok(Answer { text, json })
 }
 
-/// Says how much is left to read, and of how many partitions that is not known.
+/// Formats the total lag, or the reason why it is unknown.
 fn to_read(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
     let unknown = rows.values().filter(|row| row.lag().is_none()).count();
     match (total, unknown) {
@@ -158,7 +157,7 @@ fn to_read(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
     }
 }
 
-/// Returns how long the first unread record waits; nothing to read waits for no time.
+/// Returns the age of the first unread record in seconds, or zero if there is no lag.
 fn seconds(row: &Row) -> Option<f64> {
     match row.lag() {
         Some(0) => Some(0.0),
@@ -166,18 +165,18 @@ fn seconds(row: &Row) -> Option<f64> {
     }
 }
 
-/// How long the records are looked for; what is not found by then is not told.
+/// The timeout for fetching the first unread records. Ages not found by then stay unknown.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// More than most batches have; a larger one comes whole, if alone.
+/// The fetch limit per partition, which exceeds most batches. A larger batch is still returned if
+/// it is the first in a response.
 const PARTITION_SIZE: ByteCount = ByteCount::kib(64);
 
-/// How much of that comes at once.
+/// The fetch limit per response.
 const FETCH_SIZE: ByteCount = ByteCount::mib(4);
 
-/// Tells for each partition how long ago the first record at or behind an offset was stamped, by
-/// the clock of this machine; a partition without such a record, or whose record has no timestamp,
-/// is left out.
+/// Returns the age of the first record at or after each offset, by the local clock. A partition is
+/// omitted if it has no such record or the record has no timestamp.
 fn ages(
     cluster: Cluster,
     unread: &BTreeMap<PartitionKey, Offset>,
@@ -191,7 +190,7 @@ fn ages(
     let mut consumer = Consumer::new(cluster, options);
     let mut wanted = 0;
     for ((topic, partition), &offset) in unread {
-        // A consumer would wait for the leaders that are missing.
+        // Skip topics with leaderless partitions, because the consumer would wait for them.
         if is_led(consumer.cluster(), topic) {
             consumer.assign(topic, *partition, Start::At(offset))?;
             wanted += 1;
@@ -204,7 +203,7 @@ fn ages(
         if left.is_zero() {
             break;
         }
-        // A partition that cannot be read has no age, and does not hold up the others.
+        // An unreadable partition gets no age, and must not block the others.
         let Ok(Some(record)) = consumer.next_record(left) else {
             continue;
         };
@@ -216,7 +215,7 @@ fn ages(
     Ok(ages)
 }
 
-/// Returns how long ago a record was stamped, never below 0; `None` if it has no timestamp.
+/// Returns the age of a timestamp, clamped to zero, or `None` if the record has no timestamp.
 fn age(now: TimestampMs, stamped: TimestampMs) -> Option<Duration> {
     if stamped.0 < 0 {
         return None;
@@ -225,7 +224,7 @@ fn age(now: TimestampMs, stamped: TimestampMs) -> Option<Duration> {
     Some(Duration::from_millis(age))
 }
 
-/// Returns whether all partitions of a topic have leaders, as far as the metadata is known.
+/// Returns whether every partition of the topic has a leader in the cached metadata.
 fn is_led(cluster: &Cluster, topic: &str) -> bool {
     let metadata = cluster.metadata();
     let known = metadata.topics.get(topic);

@@ -1,14 +1,12 @@
-//! `riverrun group reset`: what a group has committed is moved, or shown as it would be.
+//! `riverrun group reset`: changes a group's committed offsets, or shows the changes as a dry run.
 //!
-//! Where a reset takes a partition: a rule about numbers, without a cluster.
-//!
-//! | target | offset | if the log does not have it |
+//! | target | new offset | if it is outside the log |
 //! |---|---|---|
-//! | earliest | the start of the log | |
-//! | latest | its end | |
-//! | an offset | that | the nearest end |
-//! | a time | that of the first record with it or a later one | the end |
-//! | a shift | what is committed, so many further | the nearest end |
+//! | earliest | the log start offset | |
+//! | latest | the high watermark | |
+//! | an offset | that offset | the nearest end |
+//! | a time | the first record at or after that time | the high watermark |
+//! | a shift | the committed offset plus the shift | the nearest end |
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -26,7 +24,7 @@ use crate::offsets::{all_log_ends, offsets, unknown};
 use crate::output::Answer;
 use crate::table::{Side, Table, or_dash};
 
-/// Resets one group, if that is asked for; says what changes in any case.
+/// Computes and reports the new offsets, and commits them if `--execute` was given.
 pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Answer, Failure> {
     let name = args.name.as_str();
     let standing = Standing::of(cluster, name)?;
@@ -58,7 +56,7 @@ pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Answer, Failu
     answer(args, &moves)
 }
 
-/// Finds the partitions that were typed.
+/// Resolves the `--topic` arguments to partitions.
 fn places(cluster: &mut Cluster, parts: &[TopicPart]) -> Result<Vec<PartitionKey>, Failure> {
     let mut places = Vec::new();
     for TopicPart { topic, partitions } in parts {
@@ -84,7 +82,7 @@ fn places(cluster: &mut Cluster, parts: &[TopicPart]) -> Result<Vec<PartitionKey
     Ok(places)
 }
 
-/// Reads what was typed; one of these is given.
+/// Converts the target arguments. clap ensures that exactly one is given.
 fn target(typed: &ResetTarget) -> Target {
     let ago = |duration: std::time::Duration| {
         let milliseconds = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
@@ -103,7 +101,7 @@ fn target(typed: &ResetTarget) -> Target {
     named.unwrap_or(end)
 }
 
-/// Asks how partitions lie.
+/// Looks up the offsets that are needed to reset each partition.
 fn lies(
     cluster: &mut Cluster,
     places: &[PartitionKey],
@@ -149,7 +147,7 @@ fn execute(
     let Some(((topic, partition), refusal)) = refused else {
         return Ok(());
     };
-    // Somebody may have joined since it was idle.
+    // A member may have joined since the first check, which gives a clearer error.
     Standing::of(cluster, name)?.check_idle(name)?;
     Err(format!("{name} is not reset, {topic} partition {partition}: {refusal}").into())
 }
@@ -199,42 +197,40 @@ fn answer(args: &Reset, moves: &BTreeMap<PartitionKey, Move>) -> Result<Answer, 
     Ok(Answer { text, json })
 }
 
-/// Where a group is to go.
+/// The position to reset to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// To the first record there is.
+    /// The log start offset.
     Earliest,
-    /// Behind the last.
+    /// The high watermark.
     Latest,
     At(Offset),
-    /// To the first record with this time or a later one.
+    /// The first record at or after this timestamp.
     Since(TimestampMs),
-    /// So many offsets further; back, if it is negative.
+    /// A distance from the committed offset. A negative value moves back.
     Shift(i64),
 }
 
-/// How one partition lies.
+/// The current offsets of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lie {
-    /// What the group has committed.
     pub(super) committed: Option<Offset>,
     pub(super) log: OffsetRange,
-    /// The first record of the time asked for, if a time is asked for and there is one.
+    /// For [`Target::Since`], the offset of the first matching record, if there is one.
     pub(super) since: Option<Offset>,
 }
 
-/// Where one partition goes.
+/// The change of one partition's committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Move {
     from: Option<Offset>,
-    /// Where it goes.
     to: Offset,
-    /// Whether the log does not have what was wanted, and its nearest end was taken.
+    /// Whether the target was outside the log and was clamped to the nearest end.
     is_bounded: bool,
 }
 
 impl Move {
-    /// Makes the move of one partition; `None` for a shift of nothing.
+    /// Returns `None` for a shift without a committed offset.
     pub(super) fn new(target: Target, lie: Lie) -> Option<Self> {
         let OffsetRange { start, end } = lie.log;
         let wanted = match target {
@@ -252,7 +248,7 @@ impl Move {
         })
     }
 
-    /// Returns how far that is, if it begins somewhere.
+    /// Returns the signed distance from the committed offset, if there is one.
     pub(super) fn distance(&self) -> Option<i64> {
         Some(self.to.get() - self.from?.get())
     }
@@ -267,7 +263,7 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    /// A log with offsets 10 to 20, of which 15 is committed.
+    /// Returns a log with offsets 10 to 20 and a committed offset of 15.
     fn lie(since: i64) -> Lie {
         Lie {
             committed: Some(at(15)),

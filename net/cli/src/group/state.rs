@@ -1,4 +1,4 @@
-//! How a group stands: whether it is there, and who is in it.
+//! Looks up the state and the members of a group.
 
 use std::fmt;
 
@@ -8,25 +8,24 @@ use types::ErrorCode;
 
 use crate::failure::Failure;
 
-/// How many members a refusal names.
+/// The maximum number of members listed in an error message.
 const NAMED_MAX: usize = 10;
 
-/// How a group stands.
 #[derive(Debug)]
 pub(super) enum Standing {
-    /// Nobody knows it.
+    /// The group does not exist.
     Absent,
-    /// It speaks the classic protocol.
+    /// The group uses the classic protocol.
     Classic(DescribedGroup),
-    /// It is of another type, and its members are not told.
+    /// The group uses another protocol, so DescribeGroups does not return its members.
     Other {
         state: String,
-        /// Its type.
+        /// The group type.
         kind: String,
     },
 }
 
-/// A group that has members, which some things are not done to.
+/// The operation requires a group without members.
 #[derive(Debug, thiserror::Error)]
 #[error("{name} is active ({state}){members}; stop its members first", members = Named(members))]
 pub(super) struct Active {
@@ -35,7 +34,7 @@ pub(super) struct Active {
     members: Vec<GroupMember>,
 }
 
-/// A group that hands out records one by one.
+/// The operation requires committed offsets, which share groups do not have.
 #[derive(Debug, thiserror::Error)]
 #[error("{name} is a share group, which has no committed offsets")]
 pub(super) struct NoOffsets {
@@ -43,7 +42,6 @@ pub(super) struct NoOffsets {
 }
 
 impl Standing {
-    /// Asks how a group stands.
     pub(super) fn of(cluster: &mut Cluster, name: &str) -> Result<Self, client::Error> {
         let mut admin = Admin::new(cluster);
         match admin.describe_group(name) {
@@ -52,7 +50,7 @@ impl Standing {
                 if refusal.known() == Some(ErrorCode::GroupIdNotFound) => {}
             Err(error) => return Err(error),
         }
-        // Groups of other types are listed, and denied to those who ask for a classic one.
+        // DescribeGroups does not find groups of other types, but ListGroups does.
         let listed = admin.list_groups()?.into_iter().find(|it| it.id == name);
         Ok(listed.map_or(Self::Absent, |group| Self::Other {
             state: group.state,
@@ -60,7 +58,7 @@ impl Standing {
         }))
     }
 
-    /// Returns the group's state, as brokers call it.
+    /// Returns Kafka's name for the group's state.
     pub(super) fn state(&self) -> &str {
         match self {
             Self::Absent => "Dead",
@@ -69,7 +67,7 @@ impl Standing {
         }
     }
 
-    /// Returns the members, as far as they are told.
+    /// Returns the members. They are known only for classic groups.
     pub(super) fn members(&self) -> &[GroupMember] {
         match self {
             Self::Classic(group) => &group.members,
@@ -77,9 +75,7 @@ impl Standing {
         }
     }
 
-    /// Makes sure that the group commits offsets.
-    ///
-    /// *Errors*: [`NoOffsets`].
+    /// Fails if the group is of a type that does not commit offsets.
     pub(super) fn check_commits(&self, name: &str) -> Result<(), NoOffsets> {
         match self {
             Self::Other { kind, .. } if kind.eq_ignore_ascii_case("share") => {
@@ -90,14 +86,12 @@ impl Standing {
         }
     }
 
-    /// Returns whether nobody is in the group.
+    /// Returns whether the group has no members.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.state(), "Empty" | "Dead")
     }
 
-    /// Makes sure that nobody is in the group.
-    ///
-    /// *Errors*: [`Active`].
+    /// Fails if the group has members.
     pub(super) fn check_idle(&self, name: &str) -> Result<(), Active> {
         if self.is_idle() {
             return Ok(());
@@ -110,17 +104,16 @@ impl Standing {
     }
 }
 
-/// Says that nobody knows a group.
 pub(super) fn no_such_group(name: &str) -> Failure {
     format!("there is no group {name}; see: riverrun group list").into()
 }
 
-/// Returns where a member's client is; some brokers put a slash before the address.
+/// Returns a member's client host, without the leading slash that some brokers add.
 pub(super) fn host(member: &GroupMember) -> &str {
     member.client_host.trim_start_matches('/')
 }
 
-/// Members in one line, if there are any.
+/// Formats members on one line for an error message.
 struct Named<'a>(&'a [GroupMember]);
 
 impl fmt::Display for Named<'_> {

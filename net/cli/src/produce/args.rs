@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
 
-/// Compression of what is produced.
+/// The values of `--compression`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Codec {
     /// No compression
@@ -39,40 +39,38 @@ Examples:
   echo 'user7:signed in' | riverrun produce events -K :
   riverrun consume events -f json --exit | riverrun produce copy -f json";
 
-/// `riverrun produce`
+/// Arguments of `riverrun produce`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = PRODUCE_HELP)]
 pub(crate) struct Produce {
-    /// The topic; created if the broker creates topics automatically
+    /// The topic to write to; it is created if the broker allows automatic topic creation
     pub(crate) topic: String,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// Read from a file instead of standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) from: Option<PathBuf>,
-    /// The format of the input
+    /// The input format
     #[arg(short, long, value_enum, default_value = "lines")]
     pub(crate) format: RecordFormat,
     /// Split each line into key and value at the first TEXT; a line without TEXT has no key
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key_separator: Option<String>,
-    /// Write to this partition only [default: chosen by key; without a key, in turn]
+    /// Write only to this partition [default: chosen by key, or round-robin without a key]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) partition: Option<i32>,
     /// Add a header to every record; can be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE")]
     pub(crate) headers: Vec<Setting>,
-    /// Compress batches
+    /// The compression codec
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     pub(super) compression: Codec,
-    /// The format of the result
+    /// The output format of the summary
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: OutputFormat,
 }
 
 impl Produce {
-    /// Returns whether batches become smaller than their records.
     pub(super) fn is_compressed(&self) -> bool {
         self.compression != Codec::None
     }

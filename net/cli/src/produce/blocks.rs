@@ -1,4 +1,4 @@
-//! Input in blocks of whole lines, read by a thread of its own.
+//! Reads input on a separate thread, in blocks of whole lines.
 
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -8,46 +8,46 @@ use std::time::Duration;
 use types::ByteCount;
 use types::limits::FRAME_SIZE_MAX;
 
-/// How often signals are looked at while nothing happens.
+/// The interval between checks for signals while idle.
 pub(super) const IDLE_WAIT: Duration = Duration::from_millis(100);
 
-/// How much is read at a time; a block is larger only if a line is.
+/// The size of one read. A block is larger only if it contains part of a line from earlier reads.
 const READ_SIZE: usize = 256 * 1024;
 
-/// Blocks that wait to be taken.
+/// The maximum number of queued blocks.
 const BLOCKS_MAX: usize = 8;
 
-/// The longest line that is read; no topic takes a record of this size.
+/// The maximum line length. No topic accepts a record of this size.
 const LINE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
-/// Why reading ended early.
+/// The reason why reading stopped early.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InputFault {
-    /// The system cannot read.
     #[error("cannot read the input")]
     Read(#[from] io::Error),
-    /// The line behind the last block does not end.
+    /// The line after the last block exceeds [`LINE_SIZE_MAX`].
     #[error("longer than {LINE_SIZE_MAX}: are there newlines in this file?")]
     EndlessLine,
 }
 
-/// What there is at the moment.
+/// The result of waiting for a block.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrived {
-    /// Whole lines, each with its newline but perhaps the last of all.
+    /// Whole lines, each ending in a newline except possibly the last line of the input.
     Block(Vec<u8>),
-    /// Nothing yet.
+    /// No block arrived in time.
     Nothing,
-    /// Everything was taken.
+    /// The input is exhausted.
     End,
 }
 
-/// Blocks of whole lines.
+/// The receiving end of the reader thread.
 #[derive(Debug)]
 pub(super) struct Blocks(Receiver<Result<Vec<u8>, InputFault>>);
 
 impl Blocks {
-    /// Starts to read. The thread ends with the input, or with the next block after `self`.
+    /// Spawns the reader thread. It exits at the end of the input, or at the first block after
+    /// `self` is dropped.
     pub(super) fn read(input: impl Read + Send + 'static) -> io::Result<Self> {
         let (sender, receiver) = sync_channel(BLOCKS_MAX);
         let builder = thread::Builder::new().name("produce-read".to_owned());
@@ -73,24 +73,26 @@ fn send_blocks(input: impl Read, blocks: &SyncSender<Result<Vec<u8>, InputFault>
     };
     while let Some(block) = cutter.next_block().transpose() {
         let over = block.is_err();
-        // Nobody takes any more when the command has failed.
+        // The send fails if the command has already ended.
         if blocks.send(block).is_err() || over {
             return;
         }
     }
 }
 
-/// Cuts input behind the newlines.
+/// Splits input into blocks at newlines.
 struct Cutter<R> {
     input: R,
-    /// The beginning of a line.
+    /// An incomplete line left over from the previous read.
     begun: Vec<u8>,
-    /// A terminal can be read on behind its end: it must not be asked again.
+    /// Set at end of file. A terminal must not be read again after that, because the read would
+    /// block.
     has_ended: bool,
 }
 
 impl<R: Read> Cutter<R> {
-    /// Reads until a line ends; what is behind the last newline is kept for the next block.
+    /// Reads until at least one line is complete. Bytes after the last newline are kept for the
+    /// next block.
     fn next_block(&mut self) -> Result<Option<Vec<u8>>, InputFault> {
         let mut block = std::mem::take(&mut self.begun);
         while !self.has_ended {
@@ -127,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives out its pieces one by one, now and then with an interruption between.
+    /// Returns one piece per read. An empty piece simulates `EINTR`.
     struct Pieces(Vec<Vec<u8>>);
 
     impl Read for Pieces {

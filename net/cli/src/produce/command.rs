@@ -1,4 +1,4 @@
-//! The command: opens what is needed, lets a session run, says what came of it.
+//! Opens the input and the producer, runs a session and reports the result.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
@@ -24,7 +24,6 @@ use crate::interrupt::{Interrupt, Stopped};
 use crate::output::Stdout;
 use crate::progress::{Progress, Unit};
 
-/// Writes what comes in to a topic.
 pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
     let input = Input::open(args.from.as_deref())?;
@@ -75,7 +74,7 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     Err(told.into())
 }
 
-/// Reads a file to its end before anything of it is sent.
+/// Validates a whole input file before anything is sent.
 fn check_first(input: &Input<'_>, form: Form<'_>, interrupt: &Interrupt) -> Result<(), Failure> {
     let Some(file) = input.again()? else {
         return Ok(());
@@ -91,12 +90,11 @@ fn check_first(input: &Input<'_>, form: Form<'_>, interrupt: &Interrupt) -> Resu
     })
 }
 
-/// Where lines come from.
 struct Input<'a> {
     source: Box<dyn Read + Send>,
-    /// Its path and size, if it is a file.
+    /// The path and size, if the input is a regular file.
     file: Option<(&'a Path, u64)>,
-    /// Whether a person types it.
+    /// Whether the input is a terminal.
     is_typed: bool,
 }
 
@@ -123,7 +121,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// Opens it once more, if it can be read more than once.
+    /// Opens the input a second time, if it is a regular file.
     fn again(&self) -> io::Result<Option<File>> {
         self.file.map(|(path, _)| File::open(path)).transpose()
     }
@@ -148,7 +146,8 @@ fn check_partition(cluster: &Cluster, args: &Produce) -> Result<(), Failure> {
     }
 }
 
-/// Asks how large a batch may be. A broker that does not say will refuse what is too large.
+/// Returns the topic's `max.message.bytes`. If it is unavailable, the size check is left to the
+/// broker.
 fn batch_size_max(cluster: &mut Cluster, topic: &str) -> Option<ByteCount> {
     let configs = Admin::new(cluster).topic_configs(topic).ok()?;
     let config = configs
@@ -167,7 +166,7 @@ fn compression(codec: Codec) -> Compression {
     }
 }
 
-/// Says which line was refused, and what may help.
+/// Formats the error for a rejected line, with a hint where there is one.
 fn refusal_text(refused: &Refused, line: u64, topic: &str) -> String {
     let refusal = &refused.refusal;
     let hint = match refusal.known() {

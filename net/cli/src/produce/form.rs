@@ -1,4 +1,4 @@
-//! What a line holds, and whether a topic could take it.
+//! Parses input lines into records and checks their size.
 
 use broker::causes::with_causes;
 use record::Header;
@@ -11,15 +11,14 @@ use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::json_record::{self, Typed};
 
-/// How lines are read.
 #[derive(Clone, Copy)]
 pub(super) struct Form<'a> {
     pub(super) args: &'a Produce,
-    /// The most that a batch of the topic may have, if the broker told.
+    /// The topic's `max.message.bytes`, if known.
     pub(super) batch_size_max: Option<ByteCount>,
 }
 
-/// A record that no batch of its topic can hold.
+/// A record exceeds the topic's `max.message.bytes`.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the record has {} bytes, and a batch of {topic} at most {}; to allow more: \
@@ -32,7 +31,7 @@ pub(super) struct TooLong {
 }
 
 impl<'a> Form<'a> {
-    /// Returns the headers that every record gets.
+    /// Returns the headers that are added to every record.
     pub(super) fn headers(&self) -> Vec<Header<'a>> {
         let headers = self.args.headers.iter().map(|header| Header {
             key: header.key.as_bytes(),
@@ -41,7 +40,7 @@ impl<'a> Form<'a> {
         headers.collect()
     }
 
-    /// Reads key and value off a line.
+    /// Splits a plain line into key and value.
     pub(super) fn plain<'l>(
         &self,
         line: &'l [u8],
@@ -54,7 +53,7 @@ impl<'a> Form<'a> {
         Ok((key, value))
     }
 
-    /// Reads a record off a line of JSON; `None` if the line is blank.
+    /// Parses a line of JSON. Returns `None` if the line is blank.
     pub(super) fn json(&self, line: &[u8]) -> Result<Option<Typed>, Failure> {
         let typed = json_record::parse(line)?;
         if let Some(typed) = &typed {
@@ -63,9 +62,8 @@ impl<'a> Form<'a> {
         Ok(typed)
     }
 
-    /// Reads everything and keeps nothing: what is wrong in a file is told before any of it is sent.
-    ///
-    /// *Errors*: the first line that is no record, or a signal.
+    /// Parses the whole input and discards the records, so that errors are reported before anything
+    /// is sent. Fails at the first invalid line or on a signal.
     pub(super) fn check_all(&self, blocks: &Blocks, interrupt: &Interrupt) -> Result<(), Failure> {
         let mut number = 0_u64;
         let at = |number: u64, cause: Failure| -> Failure {
@@ -93,12 +91,12 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// Refuses what the broker would refuse in any case, before it is sent.
+    /// Rejects a record that the broker would certainly reject as too large.
     fn check_size(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), TooLong> {
         let size = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| ByteCount::of(bytes).0);
         let size = ByteCount(size(key) + size(value));
         match self.batch_size_max {
-            // How small compression makes it is not known yet.
+            // The compressed size is not known yet, so compressed records are not checked.
             Some(max) if size > max && !self.args.is_compressed() => Err(TooLong {
                 size,
                 max,
@@ -115,7 +113,7 @@ pub(super) fn lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.map(|line| line.strip_suffix(b"\n").unwrap_or(line))
 }
 
-/// Cuts a line at the first separator.
+/// Splits a line at the first separator.
 fn cut<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let place = line
         .windows(separator.len())

@@ -1,12 +1,13 @@
-//! `riverrun produce`: lines in, records out.
+//! `riverrun produce`: writes input lines to a topic as records.
 //!
 //! ```text
-//!  file or standard input ─► reading thread ─► blocks of whole lines ─► session ─► client
-//!                                              (a few wait at most)        ▲          │
-//!                                                                          └ outcomes ┘
+//!  file or standard input ─► reader thread ─► blocks of whole lines ─► session ─► client
+//!                                                (bounded queue)          ▲          │
+//!                                                                         └ outcomes ┘
 //! ```
 //!
-//! A thread of its own reads, so that records which were typed are sent while the next is awaited.
+//! Input is read on a separate thread, so that lines typed at a terminal are sent while the command
+//! waits for the next one.
 
 mod args;
 mod blocks;

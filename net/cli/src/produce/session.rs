@@ -1,4 +1,4 @@
-//! Carries lines to a topic and keeps count.
+//! Sends input lines to a topic and tracks their outcomes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,51 +19,51 @@ use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::progress::Progress;
 
-/// How long input is waited for while answers are.
+/// The time to wait for input while responses are outstanding.
 const BUSY_WAIT: Duration = Duration::from_millis(1);
 
-/// Blocks whose records are under way; more wait, so that signals are still looked at.
+/// The maximum number of blocks with records in flight. At the limit, the session only polls for
+/// responses and signals.
 const BLOCKS_UNDER_WAY_MAX: usize = 64;
 
-/// Without an answer for so long, the user is told.
+/// A notice is printed if no response arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long answers are waited for after a signal: the command is to end within two seconds.
+/// The time to wait for responses after a signal. The command must exit within two seconds.
 const INTERRUPTED_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// How long a topic may be missing: it may be made again.
+/// The time to wait for a deleted topic to be recreated.
 const ABSENCE_MAX: Duration = Duration::from_secs(3);
 
-/// The topic takes nothing any more, whatever the input holds.
+/// The topic no longer accepts records, for a reason unrelated to the input.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Lost(String);
 
-/// Lines on their way to a topic.
+/// The state of one run of `riverrun produce`.
 pub(super) struct Session<'a> {
     form: Form<'a>,
     interrupt: &'a Interrupt,
     producer: Producer,
-    /// Those that every record gets.
+    /// The headers that are added to every record.
     headers: Vec<Header<'a>>,
     progress: Progress,
     written: Written,
     pushed: u64,
     lines: Lines,
-    /// What is told if a signal comes and nothing moves.
+    /// Counters for the message that is printed on a forced exit.
     tally: Arc<Tally>,
-    /// What was taken from the input.
+    /// The number of input bytes consumed.
     bytes: ByteCount,
-    /// For each block under way: how many records had been pushed behind its last.
+    /// For each block in flight, the value of `pushed` after its last record.
     under_way: VecDeque<u64>,
     heard: Monotonic,
     silence_told: bool,
-    /// Since when there is no such topic.
+    /// The time at which the topic was first found missing.
     gone_since: Option<Monotonic>,
 }
 
 impl<'a> Session<'a> {
-    /// Begins.
     pub(super) fn new(
         form: Form<'a>,
         interrupt: &'a Interrupt,
@@ -92,9 +92,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Carries everything there is, until the end, a failure or a signal.
-    ///
-    /// *Errors*: what is wrong with the input; refused records are told at the end.
+    /// Sends records until the input ends, an error occurs or a signal arrives. A rejected record
+    /// also stops the loop, but is reported through [`Self::finish`] instead of as an error.
     pub(super) fn carry(&mut self, blocks: &Blocks) -> Result<(), Failure> {
         while self.written.refused.is_none() {
             self.check_wanted()?;
@@ -119,8 +118,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Waits until every record that was pushed has its outcome; not for long after a signal, of
-    /// which a second ends the process.
+    /// Waits for the outcome of every pushed record. After a signal, waits at most
+    /// [`INTERRUPTED_WAIT_MAX`].
     pub(super) fn settle(&mut self) -> Result<(), Failure> {
         let mut give_up = None;
         while self.written.settled < self.pushed {
@@ -135,13 +134,13 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Returns how many records were sent, or are about to be.
+    /// Returns the number of records passed to the producer.
     pub(super) fn pushed(&self) -> u64 {
         self.pushed
     }
 
-    /// Returns in which line the first record stood that was refused, counted from 1; that behind the last
-    /// if none was.
+    /// Returns the 1-based line number of the first rejected record, or of the next record if none
+    /// was rejected.
     pub(super) fn line_of_refused(&self) -> u64 {
         let refused = self.written.refused.as_ref();
         self.lines.of(refused.map_or(self.pushed, |it| it.record))
@@ -154,13 +153,13 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Ends: wipes the bar, and gives what became of how many bytes after how long.
+    /// Clears the progress bar, and returns the results, the input size and the elapsed time.
     pub(super) fn finish(mut self, started: Monotonic) -> (Written, ByteCount, Duration) {
         let took = self.producer.cluster().now().since(started);
         (self.written, self.bytes, took)
     }
 
-    /// Carries requests and answers, and counts the outcomes.
+    /// Polls the producer and counts the outcomes.
     fn tend(&mut self, wait: Duration) -> Result<(), Failure> {
         self.producer.poll(wait)?;
         let now = self.producer.cluster().now();
@@ -186,7 +185,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Gives up when the topic was deleted and is not made again.
+    /// Fails if the topic has been missing for [`ABSENCE_MAX`].
     fn check_topic(&mut self, now: Monotonic) -> Result<(), Lost> {
         let topic = &self.form.args.topic;
         let refusal = self.producer.cluster().metadata().refused.get(topic);
@@ -204,8 +203,8 @@ impl<'a> Session<'a> {
         Err(Lost(missing.to_string()))
     }
 
-    /// Gives up when a broker says what is wrong with a partition that takes nothing: unlike a disk that is
-    /// full, that does not pass.
+    /// Fails if a broker reports a fault for a partition that is not accepting records. Unlike a
+    /// full disk, such a fault does not clear by itself.
     fn check_partitions(&mut self) -> Result<(), Lost> {
         let refused = matches!(
             self.producer.last_error(),
@@ -239,8 +238,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Names the line being read: the one behind the last record that was pushed. A signal has nothing to do
-    /// with it, nor has a topic that is gone.
+    /// Prefixes an error with the current line number, unless it is a signal or a topic error,
+    /// which are unrelated to the line.
     fn at_line(&self, cause: impl Into<Failure>) -> Failure {
         let cause = cause.into();
         if cause.is::<Stopped>() || cause.is::<Lost>() {
@@ -283,7 +282,7 @@ impl<'a> Session<'a> {
         self.send(&record)
     }
 
-    /// Sends a record; waits while too much is under way, unless a signal comes.
+    /// Passes a record to the producer. Waits while its buffer is full, unless a signal arrives.
     fn send(&mut self, record: &NewRecord<'_>) -> Result<(), Failure> {
         let args = self.form.args;
         let place = (args.topic.as_str(), args.partition);
@@ -297,7 +296,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Says why records are still not written.
+/// Formats the notice that records are still being retried.
 fn trying(error: Option<&Error>) -> String {
     match error {
         None => "the broker does not respond; still trying".to_owned(),

@@ -1,4 +1,4 @@
-//! What became of the records so far.
+//! Tracks the outcomes of produced records and their input line numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -7,33 +7,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use client::BrokerError;
 use client::producer::Outcome;
 
-/// What was written to one partition.
+/// The records written to one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) records: u64,
-    /// The offset of the first, as far as the broker told.
+    /// The offset of the first record, if the broker reported it.
     pub(super) first: Option<i64>,
-    /// The offset of the last, as far as the broker told.
+    /// The offset of the last record, if the broker reported it.
     pub(super) last: Option<i64>,
 }
 
-/// The first record that was not written.
+/// A record that was not written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
-    /// Its number, from 0.
+    /// The 0-based index of the record.
     pub(super) record: u64,
-    /// Why.
     pub(super) refusal: BrokerError,
 }
 
-/// What became of the records so far.
+/// The outcomes received so far.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     pub(super) partitions: BTreeMap<i32, Span>,
     pub(super) records: u64,
-    /// How many records have their outcome, written or not.
+    /// The number of records that have succeeded or failed.
     pub(super) settled: u64,
-    /// The first that was not written.
+    /// The failed record with the lowest index.
     pub(super) refused: Option<Refused>,
 }
 
@@ -75,19 +74,20 @@ impl Written {
     }
 }
 
-/// How many places with blank lines are remembered: more than there are between the record that is read
-/// and the oldest that has no answer yet, but in odd files.
+/// The maximum number of remembered runs of blank lines. Except in unusual files, this covers all
+/// records in flight.
 const GAPS_MAX: usize = 65_536;
 
-/// Lines that were read, and those among them that are no records.
+/// Maps record indexes to line numbers, allowing for skipped blank lines.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    /// The number of each record before which lines were passed over, and how many there were up to it.
+    /// For each run of skipped lines, the index of the next record and the total number of lines
+    /// skipped so far.
     gaps: VecDeque<(u64, u64)>,
 }
 
 impl Lines {
-    /// Notes a line that is no record, in front of a record.
+    /// Records that a line was skipped before the record with this index.
     pub(super) fn pass(&mut self, record: u64) {
         let passed = self.gaps.back().map_or(0, |&(_, passed)| passed) + 1;
         match self.gaps.back_mut() {
@@ -99,7 +99,7 @@ impl Lines {
         }
     }
 
-    /// Returns the line of a record; both are counted, the line from 1 and the record from 0.
+    /// Returns the 1-based line number for a 0-based record index.
     pub(super) fn of(&self, record: u64) -> u64 {
         let before = self.gaps.partition_point(|&(next, _)| next <= record);
         let last = before.checked_sub(1).and_then(|last| self.gaps.get(last));
@@ -107,7 +107,7 @@ impl Lines {
     }
 }
 
-/// Counts of records.
+/// Record counts that are shared with the signal thread.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pushed: AtomicU64,
@@ -116,19 +116,17 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Notes how many were sent, or are about to be.
     pub(super) fn note_pushed(&self, pushed: u64) {
         self.pushed.store(pushed, Ordering::Relaxed);
     }
 
-    /// Notes how many are written, and how many have their outcome.
     pub(super) fn note(&self, written: u64, settled: u64) {
         self.written.store(written, Ordering::Relaxed);
         self.settled.store(settled, Ordering::Relaxed);
     }
 }
 
-/// What is said of a command that was interrupted.
+/// The message for an interrupted command.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [pushed, written, settled] =
@@ -145,7 +143,7 @@ impl fmt::Display for Tally {
     }
 }
 
-/// How many records are written, and of how many nobody knows.
+/// Formats the number of records written and the number still unacknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extent {
     pub(super) pushed: u64,
@@ -228,7 +226,7 @@ mod tests {
     fn blank_lines_count_and_are_no_records() {
         let mut lines = Lines::default();
         assert_eq!(lines.of(0), 1);
-        // "", a, b, "", "", c
+        // The input lines are "", "a", "b", "", "", "c".
         for record in [0, 2, 2] {
             lines.pass(record);
         }

@@ -2,23 +2,23 @@
 
 use std::path::PathBuf;
 
-/// `riverrun dev`
+/// Arguments of `riverrun dev`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Dev {
     /// The data directory [default: ./riverrun-data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
-    /// The address on which clients connect; port 0 selects a free port [default: 127.0.0.1:9092]
+    /// The address to listen on for clients; port 0 selects a free port [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
-    /// The address that serves metrics and health checks over HTTP
+    /// The HTTP address for metrics and health checks
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// The number of shards, one per core [default: all cores that this process may use]
+    /// The number of shards, one per core [default: all available cores]
     #[arg(long, value_name = "N")]
     pub(super) cores: Option<u16>,
-    /// Run a cluster of N nodes, each a process of its own, on the port of --listen and those after it;
-    /// started again, it starts the nodes that do not run
+    /// Run a cluster of N node processes on consecutive ports, starting at --listen; run it again
+    /// to restart stopped nodes
     #[arg(
         long,
         value_name = "N",
@@ -26,7 +26,7 @@ pub(crate) struct Dev {
         value_parser = clap::value_parser!(u16).range(2..=9)
     )]
     pub(crate) nodes: Option<u16>,
-    /// Use a temporary data directory and delete it at the end
+    /// Use a temporary data directory and delete it on exit
     #[arg(long, conflicts_with = "data")]
     pub(super) ephemeral: bool,
     /// Set any other configuration key
@@ -34,10 +34,10 @@ pub(crate) struct Dev {
     pub(crate) set: Vec<String>,
 }
 
-/// `riverrun serve`
+/// Arguments of `riverrun serve`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Serve {
-    /// The configuration file: TOML, or a server.properties of Kafka [default: none]
+    /// The configuration file, in TOML or Kafka's server.properties format [default: none]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Set a configuration key; overrides the file and RIVERRUN_* variables

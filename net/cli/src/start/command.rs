@@ -1,9 +1,8 @@
-//! `riverrun dev` and `riverrun serve`: from words to a running node.
+//! `riverrun dev` and `riverrun serve`: load the configuration, check the machine and run a node.
 //!
-//! Tells a service manager how far the node is.
-//!
-//! *Source*: sd_notify(3): a datagram to the socket that `NOTIFY_SOCKET` names. sd_watchdog_enabled(3): the
-//! manager restarts a service that did not send `WATCHDOG=1` for `WATCHDOG_USEC` microseconds.
+//! `serve` reports its state to systemd through the socket named by `NOTIFY_SOCKET` (sd_notify(3)).
+//! If `WATCHDOG_USEC` is set, systemd restarts a service that does not send `WATCHDOG=1` within
+//! that many microseconds (sd_watchdog_enabled(3)).
 
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -17,7 +16,7 @@ use std::time::Duration;
 
 use broker::causes::with_causes;
 use broker::config::{Address, NodeConfig};
-use broker::node::{Milestone, Plan, Shares, StartError, run_shard};
+use broker::node::{DescriptorBudget, Milestone, Plan, StartError, run_shard};
 use broker::rpc::ClusterSettings;
 use runtime::{LaunchOptions, Pinning};
 
@@ -69,13 +68,14 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
             Milestone::Listening { address, admin } => {
                 let greeting = Arc::clone(&greeting);
                 let builder = thread::Builder::new().name("greeting".to_owned());
-                // The broker serves on when nobody reads what it says, or does not read on.
+                // Print on a separate thread, so that a closed or blocked standard output cannot
+                // stall the broker.
                 let _unread = builder.spawn(move || greeting.say(address, admin));
             }
-            Milestone::Ready | Milestone::Turning => {}
+            Milestone::Ready | Milestone::Alive => {}
             Milestone::Stopping => console.push(complaint("stopping").into_bytes()),
-            Milestone::StoppingAtOnce => {
-                // What cannot be removed is in the folder for temporary files.
+            Milestone::ForcedStop => {
+                // Best effort: any leftovers are in the system's temporary directory.
                 let _left_behind = left_behind.as_ref().map(std::fs::remove_dir_all);
             }
         },
@@ -96,17 +96,17 @@ pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
                 tracing::info!("ready");
                 notify_systemd("READY=1");
             }
-            Milestone::Turning => notify_systemd("WATCHDOG=1"),
+            Milestone::Alive => notify_systemd("WATCHDOG=1"),
             Milestone::Stopping => {
                 tracing::info!("stopping");
                 notify_systemd("STOPPING=1");
             }
-            Milestone::StoppingAtOnce => tracing::warn!("second signal: stopping at once"),
+            Milestone::ForcedStop => tracing::warn!("second signal: stopping at once"),
         },
     )
 }
 
-/// What is typed before an address to listen on.
+/// The options that set the listen addresses, for use in hints.
 #[derive(Clone, Copy, Debug)]
 struct ListenOptions {
     clients: &'static str,
@@ -153,24 +153,25 @@ fn run_node(
     let console = logging.0.clone();
     let log_lines_lost = console.lost();
     let limit = runtime::raise_limits();
-    Shares::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
+    DescriptorBudget::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let shards = u16::try_from(launch.cpus.len())?;
     config.fit_memory(shards, runtime::memory_limit());
     let config = Arc::new(config);
     let logged = Arc::clone(&config);
     let announce = move |milestone| {
-        // Not earlier, so that a start that fails prints nothing but its reason.
+        // Log this only once listening, so that a failed start prints nothing but its error.
         if matches!(milestone, Milestone::Listening { .. }) {
             logged.log_memory(shards);
         }
         announce(&console, milestone);
-        if milestone == Milestone::StoppingAtOnce {
+        if milestone == Milestone::ForcedStop {
             console.flush();
             complain("stopped at once; the next start replays the journal");
             std::process::exit(1);
         }
     };
-    // Before any thread that does not expect them: one would end the process without a clean shutdown.
+    // Block signals before spawning threads. A signal delivered to such a thread would end the
+    // process without a clean shutdown.
     runtime::block_signals()?;
     let plan = Arc::new(Plan {
         config,
@@ -200,7 +201,8 @@ fn run_node(
     }
 }
 
-/// Runs the node until it ends; returns why, unless it was told to.
+/// Runs the node until it stops. Returns `None` after a requested shutdown, and the error
+/// otherwise.
 fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartError>, Failure> {
     let shared = Arc::clone(plan);
     runtime::launch(launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
@@ -208,8 +210,8 @@ fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartEr
     Ok(failure.take())
 }
 
-/// Replaces the process by a new run of the same command. The process ID stays, so no service manager is needed.
-/// Returns only if that fails.
+/// Re-executes the current command. The PID stays the same, so no service manager is needed.
+/// Returns only on failure.
 fn restart(console: &Console) -> Failure {
     tracing::warn!("the controller quorum was recovered: restarting with its metadata");
     console.flush();
@@ -226,7 +228,8 @@ fn restart(console: &Console) -> Failure {
     format!("{reason}, and cannot restart by itself: {error}").into()
 }
 
-/// Returns whether files belong to somebody else, most often because a node was started as root once.
+/// Returns whether the cause is a permission error, which usually means that the node was once run
+/// as root.
 fn is_denied(error: &StartError) -> bool {
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
@@ -239,7 +242,6 @@ fn is_denied(error: &StartError) -> bool {
     false
 }
 
-/// The data directory cannot be made.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot create the data directory {path}")]
 struct DataDirectory {
@@ -248,7 +250,6 @@ struct DataDirectory {
     source: io::Error,
 }
 
-/// The name of an address does not resolve.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot resolve {address}")]
 struct Unresolved {
@@ -268,7 +269,7 @@ fn resolve(address: &Address) -> Result<SocketAddr, Unresolved> {
     found.next().ok_or_else(|| unresolved(None))
 }
 
-/// The machine lacks something that a node needs.
+/// A preflight check failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}; {fix}")]
 struct Unfit {
@@ -276,7 +277,7 @@ struct Unfit {
     fix: String,
 }
 
-/// One shard a core that this process may use, or as many as the configuration says.
+/// Plans one shard per available core, or as many as the `cores` key specifies.
 fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
     let allowed = runtime::allowed_cpus()?;
     let wanted = config.cores.map_or(allowed.len(), usize::from);
@@ -299,7 +300,7 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
     })
 }
 
-/// Checks what a node cannot run without.
+/// Runs the preflight checks and checks the first data directory.
 fn check_machine(first: &Path) -> Result<(), Unfit> {
     let checks = runtime::preflight();
     for check in checks.into_iter().chain([runtime::check_data_dir(first)]) {
@@ -310,8 +311,8 @@ fn check_machine(first: &Path) -> Result<(), Unfit> {
     Ok(())
 }
 
-/// Says what is wrong with a data directory beside the first. Without it the node runs all the same, and
-/// what is not there yet is made when it is sure that it is new.
+/// Warns if an additional data directory is unusable. The node can run without it. A missing
+/// directory is skipped, because it is created later, once it is known to be new.
 fn look_at(path: &Path) {
     if path.is_dir()
         && let runtime::Outcome::Failed { what, fix } = runtime::check_data_dir(path).outcome
@@ -320,7 +321,7 @@ fn look_at(path: &Path) {
     }
 }
 
-/// Says why an address cannot be listened on, and what to do.
+/// Builds the error for a failed bind, with a hint where there is one.
 fn cannot_listen(
     plan: &Plan,
     options: ListenOptions,
@@ -335,7 +336,7 @@ fn cannot_listen(
             taken(address, "the listener's address in ")
         }
         (io::ErrorKind::AddrInUse, _) => taken(address, options.clients),
-        // The only thing about a listener that the kernel may not have.
+        // The congestion control algorithm is the only listener option that the kernel may lack.
         (io::ErrorKind::NotFound, Some(name)) => no_congestion_control(name),
         _ => StartError::Listen { address, source }.into(),
     }
@@ -350,7 +351,7 @@ fn no_congestion_control(name: &str) -> Failure {
     }
 }
 
-/// An address is in use; says by whom and what to do.
+/// Builds the error for an address in use, naming the owning process and suggesting another port.
 fn taken(address: SocketAddr, option: &str) -> Failure {
     let by = match port_owner::of(address.port()) {
         Some(owner) => format!("{} (process {})", owner.command, owner.pid),
@@ -364,7 +365,7 @@ fn taken(address: SocketAddr, option: &str) -> Failure {
     .into()
 }
 
-/// A folder for `--ephemeral`, removed at the end.
+/// The data directory for `--ephemeral`, which is deleted on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -386,20 +387,18 @@ impl Drop for Scratch {
     }
 }
 
-/// What is said.
+/// The text that `riverrun dev` prints at startup.
 #[derive(Debug)]
 struct Greeting {
-    /// How many shards there are.
     shards: usize,
     data: Vec<PathBuf>,
-    /// The durability of topics that have none of their own.
+    /// The default durability of topics.
     durability: String,
 }
 
 impl Greeting {
-    /// Says it on standard output. The address comes last: who waits for it may stop reading.
-    ///
-    /// *Errors*: nobody reads.
+    /// Prints the banner to standard output. The address comes last, because scripts that wait for
+    /// it may then stop reading.
     pub(super) fn say(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
         let promise = match self.durability.as_str() {
             "os" => "written, and on disk within 50 ms",
@@ -437,7 +436,7 @@ impl Greeting {
     }
 }
 
-/// Sends one state, if a manager asked for it.
+/// Sends a state to the service manager, if `NOTIFY_SOCKET` is set.
 fn notify_systemd(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
@@ -447,10 +446,11 @@ fn notify_systemd(state: &str) {
     }
 }
 
-/// Returns how often to say that the node is alive, if a manager asked for it: twice in its time limit.
+/// Returns the interval between watchdog notifications, which is half of systemd's timeout, or
+/// `None` if the watchdog is disabled.
 fn watchdog_interval() -> Option<Duration> {
     let limit = std::env::var("WATCHDOG_USEC").ok()?;
-    // Set for the process that the manager started, which may have been a shell around this one.
+    // The watchdog may be meant for a parent process, such as a wrapper shell.
     let process = std::env::var("WATCHDOG_PID").ok();
     if process.is_some_and(|process| process != std::process::id().to_string()) {
         return None;
@@ -473,7 +473,7 @@ fn send(socket: &std::ffi::OsStr, state: &str) -> io::Result<()> {
     use std::os::unix::net::SocketAddr;
 
     let datagram = UnixDatagram::unbound()?;
-    // A name that starts with @ lives in the abstract namespace.
+    // A name that starts with `@` is in the abstract namespace.
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,

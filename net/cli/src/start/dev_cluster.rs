@@ -1,8 +1,8 @@
-//! `riverrun dev --nodes N`: a cluster on this machine, each node a process of its own.
+//! `riverrun dev --nodes N`: runs a local cluster with one process per node.
 //!
 //! ```text
-//! DIR/cluster.toml, DIR/cluster.secret     what all nodes have in common, kept for the next time
-//! DIR/N/                                   the data of node N, and its process id in `pid`
+//! DIR/cluster.toml, DIR/cluster.secret     shared by all nodes and reused by later runs
+//! DIR/N/                                   the data of node N, and its process ID in `pid`
 //! ```
 
 use std::fmt::Write as _;
@@ -28,21 +28,21 @@ use crate::output::Stdout;
 const CONFIG_FILE: &str = "cluster.toml";
 const SECRET_FILE: &str = "cluster.secret";
 
-/// So many replicas has a topic unless somebody says otherwise, if there are so many nodes.
+/// The default replication factor, capped at the number of nodes.
 const REPLICAS_MAX: u16 = 3;
 
-/// What happens while the nodes run.
+/// An event for the supervisor loop.
 #[derive(Debug)]
 enum Event {
-    /// A node serves partitions.
+    /// A node is ready to serve partitions.
     Ready,
-    /// The process of this node has ended.
+    /// The process of this node has exited.
     Ended(u16),
-    /// Somebody wants all of them to end.
+    /// SIGINT or SIGTERM was received.
     Signal,
 }
 
-/// One node that was started here.
+/// A node process started by this command.
 struct Node {
     number: u16,
     pid: Pid,
@@ -51,7 +51,7 @@ struct Node {
     data: PathBuf,
 }
 
-/// Runs so many nodes until they end.
+/// Runs `count` nodes until they exit.
 pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     let base = base(args);
     fs::create_dir_all(base)?;
@@ -59,7 +59,7 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     if first.port() != 0 && first.port().checked_add(count - 1).is_none() {
         return Err("there are not enough ports behind the one of --listen".into());
     }
-    // Else each node would say what is wrong with them.
+    // Validate the settings here, or every node would print the same error.
     NodeConfig::parse("", &args.set)?;
     let config = common_config(base, first.ip(), count)?;
     let (events, happened) = channel();
@@ -84,7 +84,7 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     attend(&nodes, &happened, base)
 }
 
-/// Returns the folder that has one for each node.
+/// Returns the parent of the nodes' data directories.
 fn base(args: &Dev) -> &Path {
     let given = args.data.as_deref();
     given.unwrap_or_else(|| Path::new("./riverrun-data"))
@@ -100,7 +100,7 @@ fn first_address(listen: &str) -> Result<SocketAddr, Failure> {
     found.ok_or_else(|| format!("cannot resolve {listen}").into())
 }
 
-/// Returns the file that all nodes share; makes it the first time.
+/// Returns the path of the shared configuration file, creating it on the first run.
 fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failure> {
     let path = base.join(CONFIG_FILE);
     let secret = base.join(SECRET_FILE);
@@ -150,12 +150,12 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
     Ok(path)
 }
 
-/// Finds a port that nobody listens on.
 fn free_address(host: IpAddr) -> io::Result<SocketAddr> {
     TcpListener::bind((host, 0))?.local_addr()
 }
 
-/// Returns the data directory of a node: the first one goes on with what a single node has left in the folder.
+/// Returns a node's data directory. Node 1 takes over the data of an earlier single-node run in
+/// `base`.
 fn data_dir(base: &Path, number: u16) -> PathBuf {
     if number == 1 && base.join("meta").exists() {
         base.to_path_buf()
@@ -168,12 +168,12 @@ fn pid_file(base: &Path, number: u16) -> PathBuf {
     data_dir(base, number).join("pid")
 }
 
-/// Returns the process of a node that runs.
+/// Returns the PID of a node if it is running.
 fn running(base: &Path, number: u16) -> Option<u32> {
     let text = fs::read_to_string(pid_file(base, number)).ok()?;
     let pid: u32 = text.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    // Another process may have the number now.
+    // Check the command line, because the PID may have been reused.
     let setting = format!("data.dir={}", data_dir(base, number).display());
     let mut arguments = command.split(|&byte| byte == 0);
     arguments.any(|it| it == setting.as_bytes()).then_some(pid)
@@ -192,7 +192,7 @@ fn start(
         port => SocketAddr::new(first.ip(), port + (number - 1)),
     };
     let admin = free_address(IpAddr::from([127, 0, 0, 1]))?;
-    // Each node has its share of the cores, unless somebody says otherwise.
+    // The nodes share the machine, so each gets one core by default.
     let cores = args.cores.unwrap_or(1);
     let mut settings = vec![
         format!("node.id={number}"),
@@ -212,7 +212,8 @@ fn start(
     for setting in &settings {
         command.args(["--set", setting]);
     }
-    // Ctrl-C is for this process, which tells the nodes once.
+    // A separate process group keeps Ctrl-C from reaching the node directly, so it gets only the
+    // forwarded signal.
     command.env("NOTIFY_SOCKET", socket).process_group(0);
     let child = command
         .stdin(Stdio::null())
@@ -229,7 +230,7 @@ fn start(
     })
 }
 
-/// Makes a socket on which a node says how far it is, and returns its name.
+/// Binds a socket for a node's sd_notify messages, and returns it with its name.
 fn ready_socket(number: u16) -> io::Result<(UnixDatagram, String)> {
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
@@ -238,7 +239,7 @@ fn ready_socket(number: u16) -> io::Result<(UnixDatagram, String)> {
     Ok((UnixDatagram::bind_addr(&address)?, format!("@{name}")))
 }
 
-/// Passes on what a node says, and tells of its beginning and its end.
+/// Spawns threads that forward a node's log and report when it is ready and when it exits.
 fn watch(
     number: u16,
     mut child: Child,
@@ -254,7 +255,8 @@ fn watch(
         let mut state = [0; 64];
         while let Ok(length) = ready.recv(&mut state) {
             if state.get(..length) == Some(b"READY=1") {
-                // Not earlier: a data directory begins empty.
+                // Write the PID file only now, because a new data directory must be empty at
+                // startup.
                 if let Err(error) = fs::write(&pid_file, format!("{pid}\n")) {
                     complain(&format!("cannot write {}: {error}", pid_file.display()));
                 }
@@ -265,7 +267,6 @@ fn watch(
     spawn("node").spawn(move || {
         if let Some(log) = log {
             for line in BufReader::new(log).lines().map_while(Result::ok) {
-                // Who reads it sees which node it is of.
                 eprintln!("node {number}: {line}");
             }
         }
@@ -288,7 +289,7 @@ fn hear_signals(events: Sender<Event>) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until all nodes have ended, and ends them when somebody asks for it.
+/// Waits until all nodes have exited, and stops them when a signal arrives.
 fn attend(nodes: &[Node], happened: &Receiver<Event>, base: &Path) -> Result<(), Failure> {
     let (mut starting, mut running) = (nodes.len(), nodes.len());
     let mut signals = 0;
@@ -310,7 +311,7 @@ fn attend(nodes: &[Node], happened: &Receiver<Event>, base: &Path) -> Result<(),
             }
             Event::Signal => {
                 signals += 1;
-                // The second one is for who does not want to wait.
+                // A second signal skips the graceful shutdown.
                 let kind = if signals == 1 {
                     Signal::TERM
                 } else {
@@ -328,7 +329,7 @@ fn attend(nodes: &[Node], happened: &Receiver<Event>, base: &Path) -> Result<(),
 
 fn signal(nodes: &[Node], signal: Signal) {
     for node in nodes {
-        // One that has ended needs none.
+        // The process may have exited already.
         let _gone = kill_process(node.pid, signal);
     }
 }

@@ -1,9 +1,8 @@
-//! Logs on standard error: for people by default, JSON on request.
+//! Logging to standard error, as text or JSON.
 //!
-//! Standard error of a running node: nobody waits for who reads it.
-//!
-//! A thread of its own writes. What it cannot write, or has no room for, is lost and counted; the count
-//! is told with the next line that is written.
+//! A dedicated thread does the writing, so a slow reader cannot stall a shard. Lines that cannot be
+//! written or do not fit in the queue are dropped and counted. The count is logged after the next
+//! successful write.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -20,13 +19,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tracing_subscriber::EnvFilter;
 use types::ByteCount;
 
-/// A log that is written; what is left of it is when this goes.
+/// A guard that flushes the log when dropped.
 pub(super) struct Logging(pub(super) Console);
 
 impl Logging {
-    /// Starts logging, once a process; panics are told there too.
-    ///
-    /// *Errors*: no thread can be started.
+    /// Installs the subscriber and the panic hook. Must be called only once per process. Fails if
+    /// the writer thread cannot be spawned.
     pub(super) fn start(config: &NodeConfig) -> io::Result<Self> {
         let console = Console::open()?;
         let filter =
@@ -52,7 +50,7 @@ impl Drop for Logging {
     }
 }
 
-/// The standard library would write to standard error itself, and wait for whoever reads it.
+/// Sends panics to the log, because the default hook could block on standard error.
 fn tell_panics(console: Console) {
     std::panic::set_hook(Box::new(move |panic| {
         let trace = Backtrace::capture();
@@ -65,19 +63,19 @@ fn tell_panics(console: Console) {
     }));
 }
 
-/// Colours are for terminals, and for people who did not refuse them (no-color.org).
+/// Colour is used on a terminal, unless `NO_COLOR` is set (no-color.org).
 fn is_coloured() -> bool {
     let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     io::stderr().is_terminal() && !is_refused
 }
 
-/// What may wait to be written.
+/// The maximum total size of queued lines.
 const WAITING_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// How long [`Console::flush`] waits.
+/// The timeout of [`LogWriter::flush`].
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Standard error without waiting. Cheap to clone.
+/// Non-blocking standard error. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Console(Arc<Shared>);
 
@@ -92,14 +90,14 @@ struct Shared {
 struct State {
     waiting: VecDeque<Vec<u8>>,
     waiting_size: ByteCount,
-    /// Whether the thread has nothing in hand.
+    /// Whether the writer thread is waiting for a line.
     is_idle: bool,
 }
 
 impl Console {
-    /// Starts the thread.
+    /// Spawns the writer thread.
     pub(super) fn open() -> io::Result<Self> {
-        // Past the lock of the standard library, which a write that hangs would hold.
+        // Bypass the standard library's lock, which a blocked write would hold indefinitely.
         let output = File::from(io::stderr().as_fd().try_clone_to_owned()?);
         Self::writing_to(output)
     }
@@ -113,7 +111,8 @@ impl Console {
         let writing = console.clone();
         let builder = thread::Builder::new().name("console".to_owned());
         builder.spawn(move || {
-            // Signals are for the shards, and none may stop or end the process from here.
+            // The shards handle signals. One delivered to this thread would stop or end the
+            // process.
             if let Err(error) = runtime::block_signals() {
                 tracing::warn!(%error, "the thread that writes the log may be interrupted");
             }
@@ -122,12 +121,12 @@ impl Console {
         Ok(console)
     }
 
-    /// Returns how many lines were lost since the start, as it grows.
+    /// Returns the shared counter of dropped lines.
     pub(super) fn lost(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.0.lost)
     }
 
-    /// Hands over a line with its newline.
+    /// Queues a line, which must end in a newline. Drops it if the queue is full.
     pub(super) fn push(&self, line: Vec<u8>) {
         let mut state = self.state();
         let size = ByteCount(state.waiting_size.0 + ByteCount::of(&line).0);
@@ -141,11 +140,11 @@ impl Console {
         self.0.changed.notify_all();
     }
 
-    /// Waits until everything is written, but not for long: a process must be able to end.
+    /// Waits until the queue is empty, with a timeout so that the process can always exit.
     pub(super) fn flush(&self) {
         let is_busy = |state: &mut State| !state.is_idle || !state.waiting.is_empty();
         let changed = &self.0.changed;
-        // What nobody has taken by then is lost with the process.
+        // Lines that are still queued after the timeout are lost on exit.
         let _waited = changed.wait_timeout_while(self.state(), FLUSH_TIME_MAX, is_busy);
     }
 
@@ -194,7 +193,7 @@ impl Console {
     }
 }
 
-/// Takes lines as a log formats them: each in one piece.
+/// Each `write` must be one complete line, which is how `tracing` calls it.
 impl Write for Console {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line.to_vec());
@@ -206,7 +205,7 @@ impl Write for Console {
     }
 }
 
-/// Writes a line; one behind a line that was cut short begins anew.
+/// Writes a line, preceded by a newline if the previous line was only partly written.
 fn write_line(output: &mut File, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
     if *is_torn {
         output.write_all(b"\n")?;
@@ -217,7 +216,7 @@ fn write_line(output: &mut File, line: &[u8], is_torn: &mut bool) -> io::Result<
         match output.write(left) {
             Ok(length) => left = left.get(length..).unwrap_or_default(),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // Whoever shares the descriptor may have made it so.
+            // Another process that shares the descriptor may have made it non-blocking.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 poll(&mut [PollFd::new(output, PollFlags::OUT)], None)?;
             }
@@ -267,7 +266,7 @@ mod tests {
             console.push(line.clone());
         }
         assert!(lost(&console) > 0);
-        // What found room comes, whole and in order.
+        // Every line that fitted in the queue arrives intact.
         let kept = count - lost(&console);
         let mut lines = BufReader::new(reader).lines();
         for _ in 0..kept {

@@ -1,34 +1,27 @@
-//! Data directories that must be mounted: without the mount, a node would begin anew on the system's disk.
+//! Implements `data.mount.required`. If a mount were missing, a node would otherwise start empty on
+//! the root file system.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
-/// A data directory is not where it must be.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotMounted {
-    /// Nothing is mounted there.
     #[error(
         "no file system is mounted at the data directory {} or its parent; mount it, or set \
          data.mount.required = false", .path.display()
     )]
-    Nothing {
-        /// The directory.
-        path: PathBuf,
-    },
-    /// It cannot be looked at.
+    Nothing { path: PathBuf },
     #[error("cannot read the data directory {}", .path.display())]
     Unknown {
-        /// The directory.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
 }
 
-/// Checks that a file system is mounted on each of these directories, or on the one that holds it.
+/// Checks that each directory or its parent is a mount point.
 pub(super) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
     for path in directories {
         let is_mounted = is_mounted(path).map_err(|source| {
@@ -46,7 +39,7 @@ pub(super) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
 fn is_mounted(path: &Path) -> io::Result<bool> {
     let path = std::path::absolute(path)?;
     let holder = |path: &Path| path.parent().map(Path::to_path_buf);
-    // Where links lead to. A directory that is not there yet will be made in the one that holds it.
+    // Resolve symbolic links. For a directory that does not exist yet, only the parent is checked.
     let (directory, holder) = match path.canonicalize() {
         Ok(path) => (Some(path.clone()), holder(&path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (None, holder(&path)),
@@ -62,7 +55,7 @@ fn is_mounted(path: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Returns whether a file system other than the system's own is mounted here.
+/// Returns whether the path is a mount point other than `/`.
 fn is_mount(place: &Path) -> io::Result<bool> {
     let found = statx(CWD, place, AtFlags::empty(), StatxFlags::empty())?;
     let is_mount = found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
@@ -76,7 +69,7 @@ mod tests {
 
     #[test]
     fn what_is_mounted_is_told_from_what_is_not() {
-        // Every Linux that runs the tests has these mounts.
+        // These mounts exist on every Linux system that runs the tests.
         for mounted in [
             "/proc",
             "/proc/new",

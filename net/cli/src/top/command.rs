@@ -1,4 +1,4 @@
-//! The command: looks at all nodes again and again.
+//! Polls the metrics of all nodes and redraws the screen.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -17,34 +17,33 @@ use crate::interrupt::Interrupt;
 use crate::output::Stdout;
 use crate::{duration, http};
 
-/// `riverrun top`
+/// Arguments of `riverrun top`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Top {
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
-    /// How often to look
+    /// The refresh interval
     #[arg(short, long, value_name = "TIME", default_value = "2s", value_parser = duration::parse)]
     pub(crate) interval: Duration,
-    /// Print the first look and end
+    /// Print once and exit
     #[arg(long)]
     pub(crate) once: bool,
 }
 
-/// What a node calls the listener that has its metrics.
+/// The name of the listener that serves metrics.
 const ADMIN_LISTENER: &str = "ADMIN";
 
-/// How often signals are looked at.
+/// The interval between checks for signals.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Moves to the upper left corner; what is written covers what was there.
+/// Moves the cursor to the top left corner, so that new output overwrites the old.
 const HOME: &[u8] = b"\x1b[H";
 
-/// Wipes the rest of the line, and everything below.
+/// These erase the rest of the line and the rest of the screen.
 const WIPE_LINE: &str = "\x1b[K\n";
 const WIPE_REST: &[u8] = b"\x1b[J";
 
-/// Shows what the nodes do until somebody ends it.
+/// Shows node activity until interrupted.
 pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let interrupt = Interrupt::listen()?;
@@ -62,7 +61,7 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
             if interrupt.is_asked() {
                 return Ok(());
             }
-            // Nothing is under way: this only waits.
+            // No request is in flight, so this only sleeps.
             let _nothing = cluster.receive(LOOK);
         }
         let now = look(&mut cluster)?;
@@ -83,7 +82,7 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     }
 }
 
-/// Returns where each node serves its metrics, if it does.
+/// Returns the admin address of each node, or `None` for a node without one.
 pub(crate) fn admin_addresses(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
@@ -95,7 +94,7 @@ pub(crate) fn admin_addresses(
     Ok(nodes.into_iter().map(admin).collect())
 }
 
-/// Asks every node for its metrics.
+/// Fetches the metrics of every node.
 fn look(cluster: &mut Cluster) -> Result<Look, Failure> {
     let mut look = Look::new();
     for (node, address) in admin_addresses(cluster)? {

@@ -1,14 +1,14 @@
-//! What one node had counted when it was asked.
+//! One sample of a node's metrics, and the rates between two samples.
 
 use std::collections::BTreeMap;
 
 use broker::metrics::samples;
 use types::Monotonic;
 
-/// How often something took so long: the end of each bucket in seconds, and the count up to there.
+/// Cumulative buckets as (upper bound in seconds, count), keyed by the bits of the bound.
 pub(super) type Histogram = BTreeMap<u64, (f64, f64)>;
 
-/// The metrics of a node that are shown.
+/// The metrics of one node that `top` shows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counters {
     pub(super) at: Monotonic,
@@ -19,18 +19,18 @@ pub(super) struct Counters {
     pub(super) syncs: Histogram,
     pub(super) stalls: f64,
     pub(super) connections: f64,
-    /// Of the directory that has the least.
+    /// The minimum over all data directories.
     pub(super) disk_free_bytes: Option<f64>,
     pub(super) partitions_led: f64,
     pub(super) under_replicated: f64,
     pub(super) faulty: f64,
     pub(super) without_leader: f64,
-    /// Bytes written to each topic, and read of it.
+    /// The bytes received and sent for each topic.
     pub(super) topics: BTreeMap<String, (f64, f64)>,
 }
 
 impl Counters {
-    /// Reads a page of metrics that was made at a time.
+    /// Parses a metrics page that was fetched at time `at`.
     pub(super) fn read(page: &str, at: Monotonic) -> Self {
         let mut counters = Self {
             at,
@@ -71,7 +71,8 @@ impl Counters {
         counters
     }
 
-    /// Returns what a counter grew by each second since an earlier look; nothing if the node was started anew.
+    /// Returns a counter's increase per second since `earlier`, or `None` if it went down because
+    /// the node restarted.
     pub(super) fn rate(&self, earlier: &Self, counter: impl Fn(&Self) -> f64) -> Option<f64> {
         let time = self.at.since(earlier.at).as_secs_f64();
         let more = counter(self) - counter(earlier);
@@ -89,13 +90,14 @@ impl Counters {
 
 fn add(histogram: &mut Histogram, end: Option<&str>, count: f64) {
     if let Some(end) = end.and_then(|end| end.parse::<f64>().ok()) {
-        // Positive numbers have the order of their bits.
+        // The bit patterns of positive floats sort in numeric order.
         let bucket = histogram.entry(end.to_bits()).or_insert((end, 0.0));
         bucket.1 += count;
     }
 }
 
-/// Returns the time in seconds below which a part of what happened between two looks took: the end of its bucket.
+/// Returns a quantile of the observations between two samples, as the upper bound of its bucket in
+/// seconds.
 pub(super) fn percentile(now: &Histogram, earlier: &Histogram, part: f64) -> Option<f64> {
     let since = |(key, (end, count)): (&u64, &(f64, f64))| {
         let before = earlier.get(key).map_or(0.0, |(_, count)| *count);

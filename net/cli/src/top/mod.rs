@@ -1,4 +1,4 @@
-//! `riverrun top`: what the nodes of a cluster do, as their metrics tell it.
+//! `riverrun top`: shows live node and topic activity, computed from the nodes' metrics.
 
 mod command;
 mod counters;

@@ -1,4 +1,4 @@
-//! Two looks at the nodes as tables: what each does, and which topics are busy.
+//! Renders the difference between two snapshots as a table of nodes and a table of busy topics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use super::counters::{Counters, percentile};
 use crate::duration;
 use crate::table::{Side, Table, or_dash};
 
-/// How many topics are shown.
+/// The maximum number of topics shown.
 const TOPICS_MAX: usize = 15;
 
-/// What each node counted, or why it does not tell.
+/// The metrics of each node, or the error from fetching them.
 pub(super) type Look = BTreeMap<NodeId, Result<Counters, String>>;
 
-/// Writes both tables.
+/// Renders both tables.
 pub(super) fn text(earlier: &Look, now: &Look) -> String {
     let mut nodes = Table::new([
         ("node", Side::Right),
@@ -99,7 +99,7 @@ fn bytes(count: f64) -> String {
     HumanBytes(count as u64).to_string()
 }
 
-/// Adds up what each topic does on all nodes; the busiest come first.
+/// Sums each topic's rates over all nodes, and lists the busiest topics first.
 fn topics(earlier: &Look, now: &Look) -> Table<3> {
     let mut rates: BTreeMap<&str, (f64, f64)> = BTreeMap::new();
     for (node, counters) in now {

@@ -1,4 +1,4 @@
-//! `riverrun topic`: what is asked of the cluster, and what is said about the answer.
+//! Arguments and dispatch of `riverrun topic`, and its shorter subcommands.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,7 +20,6 @@ use crate::moves::{self, brokers_up, carry_out, replicas_of, without_drained};
 use crate::output::Answer;
 use crate::placement::Placement;
 
-/// Carries out one action.
 pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let answer = match &command.action {
@@ -88,7 +87,7 @@ fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Answer, Failure> {
         (Some(partitions), Some(replication)) => {
             format!(" with {}", extent(partitions, replication))
         }
-        // Brokers say so since version 5 of CreateTopics.
+        // These fields are returned only since CreateTopics version 5.
         _ => String::new(),
     };
     Ok(Answer {
@@ -155,7 +154,7 @@ fn alter(
     Ok(Answer { text, json })
 }
 
-/// Spreads a topic over these brokers, or over all if none is named.
+/// Reassigns a topic to the `chosen` brokers, or to any broker if the set is empty.
 fn reassign(
     cluster: &mut Cluster,
     name: &str,
@@ -169,7 +168,7 @@ fn reassign(
     }
     let allowed = if chosen.is_empty() {
         brokers = without_drained(cluster, brokers)?;
-        // Where it is, it may stay, even on a broker that is down.
+        // Existing replicas may stay where they are, even on a broker that is down.
         let held = before.values().flatten();
         held.chain(brokers.keys()).copied().collect()
     } else {
@@ -210,14 +209,12 @@ fn missing_or(name: &str, refusal: client::BrokerError) -> Failure {
     missing(name, client::Error::Refused { subject, refusal })
 }
 
-/// `riverrun topic`
+/// Arguments of `riverrun topic`.
 #[derive(Debug, clap::Args)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct Topic {
-    /// What to do with which topic.
     #[command(subcommand)]
     pub(crate) action: TopicAction,
-    /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -225,42 +222,41 @@ pub(crate) struct Topic {
     pub(crate) output: OutputFormat,
 }
 
-/// What may be done with topics.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicAction {
     /// Create a topic
     Create {
-        /// Its name
+        /// The topic name
         name: String,
         /// The number of partitions [default: set by the broker]
         #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// The number of replicas of each partition [default: set by the broker]
+        /// The replication factor [default: set by the broker]
         #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
         replication: Option<i16>,
-        /// A topic configuration; can be repeated
+        /// Set a topic configuration; can be repeated
         #[arg(short, long = "config", value_name = "KEY=VALUE")]
         configs: Vec<Setting>,
     },
-    /// List the topics
+    /// List topics
     List,
     /// Show a topic's partitions, offsets and configuration
     Describe {
-        /// Its name
+        /// The topic name
         name: String,
     },
     /// Change a topic's configuration or partition count
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Alter {
-        /// Its name
+        /// The topic name
         name: String,
-        /// A topic configuration to set; can be repeated
+        /// Set a topic configuration; can be repeated
         #[arg(short, long = "config", value_name = "KEY=VALUE", group = "change")]
         configs: Vec<Setting>,
-        /// A topic configuration to reset to its default; can be repeated
+        /// Reset a topic configuration to its default; can be repeated
         #[arg(short, long = "unset", value_name = "KEY", group = "change")]
         unset: Vec<String>,
-        /// The new number of partitions, larger than the current one
+        /// Increase the number of partitions to N
         #[arg(
             short,
             long,
@@ -270,12 +266,12 @@ pub(crate) enum TopicAction {
         )]
         partitions: Option<i32>,
     },
-    /// Move a topic's partitions to other brokers, or change the number of their replicas
+    /// Move a topic's replicas to other brokers, or change its replication factor
     #[command(group = clap::ArgGroup::new("target").required(true).multiple(true))]
     Reassign {
-        /// Its name
+        /// The topic name
         name: String,
-        /// The brokers that shall have its partitions, separated by commas
+        /// The brokers to assign the replicas to, separated by commas
         #[arg(
             long,
             value_name = "ID,...",
@@ -284,7 +280,7 @@ pub(crate) enum TopicAction {
             value_parser = clap::value_parser!(i32).range(0..)
         )]
         brokers: Vec<i32>,
-        /// The new number of replicas of each partition
+        /// The new replication factor
         #[arg(
             short,
             long,
@@ -293,25 +289,25 @@ pub(crate) enum TopicAction {
             value_parser = clap::value_parser!(u16).range(1..)
         )]
         replication: Option<u16>,
-        /// Give up the moves that are under way
+        /// Cancel the topic's ongoing reassignments
         #[arg(long, group = "target", conflicts_with_all = ["brokers", "replication"])]
         cancel: bool,
-        /// Return as soon as the moves have begun
+        /// Start the reassignments without waiting for them to finish
         #[arg(long)]
         no_wait: bool,
     },
-    /// Elect leaders for partitions that have none, from replicas that may lack committed records, and give up
-    /// damaged or missing records that no replica has
+    /// Run an unclean leader election for leaderless partitions, which may lose committed records,
+    /// and skip records that are damaged or missing on all replicas
     Recover {
-        /// Its name
+        /// The topic name
         name: String,
-        /// Confirm that records may be lost for good
+        /// Confirm that records may be permanently lost
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
     /// Delete a topic and its records
     Delete {
-        /// Its name
+        /// The topic name
         name: String,
     },
 }

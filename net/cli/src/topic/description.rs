@@ -21,7 +21,8 @@ fn led_places(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
     places
 }
 
-/// Makes sure that the leaders of a topic can be reached, and returns their partitions; there may be none.
+/// Checks that the topic's leaders are reachable, and returns the partitions that have one. The
+/// result may be empty.
 fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
     find_topic(cluster, name)?;
     reach_leaders(cluster, name)?;
@@ -33,7 +34,6 @@ fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKe
     Ok(places)
 }
 
-/// Describes one topic.
 pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     let places = reachable_places(cluster, name)?;
     let ends = known_log_ends(cluster, &places)?;
@@ -113,7 +113,7 @@ fn listed(nodes: &[NodeId]) -> String {
     names.join(",")
 }
 
-/// Says how large a topic is.
+/// Formats a partition count and a replication factor.
 pub(super) fn extent(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
     let (partitions, replication) = (partitions.into(), replication.into());
     let plural = |count: i64| if count == 1 { "" } else { "s" };
@@ -124,12 +124,12 @@ pub(super) fn extent(partitions: impl Into<i64>, replication: impl Into<i64>) ->
     )
 }
 
-/// Writes an id, unless it is that of a broker that knows none.
+/// Formats a topic ID. Returns `None` for the zero ID, which brokers without topic IDs report.
 pub(super) fn known_id(id: TopicId) -> Option<String> {
     (!id.is_zero()).then(|| id.to_string())
 }
 
-/// Counts a topic's partitions and the replicas of its first.
+/// Returns the partition count and the replica count of the first partition.
 pub(super) fn size(topic: &metadata::Topic) -> (i64, i64) {
     let replicas = topic
         .partitions

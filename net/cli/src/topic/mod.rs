@@ -1,4 +1,4 @@
-//! `riverrun topic`: one file for the command, one for each action that needs more than a request.
+//! `riverrun topic`: create, list, describe, alter, reassign, recover and delete.
 
 mod command;
 mod description;

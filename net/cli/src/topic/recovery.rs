@@ -1,5 +1,5 @@
-//! `riverrun topic recover`: leaders for partitions whose in-sync replicas are gone, and a way past records that
-//! no replica can read.
+//! `riverrun topic recover`: elects leaders for partitions that have lost their ISR, and skips
+//! records that no replica can read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -14,14 +14,15 @@ use crate::connect::{find_topic, places_of};
 use crate::failure::Failure;
 use crate::output::Answer;
 
-/// The brokers say by themselves how far their logs reach. One that starts needs a moment for it.
+/// The time to retry elections. The controller needs the brokers' log end offsets, which a starting
+/// broker takes a moment to report.
 const LOG_ENDS_WAIT: Duration = Duration::from_secs(10);
 
-/// How long the command waits for the replicas to rewrite their segments. They go on without it.
+/// The time to wait for the replicas to rewrite their segments. They continue if the command exits.
 const REWRITE_WAIT: Duration = Duration::from_mins(1);
 
-/// Has the longest log of each partition without a leader lead, though committed records may be lost. Then gives up
-/// the damaged and missing records that no replica has.
+/// Elects the replica with the longest log for each leaderless partition, which may lose committed
+/// records. Then skips the records that are damaged or missing on all replicas.
 pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     find_topic(cluster, name)?;
     let known = cluster.metadata().topics.get(name);
@@ -34,7 +35,7 @@ pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failu
         let results = Admin::new(cluster).elect_leaders(Election::Unclean, Some(&left))?;
         let refused = results.into_iter().filter_map(|(place, result)| {
             let refusal = result.err()?;
-            // Somebody was faster.
+            // A leader was elected in the meantime.
             (refusal.known() != Some(ErrorCode::ElectionNotNeeded)).then_some((place, refusal))
         });
         let refused: Vec<_> = refused.collect();
@@ -65,7 +66,8 @@ pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failu
     Ok(Answer { text, json })
 }
 
-/// Has each faulty replica of a topic give up what the others lack too, and waits for that. Returns the partitions.
+/// Makes each faulty replica skip the records that no other replica has, and waits until it is
+/// readable. Returns the affected partitions.
 fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failure> {
     let places = places_of(cluster, name);
     let (faults, responding) = faults(cluster, &places);
@@ -100,7 +102,7 @@ fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failu
     Ok(faulty.into_iter().map(|(_, partition)| partition).collect())
 }
 
-/// Returns the fault of each replica that has one, and the brokers that have responded.
+/// Returns the fault of each faulty replica, and the brokers that responded.
 fn faults(
     cluster: &mut Cluster,
     places: &[PartitionKey],

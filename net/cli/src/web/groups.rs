@@ -1,4 +1,4 @@
-//! Groups: their state, and how far they are behind.
+//! Console queries for consumer groups and their lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +11,15 @@ use crate::failure::Failure;
 use crate::group;
 use crate::offsets::reported_log_ends;
 
-/// The offsets of so many groups are asked for; the others are listed without their lag.
+/// The maximum number of groups whose offsets are fetched. The rest are listed without lag.
 const ASKED_MAX: usize = 1_000;
 
-/// Lists all groups, each with the number of records that it has not read.
+/// Lists all groups with their total lag.
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
     let mut committed: BTreeMap<&str, BTreeMap<PartitionKey, Offset>> = BTreeMap::new();
     for group in groups.iter().take(ASKED_MAX) {
-        // Groups of other types have none, and one may be gone meanwhile.
+        // This fails for groups of other types and for groups that were just deleted.
         if let Ok(offsets) = Admin::new(cluster).committed_offsets(&group.id) {
             let known = offsets
                 .into_iter()
@@ -56,7 +56,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     Ok(rows.collect::<Vec<_>>().into())
 }
 
-/// Describes one group: its members, and the lag of each partition.
+/// Returns a group's members and the lag of each partition.
 pub(super) fn describe(mut cluster: Cluster, name: &str) -> Result<Value, Failure> {
     let members = group::describe(&mut cluster, name)?.json;
     let mut document = group::lag(cluster, name)?.json;

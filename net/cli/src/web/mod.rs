@@ -1,5 +1,5 @@
-//! What the console in the browser shows of the cluster: found out as a client of it, by threads of their own, so that a
-//! slow broker holds up nothing but the console.
+//! Serves the web console's queries. They run as a Kafka client on dedicated threads, so a slow
+//! broker delays only the console.
 
 mod groups;
 mod records;

@@ -1,4 +1,5 @@
-//! Records of a topic: the newest ones, or those from an offset or a time on.
+//! The console's record browser, which reads the newest records or starts at an offset or
+//! timestamp.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -16,29 +17,30 @@ use crate::json_record::Printed;
 use crate::offsets::log_ends;
 use crate::start_at;
 
-/// How much of a key, of a value, and of all headers of a record is shown.
+/// The maximum bytes shown of a key, of a value, and of all headers of a record together.
 const SHOWN_MAX: usize = 16 * 1024;
 
-/// No more records are read once they have so many bytes.
+/// Reading stops once the records add up to this size.
 const BYTES_MAX: usize = 8 << 20;
 
-/// How many headers of a record are shown.
+/// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 100;
 
-/// How much is fetched from a broker at a time.
+/// The fetch limit per response.
 const FETCH_SIZE: ByteCount = ByteCount::mib(1);
 
-/// How many partitions are read at a time. A broker that is short of memory serves such a small fetch without queueing
-/// it behind those of many partitions.
+/// The number of partitions read at a time. A broker that is short of memory serves a fetch this
+/// small without queueing it behind fetches of many partitions.
 const PARTITIONS_AT_ONCE: usize = 50;
 
-/// One request reads records at a time, because a batch is decompressed as a whole.
+/// Allows only one record query at a time. This bounds memory, because a batch is decompressed
+/// whole.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// How long records may be read: a topic may hold few in many offsets.
+/// The time limit for a query, because a topic may have few records in a large range of offsets.
 const TIME_MAX: Duration = Duration::from_secs(4);
 
-/// How long one look for the next record takes.
+/// The timeout of one poll for the next record.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Reads up to `count` records of one partition, or of all of them together.
@@ -72,7 +74,8 @@ pub(super) fn read(
     let unread: Vec<_> = unread.collect();
     let give_up = consumer.cluster().now().after(TIME_MAX);
     let (mut shown, mut size) = (BTreeMap::new(), 0);
-    // Of all partitions the newest are wanted, and which those are is known at the end.
+    // Without a start position, the newest records are known only after all partitions have been
+    // read.
     let is_enough = |shown: usize| start.is_some() && shown == count;
     let mut groups = unread.chunks(PARTITIONS_AT_ONCE);
     let mut reading = BTreeSet::new();
@@ -108,7 +111,7 @@ pub(super) fn read(
     Ok(documents?.into())
 }
 
-/// Reads a group of partitions in place of the former ones, and returns their numbers.
+/// Replaces the `former` assignment with `group`, and returns the new partition indexes.
 fn assign(
     consumer: &mut Consumer,
     topic: &str,
@@ -124,7 +127,7 @@ fn assign(
     Ok(group.iter().map(|&(index, _)| index).collect())
 }
 
-/// Returns where reading a partition with these offsets begins; `None` if there is nothing to read.
+/// Returns the start position within a partition, or `None` if there is nothing to read.
 fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<Start> {
     let newest = || {
         let before = i64::try_from(count)
@@ -140,7 +143,7 @@ fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<St
     (range.start < range.end && start != Start::At(range.end)).then_some(start)
 }
 
-/// A record cut to what can be looked at. Its bytes are copies, so it does not keep its batch in memory.
+/// A record truncated for display. Its bytes are copied, so it does not keep its batch in memory.
 struct Shown {
     record: ConsumedRecord,
     key_size: Option<usize>,
@@ -176,7 +179,8 @@ impl Shown {
         )
     }
 
-    /// Returns the bytes that it counts for; an empty record counts too, so that reading ends.
+    /// Returns the size charged against [`BYTES_MAX`]. It is at least 1, so that a stream of empty
+    /// records also reaches the limit.
     fn size(&self) -> usize {
         let headers = self.record.headers.iter();
         let headers = headers.map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
@@ -191,7 +195,7 @@ impl Shown {
     }
 }
 
-/// Copies at most `size_max` bytes, and does not cut text within a character.
+/// Copies at most `size_max` bytes. UTF-8 text is truncated at a character boundary.
 fn cut(bytes: &[u8], size_max: usize) -> Bytes {
     let text = std::str::from_utf8(bytes);
     let size = text.map_or(size_max, |text| text.floor_char_boundary(size_max));

@@ -1,4 +1,4 @@
-//! Topics: how large they are, who leads them, how far their logs reach.
+//! Console queries for topics, with their sizes, leaders and offsets.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
 use crate::topic;
 
-/// What the logs of each broker take.
+/// The size on disk of each replica.
 type Sizes = BTreeMap<(NodeId, PartitionKey), ByteCount>;
 
 fn sizes(cluster: &mut Cluster) -> Sizes {
     let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
     let mut sizes = Sizes::new();
     for node in brokers {
-        // The logs of a broker that does not tell have no size.
+        // If the request fails, the sizes on that broker stay unknown.
         let directories = Admin::new(cluster).log_directories(node);
         let logs = directories.into_iter().flatten().flat_map(|it| it.logs);
         sizes.extend(logs.map(|(place, size)| ((node, place), size)));
@@ -27,7 +27,7 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
     sizes
 }
 
-/// Lists all topics, each with what its partitions have together.
+/// Lists all topics with totals over their partitions.
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     cluster.refresh(None, false)?;
     let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
@@ -70,7 +70,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     Ok(rows.into())
 }
 
-/// Describes one topic, as `riverrun topic describe` does, with the size of each partition.
+/// Returns the output of `riverrun topic describe`, plus the size of each partition.
 pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Value, Failure> {
     let mut document = topic::describe(cluster, name)?.json;
     let sizes = sizes(cluster);

@@ -1,4 +1,4 @@
-//! Threads that take questions and answer them.
+//! The worker threads that execute console queries.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use broker::config::is_kafkas_name;
+use broker::config::is_kafka_alias;
 use broker::http::{ConsoleQuery, ConsoleRequest};
 use client::admin::{ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster, ClusterOptions};
@@ -18,18 +18,16 @@ use crate::cluster::{describe, health, quorum};
 use crate::config::source;
 use crate::failure::Failure;
 
-/// How many questions are answered at a time.
+/// The number of queries that run concurrently.
 const THREADS: usize = 2;
 
-/// How many more wait; a browser asks one after the other.
+/// The maximum number of queued queries. A browser sends one at a time.
 const WAITING_MAX: usize = 32;
 
-/// How long a broker may take for each part of an answer.
+/// The timeout for each step of a query.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Starts the threads; returns how they are given questions.
-///
-/// *Errors*: there is no thread to be had.
+/// Spawns the workers and returns a function that submits a request to them.
 pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
     let (sender, receiver): (SyncSender<ConsoleRequest>, _) = sync_channel(WAITING_MAX);
     let receiver = Arc::new(Mutex::new(receiver));
@@ -40,7 +38,8 @@ pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> 
     }
     Ok(move |inquiry| {
         if let Err(TrySendError::Full(inquiry)) = sender.try_send(inquiry) {
-            // Short enough for the kernel to take it at once. Who has hung up needs no answer.
+            // This response fits in the socket buffer, so the write does not block. It fails only
+            // if the client has disconnected.
             let _hung_up = inquiry.reply.send(Err("too many questions at a time"));
         }
     })
@@ -52,18 +51,18 @@ fn answer_all(inquiries: &Mutex<Receiver<ConsoleRequest>>) {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .recv();
-        // The node has ended.
+        // The channel closes when the node stops.
         let Ok(inquiry) = next else {
             return;
         };
         let answer = answer(inquiry.broker, &inquiry.question);
         let answer = answer.map_err(|error| with_causes(error.as_ref()));
-        // Who has hung up needs no answer.
+        // The client may have disconnected.
         let _hung_up = inquiry.reply.send(answer.as_ref().map_err(String::as_str));
     }
 }
 
-/// Connects to a node and answers a question about its cluster.
+/// Connects to a broker and executes a query.
 fn answer(broker: SocketAddr, question: &ConsoleQuery) -> Result<Value, Failure> {
     let options = ClusterOptions {
         client_id: "riverrun-console".to_owned(),
@@ -78,14 +77,13 @@ fn answer(broker: SocketAddr, question: &ConsoleQuery) -> Result<Value, Failure>
     find_out(Cluster::connect(&[&broker], options)?, question)
 }
 
-/// Answers a question about a cluster.
 pub(crate) fn find_out(mut cluster: Cluster, question: &ConsoleQuery) -> Result<Value, Failure> {
     match question {
         ConsoleQuery::Cluster => {
             let mut document = describe(&mut cluster)?.json;
             let health = health::Health::of(&mut cluster)?.answer().json;
             document["health"] = health;
-            // A broker may serve clients and know no quorum at this time.
+            // DescribeQuorum can fail while the broker still serves clients.
             document["quorum"] = quorum::describe(&mut cluster).map_or(json!(null), |it| it.json);
             Ok(document)
         }
@@ -103,7 +101,7 @@ pub(crate) fn find_out(mut cluster: Cluster, question: &ConsoleQuery) -> Result<
     }
 }
 
-/// Returns the address at which this machine reaches a listener of its own.
+/// Replaces a wildcard listen address with the loopback address.
 fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.to_canonical().is_unspecified() => ip,
@@ -113,7 +111,7 @@ fn reachable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// Lists what differs from the defaults: for all brokers, then for each.
+/// Lists each broker's configs that differ from their defaults.
 fn non_default_configs(cluster: &mut Cluster) -> Result<Value, Failure> {
     cluster.refresh(Some(&[]), false)?;
     let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
@@ -123,7 +121,7 @@ fn non_default_configs(cluster: &mut Cluster) -> Result<Value, Failure> {
         for config in configs {
             let is_default =
                 config.source == ConfigSource::Default || config.value == config.default;
-            if !is_default && !is_kafkas_name(&config.name) {
+            if !is_default && !is_kafka_alias(&config.name) {
                 rows.push(json!({
                     "broker": node.0,
                     "key": config.name,
