@@ -24,29 +24,31 @@ use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWr
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
-use super::read::{Gathered, ReadSource, Reading, is_unknown};
-use super::session::{Opening, PartitionRef, Plan, SentMarks, Sessions, TopicRef, Want};
+use super::read::{ReadPlan, ReadResults, ReadSource, is_unknown};
+use super::session::{
+    FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
+};
 use super::wait::{self, Deadline, Waits};
-use crate::api::{HandlerResult, Leaders, RequestContext, is_elsewhere, throttle_ms};
+use crate::api::{HandlerResult, LeaderHints, RequestContext, is_stale_leader_error, throttle_ms};
 use crate::config::Pool;
 use crate::partition::PartitionData;
 use crate::shard::Shard;
 
 /// The first version whose response includes the current leader (KIP-951).
-const NAMES_LEADERS_FROM: i16 = 16;
+const CURRENT_LEADER_VERSION: i16 = 16;
 
 /// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 13;
 
 /// The first version that lets a consumer fetch from a follower (KIP-392).
-const ANY_REPLICA_VERSION: i16 = 11;
+const FOLLOWER_FETCH_VERSION: i16 = 11;
 
 /// The size limit of a response, regardless of the client's `max_bytes`.
 const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
 /// The minimum time between two reads for a fetch with `min_bytes` above 1. Each attempt reads all
 /// available data again, and records may arrive one at a time.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const REREAD_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
@@ -84,7 +86,7 @@ pub(crate) fn fetch(
     let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
     let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
     let deadline = deadline(&view, request.received);
-    let room = request.budget;
+    let budget = request.budget;
     // Planning is deferred until the reply is polled, so a connection holds only one plan at a
     // time.
     Ok(Reply::later(async move {
@@ -95,13 +97,13 @@ pub(crate) fn fetch(
         };
         let in_session = manager.sessions.borrow().partition_count(view.session_id());
         let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
-        let _work = room.for_work(work).await;
+        let _work = budget.for_work(work).await;
         let plan = match plan(&manager, &view) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
         let (gathered, _memory) =
-            gather(&context, &manager.waits, &view, &plan, &room, deadline).await;
+            gather(&context, &manager.waits, &view, &plan, &budget, deadline).await;
         DeferredReply::Response(respond(&context, &manager, &view, &plan, gathered).await)
     }))
 }
@@ -114,7 +116,7 @@ fn entry_count(view: &RequestView) -> Option<usize> {
         WireTopicRef::Name(name) => name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1),
         WireTopicRef::Id(_) => 1,
     };
-    let named: usize = view
+    let requested_count: usize = view
         .topics()
         .map(|it| it.partitions.len() * weight(&it.topic))
         .sum();
@@ -122,31 +124,32 @@ fn entry_count(view: &RequestView) -> Option<usize> {
         .forgotten()
         .map(|it| it.partitions.count() * weight(&it.topic))
         .sum();
-    (named.max(forgotten) <= CLUSTER_PARTITIONS_MAX).then_some(named + forgotten)
+    (requested_count.max(forgotten) <= CLUSTER_PARTITIONS_MAX)
+        .then_some(requested_count + forgotten)
 }
 
 fn plan(manager: &FetchManager, view: &RequestView) -> Result<Plan, ErrorCode> {
     let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
     let mut sessions = manager.sessions.borrow_mut();
-    sessions.open(opening(view), candidate, runtime::now())
+    sessions.open(session_request(view), candidate, runtime::now())
 }
 
-fn opening(view: &RequestView) -> Opening {
-    let mut wants = Vec::new();
+fn session_request(view: &RequestView) -> SessionRequest {
+    let mut requested = Vec::new();
     for topic in view.topics() {
         let name = TopicRef::of(&topic.topic);
         for partition in topic.partitions {
-            let named = PartitionRef {
+            let key = PartitionRef {
                 topic: name.clone(),
                 partition: partition.partition,
             };
-            let want = Want {
+            let params = FetchParams {
                 fetch_offset: partition.fetch_offset,
                 bytes_max: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
             };
-            wants.push((named, want));
+            requested.push((key, params));
         }
     }
     let mut forgotten = Vec::new();
@@ -159,11 +162,11 @@ fn opening(view: &RequestView) -> Opening {
             });
         }
     }
-    Opening {
+    SessionRequest {
         id: view.session_id(),
         epoch: view.session_epoch(),
         uses_ids: view.version() >= TOPIC_ID_VERSION,
-        wants,
+        requested,
         forgotten,
     }
 }
@@ -180,9 +183,9 @@ async fn gather(
     waits: &Waits,
     view: &RequestView,
     plan: &Plan,
-    room: &ResponseBudget,
+    budget: &ResponseBudget,
     deadline: Deadline,
-) -> (Gathered, Reservation) {
+) -> (ReadResults, Reservation) {
     let RequestContext {
         shard, ref meter, ..
     } = *context;
@@ -191,26 +194,26 @@ async fn gather(
         .unwrap_or(0)
         .min(RESPONSE_SIZE_MAX.min(allowed).0);
     let size_min = u64::try_from(view.min_bytes()).unwrap_or(0).min(size_max);
-    let source = if view.version() < ANY_REPLICA_VERSION {
+    let source = if view.version() < FOLLOWER_FETCH_VERSION {
         ReadSource::Leader
     } else {
         ReadSource::AnyReplica
     };
     // The first batch is sent regardless of the limit (KIP-74).
     let size_max = ByteCount(size_max.max(1));
-    let reading = Reading::plan(shard, &plan.wants, source, view.rack_id(), size_max);
+    let read_plan = ReadPlan::plan(shard, &plan.requested, source, view.rack_id(), size_max);
     loop {
-        let (gathered, memory) = reading.gather_within(shard, room).await;
-        let enough = gathered.size.0 >= size_min || gathered.has_error || reading.is_empty();
-        if enough || deadline.has_passed(room) || shard.is_stopping() {
+        let (gathered, memory) = read_plan.gather_within(shard, budget).await;
+        let enough = gathered.size.0 >= size_min || gathered.is_urgent || read_plan.is_empty();
+        if enough || deadline.has_passed(budget) || shard.is_stopping() {
             return (gathered, memory);
         }
-        let positions = reading.positions(&gathered);
+        let positions = read_plan.positions(&gathered);
         drop((gathered, memory));
-        let looked = runtime::now();
-        wait::for_data(shard, waits, positions, room, deadline).await;
+        let last_read = runtime::now();
+        wait::for_data(shard, waits, positions, budget, deadline).await;
         if size_min > 1 {
-            let next = looked.after(LOOK_INTERVAL);
+            let next = last_read.after(REREAD_INTERVAL);
             runtime::sleep_until(next.min(deadline.requested)).await;
         }
     }
@@ -222,7 +225,7 @@ async fn respond(
     manager: &FetchManager,
     view: &RequestView,
     plan: &Plan,
-    gathered: Gathered,
+    gathered: ReadResults,
 ) -> Response {
     let meter = &context.meter;
     let wait = meter.fetched(gathered.size).await;
@@ -236,41 +239,44 @@ fn build_response(
     manager: &FetchManager,
     view: &RequestView,
     plan: &Plan,
-    gathered: Gathered,
+    gathered: ReadResults,
     wait: Duration,
 ) -> Response {
     let RequestContext { shard, session, .. } = *context;
     let read_committed = view.isolation_level() == 1;
     let mut result = Outcome::Served;
-    let mut told = Vec::with_capacity(gathered.portions.len());
+    let mut entries = Vec::with_capacity(gathered.outcomes.len());
     let mut sessions = manager.sessions.borrow_mut();
     let image = shard.image();
-    let mut leaders = Leaders::new(&image);
-    let portions = gathered.portions.into_iter().zip(gathered.nearer);
-    for ((partition, _), (outcome, nearer)) in plan.wants.iter().zip(portions) {
-        let (mut head, mut chunks) = head(partition, outcome, read_committed);
-        if let Some(node) = nearer.filter(|_| head.error_code == 0) {
+    let mut leaders = LeaderHints::new(&image);
+    let outcomes = gathered
+        .outcomes
+        .into_iter()
+        .zip(gathered.preferred_replicas);
+    for ((partition, _), (outcome, preferred_replica)) in plan.requested.iter().zip(outcomes) {
+        let (mut head, mut chunks) = partition_head(partition, outcome, read_committed);
+        if let Some(node) = preferred_replica.filter(|_| head.error_code == 0) {
             head.preferred_read_replica = node.0;
             chunks.clear();
         }
-        if is_elsewhere(head.error_code) && view.version() >= NAMES_LEADERS_FROM {
+        if is_stale_leader_error(head.error_code) && view.version() >= CURRENT_LEADER_VERSION {
             head.current_leader = leaders.of(&partition.topic.on_wire(), partition.partition);
         }
-        let news = if head.error_code != 0 {
+        let has_changed = if head.error_code != 0 {
             if result == Outcome::Served {
                 result = Outcome::Failed(head.error_code);
             }
-            sessions.tell_error(plan.id, partition);
+            sessions.record_error(plan.id, partition);
             true
         } else {
             let marks = SentMarks {
                 high_watermark: head.high_watermark,
                 log_start: head.log_start_offset,
             };
-            sessions.tell(plan.id, partition, marks, !chunks.is_empty())
+            sessions.record_sent(plan.id, partition, marks, !chunks.is_empty())
         };
-        if news || !plan.incremental || nearer.is_some() {
-            told.push((&partition.topic, head, chunks));
+        if has_changed || !plan.incremental || preferred_replica.is_some() {
+            entries.push((&partition.topic, head, chunks));
         }
     }
     let head = ResponseHead {
@@ -279,30 +285,30 @@ fn build_response(
         ..ResponseHead::default()
     };
     let endpoints = leaders.endpoints(shard, session);
-    let chunks =
-        write(view.version(), head, told, &endpoints).expect("the view's version is served");
+    let chunks = write(view.version(), head, entries, &endpoints)
+        .expect("the request's version is supported");
     Response::new(chunks).with_outcome(result)
 }
 
-fn head(
+fn partition_head(
     partition: &PartitionRef,
     outcome: Result<PartitionData, ErrorCode>,
     read_committed: bool,
 ) -> (PartitionHead, Vec<Chunk>) {
     let index = partition.partition;
     match outcome {
-        Ok(portion) => {
-            let high_watermark = portion.high_watermark.get();
+        Ok(data) => {
+            let high_watermark = data.high_watermark.get();
             let head = PartitionHead {
                 index,
                 high_watermark,
                 // Without transactions, everything below the high watermark is stable.
                 last_stable_offset: high_watermark,
-                log_start_offset: portion.log_start.get(),
+                log_start_offset: data.log_start.get(),
                 aborted_transactions: read_committed.then(Vec::new),
                 ..PartitionHead::default()
             };
-            (head, portion.chunks)
+            (head, data.chunks)
         }
         Err(code) => {
             let head = PartitionHead {
@@ -323,16 +329,16 @@ type Entry<'a> = (&'a TopicRef, PartitionHead, Vec<Chunk>);
 fn write(
     version: i16,
     head: ResponseHead,
-    told: Vec<Entry<'_>>,
+    entries: Vec<Entry<'_>>,
     endpoints: &[NodeEndpoint],
 ) -> Result<Vec<Chunk>, wire::Unencodable> {
-    let topic_count = told.chunk_by(|one, next| one.0 == next.0).count();
-    let sizes: Vec<usize> = told
+    let topic_count = entries.chunk_by(|one, next| one.0 == next.0).count();
+    let sizes: Vec<usize> = entries
         .chunk_by(|one, next| one.0 == next.0)
         .map(<[Entry<'_>]>::len)
         .collect();
     let mut writer = ResponseWriter::new(version, head, topic_count)?;
-    let mut rest = told.into_iter();
+    let mut rest = entries.into_iter();
     for count in sizes {
         let mut run = rest.by_ref().take(count).peekable();
         let Some((topic, ..)) = run.peek() else {
@@ -362,6 +368,6 @@ fn session_error(version: i16, code: ErrorCode) -> Response {
         error_code: code.code(),
         ..ResponseHead::default()
     };
-    let chunks = write(version, head, Vec::new(), &[]).expect("the view's version is served");
+    let chunks = write(version, head, Vec::new(), &[]).expect("the request's version is supported");
     Response::new(chunks).with_outcome(Outcome::Failed(code.code()))
 }

@@ -5,7 +5,7 @@ use crate::metrics::{Exposition, ShardReport, by_shard, families};
 families! {
     FETCH_METRICS;
 
-    /// Incremental fetch sessions.
+    /// Open incremental fetch sessions.
     FETCH_SESSIONS = "riverrun_fetch_sessions", Gauge, ["shard"], "";
 }
 

@@ -9,7 +9,7 @@ use wire::messages::topic::TopicRef;
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::api::{
-    Budget, HandlerResult, Planned, RequestContext, check_leader, decode, execute_all, outcome,
+    Budget, HandlerResult, PlannedOp, RequestContext, check_leader, decode, execute_all, outcome,
     resolve, respond,
 };
 use crate::config::is_internal;
@@ -48,7 +48,7 @@ fn locate(
 
 /// Rejects duplicate partitions beyond a small budget, because each entry may cost a read or a
 /// sync.
-fn refuse_repeats(planned: &mut [Planned]) {
+fn reject_duplicates(planned: &mut [PlannedOp]) {
     let (mut seen, mut repeats) = (BTreeSet::new(), Budget::for_repeats());
     for entry in planned {
         if entry.is_ok_and(|(partition, _)| !seen.insert(partition) && !repeats.take()) {
@@ -63,11 +63,16 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
     let body: list_offsets::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
-        for asked in &topic.partitions {
-            planned.push(plan_time(shard, &topic.name, asked, request.version));
+        for requested in &topic.partitions {
+            planned.push(plan_list_offset(
+                shard,
+                &topic.name,
+                requested,
+                request.version,
+            ));
         }
     }
-    refuse_repeats(&mut planned);
+    reject_duplicates(&mut planned);
     let mut op_results = execute_all(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
@@ -77,9 +82,9 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| {
-                    let op_result = op_results.next().expect("one finding per partition");
-                    let mut found = time_found(asked, &op_result);
+                .map(|requested| {
+                    let op_result = op_results.next().expect("one result per partition");
+                    let mut found = list_offset_response(requested, &op_result);
                     if request.version < LEADER_EPOCH_VERSION {
                         found.leader_epoch = -1;
                     }
@@ -110,17 +115,22 @@ fn first_version(timestamp: i64) -> Option<i16> {
     }
 }
 
-fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, version: i16) -> Planned {
-    if first_version(asked.timestamp).is_none_or(|first| version < first) {
+fn plan_list_offset(
+    shard: &Shard,
+    topic: &str,
+    requested: &list_offsets::Partition,
+    version: i16,
+) -> PlannedOp {
+    if first_version(requested.timestamp).is_none_or(|first| version < first) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let partition = locate(
         shard,
         topic,
-        asked.partition_index,
-        asked.current_leader_epoch,
+        requested.partition_index,
+        requested.current_leader_epoch,
     )?;
-    let op = match asked.timestamp {
+    let op = match requested.timestamp {
         list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp,
         list_offsets::LATEST => PartitionOp::End,
         // Without tiered storage, the local log start offset equals the log start offset.
@@ -130,19 +140,19 @@ fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, versio
     Ok((partition, op))
 }
 
-fn time_found(
-    asked: &list_offsets::Partition,
+fn list_offset_response(
+    requested: &list_offsets::Partition,
     op_result: &Result<PartitionOpResult, ErrorCode>,
 ) -> list_offsets::PartitionResponse {
     let mut response = list_offsets::PartitionResponse {
-        partition_index: asked.partition_index,
+        partition_index: requested.partition_index,
         ..Default::default()
     };
     match op_result {
         // There is no tiered storage, so nothing is uploaded or pending upload.
         Ok(PartitionOpResult::Offset { .. })
             if matches!(
-                asked.timestamp,
+                requested.timestamp,
                 list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD
             ) => {}
         Ok(PartitionOpResult::Offset { offset, epoch }) => {
@@ -170,11 +180,11 @@ pub(crate) async fn offset_for_leader_epoch(
     let body: offset_for_leader_epoch::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
-        for asked in &topic.partitions {
-            planned.push(plan_epoch(shard, &topic.topic, asked));
+        for requested in &topic.partitions {
+            planned.push(plan_epoch(shard, &topic.topic, requested));
         }
     }
-    refuse_repeats(&mut planned);
+    reject_duplicates(&mut planned);
     let mut op_results = execute_all(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
@@ -184,9 +194,9 @@ pub(crate) async fn offset_for_leader_epoch(
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| {
-                    let op_result = op_results.next().expect("one finding per partition");
-                    let found = epoch_found(asked.partition, &op_result);
+                .map(|requested| {
+                    let op_result = op_results.next().expect("one result per partition");
+                    let found = epoch_end_response(requested.partition, &op_result);
                     codes.push(found.error_code);
                     found
                 })
@@ -201,13 +211,22 @@ pub(crate) async fn offset_for_leader_epoch(
     respond(&response, request.version, outcome(codes))
 }
 
-fn plan_epoch(shard: &Shard, topic: &str, asked: &offset_for_leader_epoch::Partition) -> Planned {
-    let partition = locate(shard, topic, asked.partition, asked.current_leader_epoch)?;
-    let epoch = LeaderEpoch::new(asked.leader_epoch).ok_or(ErrorCode::None)?;
+fn plan_epoch(
+    shard: &Shard,
+    topic: &str,
+    requested: &offset_for_leader_epoch::Partition,
+) -> PlannedOp {
+    let partition = locate(
+        shard,
+        topic,
+        requested.partition,
+        requested.current_leader_epoch,
+    )?;
+    let epoch = LeaderEpoch::new(requested.leader_epoch).ok_or(ErrorCode::None)?;
     Ok((partition, PartitionOp::EpochEnd(epoch)))
 }
 
-fn epoch_found(
+fn epoch_end_response(
     partition: i32,
     op_result: &Result<PartitionOpResult, ErrorCode>,
 ) -> offset_for_leader_epoch::EpochEndOffset {
@@ -237,19 +256,20 @@ pub(crate) async fn delete_records(
     let body: delete_records::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
-        for asked in &topic.partitions {
-            planned.push(plan_deletion(shard, &topic.name, asked));
+        for requested in &topic.partitions {
+            planned.push(plan_deletion(shard, &topic.name, requested));
         }
     }
-    refuse_repeats(&mut planned);
+    reject_duplicates(&mut planned);
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout);
     let deleted = execute_all(shard, planned.clone()).await;
     let confirm =
-        |(planned, deleted): (Planned, Result<PartitionOpResult, ErrorCode>)| match deleted? {
-            PartitionOpResult::Start(start) => {
-                Ok((planned?.0, PartitionOp::DeletedByAll { start, deadline }))
-            }
+        |(planned, deleted): (PlannedOp, Result<PartitionOpResult, ErrorCode>)| match deleted? {
+            PartitionOpResult::Start(start) => Ok((
+                planned?.0,
+                PartitionOp::AwaitLowWatermark { start, deadline },
+            )),
             _ => Err(ErrorCode::UnknownServerError),
         };
     let confirming = planned.into_iter().zip(deleted).map(confirm).collect();
@@ -262,8 +282,8 @@ pub(crate) async fn delete_records(
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| {
-                    let op_result = op_results.next().expect("one finding per partition");
+                .map(|requested| {
+                    let op_result = op_results.next().expect("one result per partition");
                     let (low_watermark, error_code) = match op_result {
                         Ok(PartitionOpResult::Start(start)) => {
                             (start.get(), ErrorCode::None.code())
@@ -273,7 +293,7 @@ pub(crate) async fn delete_records(
                     };
                     codes.push(error_code);
                     delete_records::PartitionResult {
-                        partition_index: asked.partition_index,
+                        partition_index: requested.partition_index,
                         low_watermark,
                         error_code,
                     }
@@ -289,25 +309,25 @@ pub(crate) async fn delete_records(
     respond(&response, request.version, outcome(codes))
 }
 
-fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) -> Planned {
-    if asked.offset == delete_records::ONLY_LOST_RECORDS {
+fn plan_deletion(shard: &Shard, topic: &str, requested: &delete_records::Partition) -> PlannedOp {
+    if requested.offset == delete_records::ONLY_LOST_RECORDS {
         // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
         let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
-        let partition = PartitionIndex::new(asked.partition_index);
+        let partition = PartitionIndex::new(requested.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         return Ok((TopicPartition { topic, partition }, PartitionOp::AcceptLoss));
     }
-    let partition = locate(shard, topic, asked.partition_index, -1)?;
+    let partition = locate(shard, topic, requested.partition_index, -1)?;
     if is_internal(topic) {
         // The start of the log may hold the only record of a committed offset.
         return Err(ErrorCode::InvalidTopic);
     }
     let config = shard.topic_config(partition.topic);
-    if !config.is_some_and(|config| config.takes_deletions()) {
+    if !config.is_some_and(|config| config.allows_delete_records()) {
         return Err(ErrorCode::PolicyViolation);
     }
-    let below = match asked.offset {
+    let below = match requested.offset {
         TO_HIGH_WATERMARK => None,
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };

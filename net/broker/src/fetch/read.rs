@@ -14,7 +14,7 @@ use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 
-use super::session::{PartitionRef, Want};
+use super::session::{FetchParams, PartitionRef};
 use crate::api::{ByOwner, Group, check_epoch, check_leader, partition_error_code, resolve};
 use crate::partition::{PartitionData, PartitionError};
 use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
@@ -31,87 +31,86 @@ pub(super) enum ReadSource {
 }
 
 /// The partitions of one fetch, validated and grouped by owning shard.
-pub(super) struct Reading {
+pub(super) struct ReadPlan {
     /// The validation error of each requested partition, in the client's order.
-    refused: Vec<Option<ErrorCode>>,
+    errors: Vec<Option<ErrorCode>>,
     /// The preferred read replica of each partition, if any.
-    nearer: Vec<Option<NodeId>>,
-    sorted: ByOwner<ReadPart>,
+    preferred_replicas: Vec<Option<NodeId>>,
+    by_owner: ByOwner<ReadPart>,
     size_max: ByteCount,
     /// The sum of the per-partition byte limits.
-    wanted: ByteCount,
+    requested_size: ByteCount,
 }
 
 /// The read results, in the client's order.
-pub(super) struct Gathered {
-    pub(super) portions: Vec<Result<PartitionData, ErrorCode>>,
+pub(super) struct ReadResults {
+    pub(super) outcomes: Vec<Result<PartitionData, ErrorCode>>,
     /// The preferred read replica of each partition, if any.
-    pub(super) nearer: Vec<Option<NodeId>>,
+    pub(super) preferred_replicas: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
     /// Whether an error or a redirect requires an immediate response.
-    pub(super) has_error: bool,
+    pub(super) is_urgent: bool,
 }
 
-impl Reading {
+impl ReadPlan {
     /// Validates the requested partitions and groups them by owning shard.
     pub(super) fn plan(
         shard: &Shard,
-        wants: &[(PartitionRef, Want)],
+        requested: &[(PartitionRef, FetchParams)],
         source: ReadSource,
         rack: &str,
         size_max: ByteCount,
     ) -> Self {
         let image = shard.image();
-        let mut reading = Self {
-            refused: Vec::with_capacity(wants.len()),
-            nearer: Vec::with_capacity(wants.len()),
-            sorted: ByOwner::new(),
+        let mut plan = Self {
+            errors: Vec::with_capacity(requested.len()),
+            preferred_replicas: Vec::with_capacity(requested.len()),
+            by_owner: ByOwner::new(),
             size_max,
-            wanted: ByteCount::ZERO,
+            requested_size: ByteCount::ZERO,
         };
-        for (slot, (named, want)) in wants.iter().enumerate() {
-            let checked = check(&image, named, *want, source, shard.node());
-            reading.refused.push(checked.as_ref().err().copied());
-            let nearer = match &checked {
+        for (slot, (key, params)) in requested.iter().enumerate() {
+            let checked = check(&image, key, *params, source, shard.node());
+            plan.errors.push(checked.as_ref().err().copied());
+            let preferred = match &checked {
                 Ok((partition, _)) if !rack.is_empty() => {
-                    nearer(&image, *partition, rack, shard.node())
+                    preferred_replica(&image, *partition, rack, shard.node())
                 }
                 _ => None,
             };
-            reading.nearer.push(nearer);
+            plan.preferred_replicas.push(preferred);
             let Ok((partition, from)) = checked else {
                 continue;
             };
-            let limit = u64::try_from(want.bytes_max).unwrap_or(0).min(size_max.0);
-            reading.wanted.0 += limit;
+            let limit = u64::try_from(params.bytes_max).unwrap_or(0).min(size_max.0);
+            plan.requested_size.0 += limit;
             let part = ReadPart {
                 partition,
                 from,
                 size_max: ByteCount(limit),
             };
-            reading
-                .sorted
+            plan.by_owner
                 .push(shard.router.owner(partition), slot, part);
         }
-        reading
+        plan
     }
 
     /// Returns whether there is no valid partition to wait for.
     pub(super) fn is_empty(&self) -> bool {
-        self.sorted.groups().is_empty()
+        self.by_owner.groups().is_empty()
     }
 
     /// Returns each owner's partitions, with the offset at which new data would start.
     pub(super) fn positions(
         &self,
-        gathered: &Gathered,
+        gathered: &ReadResults,
     ) -> Vec<(ShardId, Vec<(TopicPartition, Offset)>)> {
         let position = |(part, &slot): (&ReadPart, &usize)| {
-            let portion = gathered.portions[slot].as_ref();
-            let until = portion.map_or(part.from, |portion| portion.high_watermark);
+            let data = gathered.outcomes[slot].as_ref();
+            let until = data.map_or(part.from, |data| data.high_watermark);
             (part.partition, until.max(part.from))
         };
-        let groups = self.sorted.groups().iter();
+        let groups = self.by_owner.groups().iter();
         groups
             .map(|group| {
                 let parts = group.parts.iter().zip(&group.slots);
@@ -125,26 +124,26 @@ impl Reading {
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
-        room: &ResponseBudget,
-    ) -> (Gathered, Reservation) {
-        let heads = ByteCount::from(self.refused.len() * PARTITION_HEAD_SIZE).0;
-        let owners = ByteCount::from(self.sorted.groups().len().max(1)).0;
+        response_budget: &ResponseBudget,
+    ) -> (ReadResults, Reservation) {
+        let heads = ByteCount::from(self.errors.len() * PARTITION_HEAD_SIZE).0;
+        let owners = ByteCount::from(self.by_owner.groups().len().max(1)).0;
         let mut first_batch = ByteCount::ZERO;
         loop {
             let needed = ByteCount(heads + first_batch.0);
-            let memory = room
-                .for_response(needed, self.wanted.min(self.size_max))
+            let memory = response_budget
+                .for_response(needed, self.requested_size.min(self.size_max))
                 .await;
             let records = ByteCount(memory.size().0 - heads);
             // Batches in the tail are already in memory, so they are charged only once it is known
             // which of them will be sent.
             let budget = ReadBudget {
                 size_max: self.size_max,
-                shared_max: records.max(room.share()),
+                shared_max: records.max(response_budget.share()),
                 checked_max: ByteCount(records.0 / owners).max(first_batch),
             };
             let gathered = self.gather(shard, budget).await;
-            match gathered.within(records.max(room.share())) {
+            match gathered.within(records.max(response_budget.share())) {
                 Ok(gathered) => return (gathered, memory),
                 Err(size) => first_batch = first_batch.max(size),
             }
@@ -152,84 +151,81 @@ impl Reading {
     }
 
     /// Reads on all owning shards concurrently.
-    async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> Gathered {
+    async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> ReadResults {
         let mut replies = Vec::new();
         for Group {
             owner,
             slots,
             parts,
-        } in self.sorted.groups()
+        } in self.by_owner.groups()
         {
             if *owner != shard.id() {
-                let ask = ShardRequest::Read {
+                let request = ShardRequest::Read {
                     parts: parts.clone(),
                     budget,
                 };
-                replies.push((slots, shard.mesh.call(*owner, ask).await));
+                replies.push((slots, shard.mesh.call(*owner, request).await));
             }
         }
-        let mut portions: Vec<Option<Result<PartitionData, ErrorCode>>> = self
-            .refused
-            .iter()
-            .map(|refused| refused.map(Err))
-            .collect();
+        let mut outcomes: Vec<Option<Result<PartitionData, ErrorCode>>> =
+            self.errors.iter().map(|error| error.map(Err)).collect();
         for Group {
             owner,
             slots,
             parts,
-        } in self.sorted.groups()
+        } in self.by_owner.groups()
         {
             if *owner == shard.id() {
-                place(&mut portions, slots, read_each(shard, parts, budget).await);
+                fill_slots(&mut outcomes, slots, read_each(shard, parts, budget).await);
             }
         }
         for (slots, reply) in replies {
             match reply.await {
-                Ok(ShardResponse::Read(results)) => place(&mut portions, slots, results),
+                Ok(ShardResponse::Read(results)) => fill_slots(&mut outcomes, slots, results),
                 // The owning shard is stopping.
                 Ok(_) | Err(_) => {
                     for &slot in slots {
-                        portions[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
+                        outcomes[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
                     }
                 }
             }
         }
-        let portions = portions
+        let outcomes = outcomes
             .into_iter()
-            .map(|portion| portion.expect("every slot is filled"));
-        self.fit(portions.collect())
+            .map(|data| data.expect("every slot is filled"));
+        self.fit(outcomes.collect())
     }
 
     /// Enforces the size limit of the response by dropping the records of partitions that do not
     /// fit. The first records are always sent (KIP-74).
-    fn fit(&self, mut portions: Vec<Result<PartitionData, ErrorCode>>) -> Gathered {
+    fn fit(&self, mut outcomes: Vec<Result<PartitionData, ErrorCode>>) -> ReadResults {
         let mut size = ByteCount::ZERO;
-        let mut has_error = false;
-        for (portion, refused) in portions.iter_mut().zip(&self.refused) {
-            match portion {
-                Ok(portion) => {
-                    let total = size.0 + portion.size.0;
+        let mut is_urgent = false;
+        for (data, error) in outcomes.iter_mut().zip(&self.errors) {
+            match data {
+                Ok(data) => {
+                    let total = size.0 + data.size.0;
                     if size > ByteCount::ZERO && total > self.size_max.0 {
-                        portion.chunks.clear();
-                        portion.size = ByteCount::ZERO;
+                        data.chunks.clear();
+                        data.size = ByteCount::ZERO;
                     } else {
                         size = ByteCount(total);
                     }
                 }
-                Err(_) => has_error |= !refused.is_some_and(is_unknown),
+                Err(_) => is_urgent |= !error.is_some_and(is_unknown),
             }
         }
-        Gathered {
-            portions,
-            nearer: self.nearer.clone(),
+        ReadResults {
+            outcomes,
+            preferred_replicas: self.preferred_replicas.clone(),
             size,
             // A client that is redirected to another replica should not wait here.
-            has_error: has_error || self.nearer.iter().any(Option::is_some),
+            is_urgent: is_urgent || self.preferred_replicas.iter().any(Option::is_some),
         }
     }
 }
 
-impl Gathered {
+impl ReadResults {
     /// Drops the chunks that exceed `memory_max`, because a slow client may pin the memory for a
     /// long time.
     ///
@@ -237,24 +233,24 @@ impl Gathered {
     /// memory that it needs.
     fn within(mut self, mut memory_max: ByteCount) -> Result<Self, ByteCount> {
         self.size = ByteCount::ZERO;
-        for portion in self.portions.iter_mut().flatten() {
-            portion.fit_memory(&mut memory_max);
-            self.size.0 += portion.size.0;
-            if self.size == ByteCount::ZERO && portion.needs_memory > ByteCount::ZERO {
-                return Err(portion.needs_memory);
+        for data in self.outcomes.iter_mut().flatten() {
+            data.fit_memory(&mut memory_max);
+            self.size.0 += data.size.0;
+            if self.size == ByteCount::ZERO && data.needs_memory > ByteCount::ZERO {
+                return Err(data.needs_memory);
             }
         }
         Ok(self)
     }
 }
 
-fn place(
-    portions: &mut [Option<Result<PartitionData, ErrorCode>>],
+fn fill_slots(
+    outcomes: &mut [Option<Result<PartitionData, ErrorCode>>],
     slots: &[usize],
     results: Vec<Result<PartitionData, PartitionError>>,
 ) {
     for (&slot, result) in slots.iter().zip(results) {
-        portions[slot] = Some(result.map_err(|error| partition_error_code(&error)));
+        outcomes[slot] = Some(result.map_err(|error| partition_error_code(&error)));
     }
 }
 
@@ -270,40 +266,44 @@ pub(super) fn is_unknown(code: ErrorCode) -> bool {
 
 /// Returns an in-sync replica in the client's rack, if this node is the leader and is in a
 /// different rack. This matches Kafka's `RackAwareReplicaSelector` (KIP-392).
-fn nearer(image: &Image, id: TopicPartition, rack: &str, node: NodeId) -> Option<NodeId> {
+fn preferred_replica(
+    image: &Image,
+    id: TopicPartition,
+    rack: &str,
+    node: NodeId,
+) -> Option<NodeId> {
     let entry = image.partition(id)?;
-    let is_there = |node: NodeId| {
+    let is_in_rack = |node: NodeId| {
         let broker = image.broker(node);
         broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
     };
-    if entry.leader != Some(node) || is_there(node) {
+    if entry.leader != Some(node) || is_in_rack(node) {
         return None;
     }
-    entry.isr().find(|&node| is_there(node))
+    entry.isr().find(|&node| is_in_rack(node))
 }
 
 /// Validates a requested partition against the metadata.
 fn check(
     image: &Image,
-    named: &PartitionRef,
-    want: Want,
+    key: &PartitionRef,
+    params: FetchParams,
     source: ReadSource,
     node: NodeId,
 ) -> Result<(TopicPartition, Offset), ErrorCode> {
-    let topic = resolve(image, &named.topic.on_wire())?;
-    let partition =
-        PartitionIndex::new(named.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = resolve(image, &key.topic.on_wire())?;
+    let partition = PartitionIndex::new(key.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let entry = topic
         .partition(partition)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     // Fetch treats any negative epoch as absent.
-    let claimed = want.current_leader_epoch.max(-1);
+    let claimed = params.current_leader_epoch.max(-1);
     if source == ReadSource::Leader || entry.replica(node).is_none() {
         check_leader(entry, node, claimed)?;
     } else {
         check_epoch(entry.leader_epoch, claimed)?;
     }
-    let from = Offset::new(want.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?;
+    let from = Offset::new(params.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?;
     Ok((
         TopicPartition {
             topic: topic.id,
@@ -322,13 +322,13 @@ type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError
 /// The state of one request's reads on one shard. `left` and `checked_left` are the remaining
 /// budgets of the response, less the reservations of reads in flight.
 struct Reads<'a> {
-    portions: Vec<Option<Result<PartitionData, PartitionError>>>,
+    outcomes: Vec<Option<Result<PartitionData, PartitionError>>>,
     left: ByteCount,
     shared_left: ByteCount,
     checked_left: ByteCount,
     /// Whether the memory budget is exhausted.
-    is_spent: bool,
-    under_way: Vec<(usize, Reserved, Read<'a>)>,
+    is_exhausted: bool,
+    in_flight: Vec<(usize, Reserved, Read<'a>)>,
 }
 
 /// The shares of `left` and `checked_left` that are reserved for one read.
@@ -355,21 +355,21 @@ async fn read_each(
 ) -> Vec<Result<PartitionData, PartitionError>> {
     shard.ready().await;
     let mut reads = Reads {
-        portions: parts.iter().map(|_| None).collect(),
+        outcomes: parts.iter().map(|_| None).collect(),
         left: budget.size_max,
         shared_left: budget.shared_max,
         checked_left: budget.checked_max,
-        is_spent: false,
-        under_way: Vec::new(),
+        is_exhausted: false,
+        in_flight: Vec::new(),
     };
     for (slot, part) in parts.iter().enumerate() {
         let is_short = part.size_max > reads.left
             || part.size_max.max(BATCH_SIZE_MAX_DEFAULT) > reads.checked_left;
-        if (is_short && !reads.under_way.is_empty()) || reads.under_way.len() == READS_MAX {
+        if (is_short && !reads.in_flight.is_empty()) || reads.in_flight.len() == READS_MAX {
             reads.finish().await;
         }
         let Some(partition) = shard.partition(part.partition) else {
-            reads.portions[slot] = Some(Err(if shard.is_elsewhere(part.partition) {
+            reads.outcomes[slot] = Some(Err(if shard.is_on_other_nodes(part.partition) {
                 PartitionError::NotLeader
             } else {
                 PartitionError::Gone
@@ -377,8 +377,8 @@ async fn read_each(
             continue;
         };
         let size_max = part.size_max.min(reads.left);
-        if reads.left == ByteCount::ZERO || reads.is_spent {
-            reads.put(slot, partition.nothing());
+        if reads.left == ByteCount::ZERO || reads.is_exhausted {
+            reads.put(slot, partition.empty_read());
         } else if partition.is_in_memory(part.from) {
             let size_max = size_max.min(reads.shared_left);
             reads.put(
@@ -393,43 +393,43 @@ async fn read_each(
             reads.checked_left.0 -= memory_max.0;
             let read =
                 Box::pin(async move { partition.read(part.from, size_max, memory_max).await });
-            reads.under_way.push((slot, (size_max, memory_max), read));
+            reads.in_flight.push((slot, (size_max, memory_max), read));
         }
         runtime::yield_if_due().await;
     }
     reads.finish().await;
-    let portions = reads.portions.into_iter();
-    portions
-        .map(|portion| portion.expect("every part was read or refused"))
+    let outcomes = reads.outcomes.into_iter();
+    outcomes
+        .map(|data| data.expect("every part has a result"))
         .collect()
 }
 
 impl Reads<'_> {
-    fn put(&mut self, slot: usize, portion: Result<PartitionData, PartitionError>) {
-        if let Ok(portion) = &portion {
+    fn put(&mut self, slot: usize, data: Result<PartitionData, PartitionError>) {
+        if let Ok(data) = &data {
             // A partition's first batch is returned whole, so it may exceed the budget.
-            self.left.0 = self.left.0.saturating_sub(portion.size.0);
-            self.shared_left.0 = self.shared_left.0.saturating_sub(portion.memory().0);
-            let is_spent = self.shared_left == ByteCount::ZERO
-                || portion.needs_memory > ByteCount::ZERO
-                || (portion.checked > ByteCount::ZERO && portion.checked >= self.checked_left);
-            self.checked_left.0 = self.checked_left.0.saturating_sub(portion.checked.0);
-            self.is_spent |= is_spent;
+            self.left.0 = self.left.0.saturating_sub(data.size.0);
+            self.shared_left.0 = self.shared_left.0.saturating_sub(data.memory().0);
+            let is_exhausted = self.shared_left == ByteCount::ZERO
+                || data.needs_memory > ByteCount::ZERO
+                || (data.checked > ByteCount::ZERO && data.checked >= self.checked_left);
+            self.checked_left.0 = self.checked_left.0.saturating_sub(data.checked.0);
+            self.is_exhausted |= is_exhausted;
         }
-        self.portions[slot] = Some(portion);
+        self.outcomes[slot] = Some(data);
     }
 
     /// Waits for the reads in flight.
     async fn finish(&mut self) {
-        let (mut places, mut reads) = (Vec::new(), Vec::new());
-        for (slot, (size, memory), read) in self.under_way.drain(..) {
+        let (mut slots, mut reads) = (Vec::new(), Vec::new());
+        for (slot, (size, memory), read) in self.in_flight.drain(..) {
             self.left.0 += size.0;
             self.checked_left.0 += memory.0;
-            places.push(slot);
+            slots.push(slot);
             reads.push(read);
         }
-        for (slot, portion) in places.into_iter().zip(runtime::join_all(reads).await) {
-            self.put(slot, portion);
+        for (slot, data) in slots.into_iter().zip(runtime::join_all(reads).await) {
+            self.put(slot, data);
         }
     }
 }

@@ -79,7 +79,7 @@ impl PartitionRef {
 
 /// The fetch parameters of one partition as sent, not yet validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Want {
+pub(super) struct FetchParams {
     pub(super) fetch_offset: i64,
     pub(super) bytes_max: i32,
     /// The client's current leader epoch, or -1.
@@ -98,48 +98,48 @@ pub(crate) struct SentMarks {
 
 #[derive(Debug)]
 struct Slot {
-    want: Want,
-    told: Option<SentMarks>,
-    turn: u64,
+    params: FetchParams,
+    sent: Option<SentMarks>,
+    rank: u64,
 }
 
 #[derive(Debug)]
 struct Session {
     epoch: i32,
     uses_ids: bool,
-    used: Monotonic,
+    last_used: Monotonic,
     partitions: BTreeMap<PartitionRef, Slot>,
     /// The order in which partitions are served. A partition that returns data moves to the end, so
     /// the response size limit cannot starve the others.
-    turns: BTreeMap<u64, PartitionRef>,
-    turn_next: u64,
+    order: BTreeMap<u64, PartitionRef>,
+    rank_next: u64,
     /// The memory used by the session's partitions.
     size: u64,
 }
 
 impl Session {
-    fn set(&mut self, partition: PartitionRef, want: Want) {
+    fn set(&mut self, partition: PartitionRef, params: FetchParams) {
         if let Some(slot) = self.partitions.get_mut(&partition) {
-            slot.want = want;
+            slot.params = params;
             return;
         }
         self.size += partition.size();
-        let turn = self.turn_next;
-        self.turn_next += 1;
-        self.turns.insert(turn, partition.clone());
+        let rank = self.rank_next;
+        self.rank_next += 1;
+        self.order.insert(rank, partition.clone());
         self.partitions.insert(
             partition,
             Slot {
-                want,
-                told: None,
-                turn,
+                params,
+                sent: None,
+                rank,
             },
         );
     }
 
     fn forget(&mut self, partition: &PartitionRef) {
         if let Some(slot) = self.partitions.remove(partition) {
-            self.turns.remove(&slot.turn);
+            self.order.remove(&slot.rank);
             self.size -= partition.size();
         }
     }
@@ -147,14 +147,14 @@ impl Session {
 
 /// The session fields of a fetch request.
 #[derive(Debug)]
-pub(crate) struct Opening {
+pub(crate) struct SessionRequest {
     /// The session ID, or 0 for none.
     pub(crate) id: i32,
     pub(crate) epoch: i32,
     /// Whether the request identifies topics by ID.
     pub(super) uses_ids: bool,
     /// The partitions listed in this request.
-    pub(super) wants: Vec<(PartitionRef, Want)>,
+    pub(super) requested: Vec<(PartitionRef, FetchParams)>,
     /// The partitions to remove from the session.
     pub(crate) forgotten: Vec<PartitionRef>,
 }
@@ -167,32 +167,32 @@ pub(crate) struct Plan {
     /// Whether the response omits unchanged partitions.
     pub(super) incremental: bool,
     /// The partitions to read, in order.
-    pub(super) wants: Vec<(PartitionRef, Want)>,
+    pub(super) requested: Vec<(PartitionRef, FetchParams)>,
 }
 
 impl Plan {
     /// Plans a full fetch, whose response includes every partition.
-    fn whole(id: i32, wants: Vec<(PartitionRef, Want)>) -> Self {
+    fn full(id: i32, requested: Vec<(PartitionRef, FetchParams)>) -> Self {
         Self {
             id,
             incremental: false,
-            wants,
+            requested,
         }
     }
 }
 
 /// Removes duplicate partitions. Each keeps the position of its first entry and the parameters of
 /// its last.
-fn once(wants: Vec<(PartitionRef, Want)>) -> Vec<(PartitionRef, Want)> {
-    if wants.is_sorted_by(|(one, _), (next, _)| one < next) {
-        return wants;
+fn deduplicate(requested: Vec<(PartitionRef, FetchParams)>) -> Vec<(PartitionRef, FetchParams)> {
+    if requested.is_sorted_by(|(one, _), (next, _)| one < next) {
+        return requested;
     }
     let mut last = BTreeMap::new();
-    for (partition, want) in &wants {
-        last.insert(partition.clone(), *want);
+    for (partition, params) in &requested {
+        last.insert(partition.clone(), *params);
     }
     let first = |(partition, _)| last.remove_entry(&partition);
-    wants.into_iter().filter_map(first).collect()
+    requested.into_iter().filter_map(first).collect()
 }
 
 /// The fetch session cache of one shard.
@@ -236,33 +236,33 @@ impl Sessions {
     /// topic names and IDs are mixed (106).
     pub(crate) fn open(
         &mut self,
-        opening: Opening,
+        request: SessionRequest,
         id_candidate: i32,
         now: Monotonic,
     ) -> Result<Plan, ErrorCode> {
-        match opening.epoch {
+        match request.epoch {
             EPOCH_FINAL => {
-                self.remove(opening.id);
-                Ok(Plan::whole(NO_SESSION, once(opening.wants)))
+                self.remove(request.id);
+                Ok(Plan::full(NO_SESSION, deduplicate(request.requested)))
             }
             EPOCH_INITIAL => {
-                self.remove(opening.id);
-                let wants = once(opening.wants);
-                let id = self.create(&wants, opening.uses_ids, id_candidate, now);
-                Ok(Plan::whole(id, wants))
+                self.remove(request.id);
+                let requested = deduplicate(request.requested);
+                let id = self.create(&requested, request.uses_ids, id_candidate, now);
+                Ok(Plan::full(id, requested))
             }
-            _ => self.go_on(opening, now),
+            _ => self.resume(request, now),
         }
     }
 
     /// Records the offsets returned for a partition. Returns `false` if an incremental response can
     /// omit the partition.
-    pub(crate) fn tell(
+    pub(crate) fn record_sent(
         &mut self,
         id: i32,
         partition: &PartitionRef,
-        told: SentMarks,
-        has_news: bool,
+        sent: SentMarks,
+        has_records: bool,
     ) -> bool {
         let Some(session) = self.by_id.get_mut(&id) else {
             return true;
@@ -270,53 +270,56 @@ impl Sessions {
         let Some(slot) = session.partitions.get_mut(partition) else {
             return true;
         };
-        let changed = slot.told != Some(told);
-        slot.told = Some(told);
-        if has_news {
-            session.turns.remove(&slot.turn);
-            slot.turn = session.turn_next;
-            session.turn_next += 1;
-            session.turns.insert(slot.turn, partition.clone());
+        let changed = slot.sent != Some(sent);
+        slot.sent = Some(sent);
+        if has_records {
+            session.order.remove(&slot.rank);
+            slot.rank = session.rank_next;
+            session.rank_next += 1;
+            session.order.insert(slot.rank, partition.clone());
         }
-        changed || has_news
+        changed || has_records
     }
 
     /// Records that a partition returned an error, so that it is included again once it recovers.
-    pub(super) fn tell_error(&mut self, id: i32, partition: &PartitionRef) {
+    pub(super) fn record_error(&mut self, id: i32, partition: &PartitionRef) {
         let slot = self
             .by_id
             .get_mut(&id)
             .and_then(|s| s.partitions.get_mut(partition));
         if let Some(slot) = slot {
-            slot.told = None;
+            slot.sent = None;
         }
     }
 
     fn create(
         &mut self,
-        wants: &[(PartitionRef, Want)],
+        requested: &[(PartitionRef, FetchParams)],
         uses_ids: bool,
         id_candidate: i32,
         now: Monotonic,
     ) -> i32 {
-        let size = wants.iter().map(|(partition, _)| partition.size()).sum();
+        let size = requested
+            .iter()
+            .map(|(partition, _)| partition.size())
+            .sum();
         if id_candidate <= 0
             || self.by_id.contains_key(&id_candidate)
-            || !self.make_room(1, size, now)
+            || !self.evict_to_fit(1, size, now)
         {
             return NO_SESSION;
         }
         let mut session = Session {
             epoch: 1,
             uses_ids,
-            used: now,
+            last_used: now,
             partitions: BTreeMap::new(),
-            turns: BTreeMap::new(),
-            turn_next: 0,
+            order: BTreeMap::new(),
+            rank_next: 0,
             size: 0,
         };
-        for (partition, want) in wants {
-            session.set(partition.clone(), *want);
+        for (partition, params) in requested {
+            session.set(partition.clone(), *params);
         }
         self.size += session.size;
         self.by_id.insert(id_candidate, session);
@@ -330,62 +333,65 @@ impl Sessions {
 
     /// Evicts idle sessions until `count` more sessions and `size` more bytes fit. Returns whether
     /// they fit.
-    fn make_room(&mut self, count: usize, size: u64, now: Monotonic) -> bool {
+    fn evict_to_fit(&mut self, count: usize, size: u64, now: Monotonic) -> bool {
         if size > self.size_max {
             return false;
         }
         while self.by_id.len() + count > self.count_max || self.size + size > self.size_max {
-            let oldest = self.by_id.iter().min_by_key(|(_, session)| session.used);
-            match oldest.map(|(&id, session)| (id, session.used)) {
-                Some((id, used)) if now.since(used) >= EVICTABLE_AFTER => self.remove(id),
+            let oldest = self
+                .by_id
+                .iter()
+                .min_by_key(|(_, session)| session.last_used);
+            match oldest.map(|(&id, session)| (id, session.last_used)) {
+                Some((id, last_used)) if now.since(last_used) >= EVICTABLE_AFTER => self.remove(id),
                 _ => return false,
             }
         }
         true
     }
 
-    fn go_on(&mut self, opening: Opening, now: Monotonic) -> Result<Plan, ErrorCode> {
+    fn resume(&mut self, request: SessionRequest, now: Monotonic) -> Result<Plan, ErrorCode> {
         let session = self
             .by_id
-            .get_mut(&opening.id)
+            .get_mut(&request.id)
             .ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        if session.uses_ids != opening.uses_ids {
+        if session.uses_ids != request.uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError); // Invariant 2.
         }
-        if session.epoch != opening.epoch {
+        if session.epoch != request.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         session.epoch = session.epoch.checked_add(1).unwrap_or(1); // Invariant 1.
-        session.used = now;
+        session.last_used = now;
         self.size -= session.size;
-        for (partition, want) in opening.wants {
-            session.set(partition, want);
+        for (partition, params) in request.requested {
+            session.set(partition, params);
         }
-        for partition in &opening.forgotten {
+        for partition in &request.forgotten {
             session.forget(partition);
         }
         self.size += session.size;
         if session.partitions.is_empty() {
-            self.remove(opening.id);
-            return Ok(Plan::whole(NO_SESSION, Vec::new()));
+            self.remove(request.id);
+            return Ok(Plan::full(NO_SESSION, Vec::new()));
         }
-        let mut wants = Vec::with_capacity(session.turns.len());
-        for partition in session.turns.values() {
+        let mut requested = Vec::with_capacity(session.order.len());
+        for partition in session.order.values() {
             let slot = session
                 .partitions
                 .get(partition)
-                .expect("a turn has its partition");
-            wants.push((partition.clone(), slot.want));
+                .expect("every ranked partition is in the session");
+            requested.push((partition.clone(), slot.params));
         }
-        if !self.make_room(0, 0, now) {
+        if !self.evict_to_fit(0, 0, now) {
             // The client retries with a full fetch, which is then served without a session.
-            self.remove(opening.id);
+            self.remove(request.id);
             return Err(ErrorCode::FetchSessionIdNotFound); // Invariant 3.
         }
         Ok(Plan {
-            id: opening.id,
+            id: request.id,
             incremental: true,
-            wants,
+            requested,
         })
     }
 }
@@ -396,8 +402,8 @@ mod tests {
 
     use super::*;
 
-    fn want(fetch_offset: i64) -> Want {
-        Want {
+    fn params_at(fetch_offset: i64) -> FetchParams {
+        FetchParams {
             fetch_offset,
             bytes_max: 1024,
             current_leader_epoch: -1,
@@ -405,19 +411,23 @@ mod tests {
         }
     }
 
-    fn named(partition: i32) -> PartitionRef {
+    fn partition_ref(partition: i32) -> PartitionRef {
         PartitionRef {
             topic: TopicRef::Name("t".into()),
             partition,
         }
     }
 
-    fn opening(id: i32, epoch: i32, wants: Vec<(PartitionRef, Want)>) -> Opening {
-        Opening {
+    fn session_request(
+        id: i32,
+        epoch: i32,
+        requested: Vec<(PartitionRef, FetchParams)>,
+    ) -> SessionRequest {
+        SessionRequest {
             id,
             epoch,
             uses_ids: false,
-            wants,
+            requested,
             forgotten: Vec::new(),
         }
     }
@@ -427,98 +437,123 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_and_leaves_out_what_did_not_change() {
+    fn an_incremental_fetch_omits_unchanged_partitions() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let wants = vec![(named(0), want(5)), (named(1), want(6))];
+        let requested = vec![
+            (partition_ref(0), params_at(5)),
+            (partition_ref(1), params_at(6)),
+        ];
         let plan = sessions
-            .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
+            .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
             .unwrap();
-        assert_eq!((plan.id, plan.incremental, plan.wants.len()), (9, false, 2));
-        let told = SentMarks {
+        assert_eq!(
+            (plan.id, plan.incremental, plan.requested.len()),
+            (9, false, 2)
+        );
+        let sent = SentMarks {
             high_watermark: 5,
             log_start: 0,
         };
         assert!(
-            sessions.tell(9, &named(0), told, false),
+            sessions.record_sent(9, &partition_ref(0), sent, false),
             "new to the client"
         );
-        assert!(!sessions.tell(9, &named(0), told, false), "nothing changed");
-        assert!(sessions.tell(9, &named(0), told, true), "records are news");
-        sessions.tell_error(9, &named(0));
         assert!(
-            sessions.tell(9, &named(0), told, false),
-            "well again after an error"
+            !sessions.record_sent(9, &partition_ref(0), sent, false),
+            "nothing changed"
+        );
+        assert!(
+            sessions.record_sent(9, &partition_ref(0), sent, true),
+            "records are always sent"
+        );
+        sessions.record_error(9, &partition_ref(0));
+        assert!(
+            sessions.record_sent(9, &partition_ref(0), sent, false),
+            "recovered from an error"
         );
 
-        let mut next = opening(9, 1, vec![(named(0), want(7))]);
-        next.forgotten.push(named(1));
+        let mut next = session_request(9, 1, vec![(partition_ref(0), params_at(7))]);
+        next.forgotten.push(partition_ref(1));
         let plan = sessions.open(next, 10, at(0)).unwrap();
         assert!(plan.incremental);
-        assert_eq!(plan.wants, vec![(named(0), want(7))]);
+        assert_eq!(plan.requested, vec![(partition_ref(0), params_at(7))]);
     }
 
     #[test]
-    fn the_last_want_of_a_partition_stands_in_the_place_of_the_first() {
+    fn a_duplicate_partition_keeps_its_first_position_and_last_parameters() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
         for epoch in [EPOCH_INITIAL, EPOCH_FINAL] {
-            let wants = vec![
-                (named(1), want(5)),
-                (named(0), want(6)),
-                (named(1), want(7)),
+            let requested = vec![
+                (partition_ref(1), params_at(5)),
+                (partition_ref(0), params_at(6)),
+                (partition_ref(1), params_at(7)),
             ];
-            let plan = sessions.open(opening(0, epoch, wants), 9, at(0)).unwrap();
-            assert_eq!(plan.wants, [(named(1), want(7)), (named(0), want(6))]);
+            let plan = sessions
+                .open(session_request(0, epoch, requested), 9, at(0))
+                .unwrap();
+            assert_eq!(
+                plan.requested,
+                [
+                    (partition_ref(1), params_at(7)),
+                    (partition_ref(0), params_at(6))
+                ]
+            );
         }
     }
 
     #[test]
     fn a_session_ends_when_its_last_partition_is_forgotten() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let wants = vec![(named(0), want(5))];
+        let requested = vec![(partition_ref(0), params_at(5))];
         sessions
-            .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
+            .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
             .unwrap();
-        let mut last = opening(9, 1, Vec::new());
-        last.forgotten.push(named(0));
+        let mut last = session_request(9, 1, Vec::new());
+        last.forgotten.push(partition_ref(0));
         let plan = sessions.open(last, 10, at(0)).unwrap();
         assert_eq!(
-            (plan.id, plan.incremental, plan.wants.len()),
+            (plan.id, plan.incremental, plan.requested.len()),
             (NO_SESSION, false, 0)
         );
         assert_eq!(sessions.count(), 0);
     }
 
     #[test]
-    fn a_partition_with_news_goes_to_the_end() {
+    fn a_partition_that_returns_records_moves_to_the_end() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let wants = vec![(named(0), want(0)), (named(1), want(0))];
+        let requested = vec![
+            (partition_ref(0), params_at(0)),
+            (partition_ref(1), params_at(0)),
+        ];
         sessions
-            .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
+            .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
             .unwrap();
-        sessions.tell(9, &named(0), SentMarks::default(), true);
-        let plan = sessions.open(opening(9, 1, Vec::new()), 1, at(0)).unwrap();
-        let order: Vec<i32> = plan.wants.iter().map(|(p, _)| p.partition).collect();
+        sessions.record_sent(9, &partition_ref(0), SentMarks::default(), true);
+        let plan = sessions
+            .open(session_request(9, 1, Vec::new()), 1, at(0))
+            .unwrap();
+        let order: Vec<i32> = plan.requested.iter().map(|(p, _)| p.partition).collect();
         assert_eq!(order, [1, 0]);
     }
 
     #[test]
-    fn wrong_epochs_ids_and_names_are_refused() {
+    fn wrong_epochs_unknown_ids_and_mixed_naming_are_rejected() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
         sessions
-            .open(opening(0, EPOCH_INITIAL, Vec::new()), 9, at(0))
+            .open(session_request(0, EPOCH_INITIAL, Vec::new()), 9, at(0))
             .unwrap();
         let error = |result: Result<Plan, ErrorCode>| result.unwrap_err();
         assert_eq!(
-            error(sessions.open(opening(8, 1, Vec::new()), 1, at(0))),
+            error(sessions.open(session_request(8, 1, Vec::new()), 1, at(0))),
             ErrorCode::FetchSessionIdNotFound
         );
         assert_eq!(
-            error(sessions.open(opening(9, 2, Vec::new()), 1, at(0))),
+            error(sessions.open(session_request(9, 2, Vec::new()), 1, at(0))),
             ErrorCode::InvalidFetchSessionEpoch
         );
-        let by_id = Opening {
+        let by_id = SessionRequest {
             uses_ids: true,
-            ..opening(9, 1, Vec::new())
+            ..session_request(9, 1, Vec::new())
         };
         assert_eq!(
             error(sessions.open(by_id, 1, at(0))),
@@ -526,18 +561,22 @@ mod tests {
         );
         assert!(
             sessions
-                .open(opening(9, EPOCH_FINAL, Vec::new()), 1, at(0))
+                .open(session_request(9, EPOCH_FINAL, Vec::new()), 1, at(0))
                 .is_ok()
         );
         assert_eq!(sessions.count(), 0);
     }
 
     #[test]
-    fn a_full_cache_answers_without_a_session_until_one_is_old() {
+    fn a_full_cache_creates_no_session_until_one_is_evictable() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
         let open = |sessions: &mut Sessions, candidate, time| {
             sessions
-                .open(opening(0, EPOCH_INITIAL, Vec::new()), candidate, time)
+                .open(
+                    session_request(0, EPOCH_INITIAL, Vec::new()),
+                    candidate,
+                    time,
+                )
                 .unwrap()
                 .id
         };
@@ -549,14 +588,20 @@ mod tests {
 
     #[test]
     fn sessions_stay_within_their_memory() {
-        let mut sessions = Sessions::new(10, ByteCount(3 * named(0).size()));
-        let wants = |range: std::ops::Range<i32>| range.map(|it| (named(it), want(0))).collect();
-        let first = sessions.open(opening(0, EPOCH_INITIAL, wants(0..2)), 9, at(0));
+        let mut sessions = Sessions::new(10, ByteCount(3 * partition_ref(0).size()));
+        let requested = |range: std::ops::Range<i32>| {
+            range.map(|it| (partition_ref(it), params_at(0))).collect()
+        };
+        let first = sessions.open(session_request(0, EPOCH_INITIAL, requested(0..2)), 9, at(0));
         assert_eq!(first.unwrap().id, 9);
-        let second = sessions.open(opening(0, EPOCH_INITIAL, wants(0..2)), 8, at(1));
+        let second = sessions.open(session_request(0, EPOCH_INITIAL, requested(0..2)), 8, at(1));
         assert_eq!(second.unwrap().id, NO_SESSION);
-        assert!(sessions.open(opening(9, 1, wants(2..3)), 7, at(2)).is_ok());
-        let grown = sessions.open(opening(9, 2, wants(3..4)), 7, at(3));
+        assert!(
+            sessions
+                .open(session_request(9, 1, requested(2..3)), 7, at(2))
+                .is_ok()
+        );
+        let grown = sessions.open(session_request(9, 2, requested(3..4)), 7, at(3));
         assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
         assert_eq!((sessions.count(), sessions.size()), (0, ByteCount::ZERO));
     }

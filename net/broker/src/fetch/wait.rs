@@ -32,18 +32,18 @@ impl Deadline {
         }
     }
 
-    pub(super) fn has_passed(self, room: &ResponseBudget) -> bool {
+    pub(super) fn has_passed(self, budget: &ResponseBudget) -> bool {
         runtime::now()
-            >= if room.is_contended() {
+            >= if budget.is_contended() {
                 self.contended
             } else {
                 self.requested
             }
     }
 
-    async fn passed(self, room: &ResponseBudget) {
+    async fn passed(self, budget: &ResponseBudget) {
         runtime::sleep_until(self.contended).await;
-        while !self.has_passed(room) {
+        while !self.has_passed(budget) {
             let next = runtime::now().after(CONTENDED_WAIT_MAX);
             runtime::sleep_until(next.min(self.requested)).await;
         }
@@ -55,7 +55,7 @@ pub(super) async fn for_data(
     shard: &Rc<Shard>,
     remote: &Waits,
     positions: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
-    room: &ResponseBudget,
+    budget: &ResponseBudget,
     deadline: Deadline,
 ) {
     let mut waits: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = Vec::new();
@@ -63,52 +63,57 @@ pub(super) async fn for_data(
         if owner == shard.id() {
             waits.push(Box::pin(async move { any_has_data(shard, &parts).await }));
         } else {
-            waits.push(Box::pin(there(Rc::clone(shard), remote, owner, parts)));
+            waits.push(Box::pin(wait_remote(
+                Rc::clone(shard),
+                remote,
+                owner,
+                parts,
+            )));
         }
     }
-    waits.push(Box::pin(deadline.passed(room)));
+    waits.push(Box::pin(deadline.passed(budget)));
     runtime::race(first_of(waits), shard.stopping()).await;
 }
 
 /// Waits for data on another shard. Dropping the future cancels the remote wait.
-async fn there(
+async fn wait_remote(
     shard: Rc<Shard>,
     waits: &Waits,
     owner: ShardId,
     parts: Vec<(TopicPartition, Offset)>,
 ) {
-    let wait = waits.number();
-    let mut ended = EndOnDrop {
+    let wait = waits.next_id();
+    let mut guard = EndOnDrop {
         shard,
         owner,
         wait,
-        over: false,
+        is_done: false,
     };
-    let reply = ended
+    let reply = guard
         .shard
         .mesh
         .call(owner, ShardRequest::AwaitData { wait, parts })
         .await;
     // If the owning shard has stopped, the next read reports the error.
-    let _answered_or_gone = reply.await;
-    ended.over = true;
+    let _result = reply.await;
+    guard.is_done = true;
 }
 
 struct EndOnDrop {
     shard: Rc<Shard>,
     owner: ShardId,
     wait: u64,
-    over: bool,
+    is_done: bool,
 }
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        if self.over {
+        if self.is_done {
             return;
         }
         let (mesh, owner, wait) = (self.shard.mesh.clone(), self.owner, self.wait);
         self.shard.tasks.spawn(Queue::Latency, async move {
-            let _answered_or_gone = mesh.call(owner, ShardRequest::EndWait(wait)).await.await;
+            let _result = mesh.call(owner, ShardRequest::EndWait(wait)).await.await;
         });
     }
 }
@@ -134,7 +139,7 @@ pub(crate) struct Waits {
 
 impl Waits {
     /// Returns a wait ID that is unique among this shard's remote waits.
-    pub(crate) fn number(&self) -> u64 {
+    pub(crate) fn next_id(&self) -> u64 {
         self.next.replace(self.next.get() + 1)
     }
 
@@ -142,7 +147,7 @@ impl Waits {
     pub(crate) fn end(&self, from: ShardId, wait: u64) {
         if let Some(end) = self.running.borrow_mut().remove(&(from, wait)) {
             // The wait may have just completed.
-            let _over = end.send(());
+            let _result = end.send(());
         }
     }
 

@@ -15,7 +15,7 @@ use super::coordinators::Coordinators;
 use super::error::{code, parse};
 use super::routing::{PendingResponse, list, submit};
 use crate::api::{
-    HandlerResult, RequestContext, decode, outcome, respond, respond_later, seldom_repeated,
+    HandlerResult, RequestContext, decode, limit_repeats, outcome, respond, respond_later,
 };
 use crate::shard::Shard;
 
@@ -42,11 +42,12 @@ pub(crate) async fn describe_groups(
     let shard = context.shard;
     let body: describe_groups::Request = decode(request)?;
     let version = request.version;
-    let groups = seldom_repeated(body.groups, String::clone);
-    let mut asked = Vec::with_capacity(groups.len());
+    let groups = limit_repeats(body.groups, String::clone);
+    let mut submitted = Vec::with_capacity(groups.len());
     for group in groups {
-        let question = ask_about(shard, coordinators, &group, GroupRequest::Describe).await;
-        asked.push((group, question));
+        let submission =
+            submit_for_group(shard, coordinators, &group, GroupRequest::Describe).await;
+        submitted.push((group, submission));
     }
     let operations = if body.include_authorized_operations {
         GROUP_OPERATIONS
@@ -54,24 +55,24 @@ pub(crate) async fn describe_groups(
         i32::MIN
     };
     Ok(Reply::later(async move {
-        let mut groups = Vec::with_capacity(asked.len());
-        for (group_id, question) in asked {
-            let respond = match question {
-                Ok(asked) => asked.response().await,
+        let mut groups = Vec::with_capacity(submitted.len());
+        for (group_id, submission) in submitted {
+            let result = match submission {
+                Ok(pending) => pending.response().await,
                 Err(code) => {
-                    groups.push(undescribed(group_id, code.code()));
+                    groups.push(describe_error(group_id, code.code()));
                     continue;
                 }
             };
-            let described = match respond {
+            let described = match result {
                 Ok(GroupResponse::Describe(Ok(group))) => described(group_id, group, operations),
                 Ok(GroupResponse::Describe(Err(GroupError::GroupNotFound))) => {
-                    absent(group_id, version, operations)
+                    unknown_group(group_id, version, operations)
                 }
                 Ok(GroupResponse::Describe(Err(error))) | Err(error) => {
-                    undescribed(group_id, code(error))
+                    describe_error(group_id, code(error))
                 }
-                Ok(_) => undescribed(group_id, ErrorCode::UnknownServerError.code()),
+                Ok(_) => describe_error(group_id, ErrorCode::UnknownServerError.code()),
             };
             groups.push(described);
         }
@@ -85,7 +86,7 @@ pub(crate) async fn describe_groups(
 }
 
 /// Submits a request whose only argument is the group ID.
-async fn ask_about(
+async fn submit_for_group(
     shard: &Shard,
     coordinators: &Coordinators,
     group: &str,
@@ -116,7 +117,7 @@ fn described(group_id: String, group: Described, operations: i32) -> describe_gr
     }
 }
 
-fn absent(group_id: String, version: i16, operations: i32) -> describe_groups::Group {
+fn unknown_group(group_id: String, version: i16, operations: i32) -> describe_groups::Group {
     let dead = describe_groups::Group {
         group_state: DEAD.to_owned(),
         ..Default::default()
@@ -136,7 +137,7 @@ fn absent(group_id: String, version: i16, operations: i32) -> describe_groups::G
     }
 }
 
-fn undescribed(group_id: String, error_code: i16) -> describe_groups::Group {
+fn describe_error(group_id: String, error_code: i16) -> describe_groups::Group {
     describe_groups::Group {
         error_code,
         group_id,
@@ -180,17 +181,18 @@ pub(crate) async fn delete_groups(
     let version = request.version;
     // Duplicate group names are ignored.
     let names: BTreeSet<String> = body.groups_names.into_iter().collect();
-    let mut asked = Vec::with_capacity(names.len());
+    let mut submitted = Vec::with_capacity(names.len());
     for group in names {
-        let question = ask_about(shard, coordinators, &group, GroupRequest::DeleteGroup).await;
-        asked.push((group, question));
+        let submission =
+            submit_for_group(shard, coordinators, &group, GroupRequest::DeleteGroup).await;
+        submitted.push((group, submission));
     }
     Ok(Reply::later(async move {
-        let mut results = Vec::with_capacity(asked.len());
-        for (group_id, question) in asked {
-            let error_code = match question {
+        let mut results = Vec::with_capacity(submitted.len());
+        for (group_id, submission) in submitted {
+            let error_code = match submission {
                 Err(code) => code.code(),
-                Ok(asked) => match asked.response().await {
+                Ok(pending) => match pending.response().await {
                     Ok(GroupResponse::DeleteGroup(Ok(()))) => 0,
                     Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => code(error),
                     Ok(_) => ErrorCode::UnknownServerError.code(),

@@ -30,12 +30,12 @@ impl Coordinators {
         config: &NodeConfig,
     ) {
         let id = partition.id();
-        let is_of_groups = {
+        let is_offsets_topic = {
             let image = image.borrow();
             let topic = image.topic(id.topic);
             topic.is_some_and(|topic| topic.name.as_str() == OFFSETS_TOPIC)
         };
-        if !is_of_groups {
+        if !is_offsets_topic {
             return;
         }
         let role = partition.role();
@@ -43,7 +43,7 @@ impl Coordinators {
         if self.0.borrow().get(&id.partition).is_some_and(is_current) {
             return;
         }
-        self.resign_at(id.partition);
+        self.resign_partition(id.partition);
         if matches!(role, Role::Leader(_)) {
             let (partition, image) = (Rc::clone(partition), Rc::clone(image));
             let driver = CoordinatorDriver::start(partition, image, settings(config));
@@ -56,11 +56,11 @@ impl Coordinators {
         let index = partition.id().partition;
         let is_of = |driver: &Rc<CoordinatorDriver>| driver.is_of(partition);
         if self.0.borrow().get(&index).is_some_and(is_of) {
-            self.resign_at(index);
+            self.resign_partition(index);
         }
     }
 
-    fn resign_at(&self, partition: PartitionIndex) {
+    fn resign_partition(&self, partition: PartitionIndex) {
         let driver = self.0.borrow_mut().remove(&partition);
         if let Some(driver) = driver {
             driver.resign();

@@ -31,10 +31,10 @@ use types::{Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 use super::lag::Committed;
 use super::load::{batch, load};
 use crate::causes::with_causes;
-use crate::partition::{Acks, AppendRefused, AppendedBatch, Partition, Role};
+use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition, Role};
 
 /// The delay before retrying a failed load, if other replicas can repair the log.
-const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A group's committed offsets for one topic.
 type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
@@ -42,7 +42,7 @@ type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
 /// An append that is waiting to be committed.
 struct InFlight {
     append_id: AppendId,
-    placed: Result<AppendedBatch, AppendFailure>,
+    appended: Result<AppendedBatch, AppendFailure>,
 }
 
 pub(super) struct CoordinatorDriver {
@@ -55,14 +55,14 @@ pub(super) struct CoordinatorDriver {
     state: Cell<State>,
     waiting: RefCell<BTreeMap<RequestId, Sender<Response>>>,
     request_id_next: Cell<u64>,
-    appending: Line<(AppendId, Vec<RecordBytes>)>,
-    syncing: Line<InFlight>,
+    appending: AsyncQueue<(AppendId, Vec<RecordBytes>)>,
+    syncing: AsyncQueue<InFlight>,
     /// Whether the most recently completed append succeeded.
-    settled: Watch<bool>,
+    last_append_ok: Watch<bool>,
     /// The deadline for which the timer is armed.
-    alarm: Watch<Option<Monotonic>>,
+    timer: Watch<Option<Monotonic>>,
     /// Keeps compaction paused on a log that failed to load.
-    left_alone: RefCell<Option<CompactionPause>>,
+    compaction_pause: RefCell<Option<CompactionPause>>,
     tasks: TaskGroup,
 }
 
@@ -78,12 +78,12 @@ enum State {
 
 /// A queue with an async reader. It needs no limit, because the coordinator bounds its outstanding
 /// appends.
-struct Line<T> {
+struct AsyncQueue<T> {
     items: RefCell<VecDeque<T>>,
     pushed: Watch<()>,
 }
 
-impl<T> Line<T> {
+impl<T> AsyncQueue<T> {
     fn new() -> Self {
         Self {
             items: RefCell::default(),
@@ -122,11 +122,11 @@ impl CoordinatorDriver {
             state: Cell::new(State::Loading),
             waiting: RefCell::default(),
             request_id_next: Cell::new(0),
-            appending: Line::new(),
-            syncing: Line::new(),
-            settled: Watch::new(true),
-            alarm: Watch::new(None),
-            left_alone: RefCell::new(None),
+            appending: AsyncQueue::new(),
+            syncing: AsyncQueue::new(),
+            last_append_ok: Watch::new(true),
+            timer: Watch::new(None),
+            compaction_pause: RefCell::new(None),
             tasks: TaskGroup::new(),
         });
         let serving = Rc::clone(&driver);
@@ -157,7 +157,9 @@ impl CoordinatorDriver {
                         request_id,
                         response,
                     } => self.reply(request_id, response),
-                    Action::Append { .. } => unreachable!("one who resigns writes nothing"),
+                    Action::Append { .. } => {
+                        unreachable!("a resigning coordinator does not append")
+                    }
                 }
             }
             // Freeing a million offsets would stall the shard.
@@ -206,9 +208,9 @@ impl CoordinatorDriver {
         let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
         let groups: Option<Vec<GroupId>> = self.coordinator.borrow().as_ref().map(names);
         for group in groups.unwrap_or_default() {
-            let mut behind = Bound::Unbounded;
-            while let Some(topic) = self.visit_topic(&group, behind, &mut visit) {
-                behind = Bound::Excluded(topic);
+            let mut after = Bound::Unbounded;
+            while let Some(topic) = self.visit_topic(&group, after, &mut visit) {
+                after = Bound::Excluded(topic);
                 runtime::yield_if_due().await;
             }
             runtime::yield_if_due().await;
@@ -219,12 +221,12 @@ impl CoordinatorDriver {
     fn visit_topic(
         &self,
         group: &GroupId,
-        behind: Bound<TopicName>,
+        after: Bound<TopicName>,
         visit: &mut impl FnMut(&GroupId, &TopicName, &Partitions),
     ) -> Option<TopicName> {
         let coordinator = self.coordinator.borrow();
         let persistent = coordinator.as_ref()?.persistent().group(group)?;
-        let mut topics = persistent.offsets.range((behind, Bound::Unbounded));
+        let mut topics = persistent.offsets.range((after, Bound::Unbounded));
         let (topic, partitions) = topics.next()?;
         visit(group, topic, partitions);
         Some(topic.clone())
@@ -242,7 +244,7 @@ impl CoordinatorDriver {
     }
 
     async fn load(self: Rc<Self>, settings: Settings) {
-        let mut is_told = false;
+        let mut is_logged = false;
         let coordinator = loop {
             let pause = self.partition.log().pause_compaction().await;
             let error = match load(&self.partition, settings.clone()).await {
@@ -250,22 +252,22 @@ impl CoordinatorDriver {
                 Err(error) => error,
             };
             // An offline data directory is logged once, not for each of its partitions.
-            if !is_told && self.partition.is_in_service() {
+            if !is_logged && self.partition.is_online() {
                 let (partition, reason) = (self.partition.id(), with_causes(&error));
                 tracing::error!(%partition, reason, "the consumer groups of this partition are unavailable");
             }
-            is_told = true;
-            if !self.partition.has_others() {
+            is_logged = true;
+            if !self.partition.is_replicated() {
                 self.state.set(State::Failed);
-                *self.left_alone.borrow_mut() = Some(pause);
+                *self.compaction_pause.borrow_mut() = Some(pause);
                 return;
             }
             // Repair from another replica cannot run while compaction is paused.
             drop(pause);
-            runtime::sleep(LOAD_AGAIN_AFTER).await;
+            runtime::sleep(LOAD_RETRY_INTERVAL).await;
         };
         *self.coordinator.borrow_mut() = Some(coordinator);
-        let (appending, syncing, ringing) = (Rc::clone(&self), Rc::clone(&self), Rc::clone(&self));
+        let (appending, syncing, timing) = (Rc::clone(&self), Rc::clone(&self), Rc::clone(&self));
         self.tasks.spawn(
             Queue::Latency,
             async move { appending.append_in_order().await },
@@ -275,11 +277,11 @@ impl CoordinatorDriver {
             async move { syncing.commit_in_order().await },
         );
         self.tasks
-            .spawn(Queue::Latency, async move { ringing.ring().await });
+            .spawn(Queue::Latency, async move { timing.run_timer().await });
         while self.load_next() {
             runtime::yield_if_due().await;
         }
-        self.forget_deleted().await;
+        self.delete_stale_offsets().await;
         self.state.set(State::Serving);
     }
 
@@ -299,15 +301,15 @@ impl CoordinatorDriver {
     ///
     /// The image is recent enough for every commit in the log, because a node replays all metadata
     /// before it opens a partition.
-    async fn forget_deleted(self: &Rc<Self>) {
-        self.look_for_deleted().await;
+    async fn delete_stale_offsets(self: &Rc<Self>) {
+        self.check_for_deleted_topics().await;
         loop {
-            let settled = self.settled.changed();
+            let last_append_ok = self.last_append_ok.changed();
             // If the log is not writable, serve requests anyway.
-            if !self.settled.get() || !self.is_writing() {
+            if !self.last_append_ok.get() || !self.is_writing() {
                 return;
             }
-            settled.await;
+            last_append_ok.await;
         }
     }
 
@@ -316,7 +318,7 @@ impl CoordinatorDriver {
         coordinator.as_ref().is_some_and(Coordinator::is_writing)
     }
 
-    async fn look_for_deleted(self: &Rc<Self>) {
+    async fn check_for_deleted_topics(self: &Rc<Self>) {
         let mut committed = BTreeSet::new();
         let add = |_: &GroupId, topic: &TopicName, partitions: &Partitions| {
             let ids: BTreeSet<TopicId> = partitions.values().map(|it| it.topic_id).collect();
@@ -334,8 +336,8 @@ impl CoordinatorDriver {
         let image = self.image.borrow();
         let deleted = committed.into_iter().filter_map(|(topic, topic_id)| {
             let known = image.topic_named(topic.as_str()).map(|topic| topic.id);
-            let is_gone = known.is_none_or(|known| !topic_id.is_zero() && topic_id != known);
-            is_gone.then(|| TopicDeleted {
+            let is_deleted = known.is_none_or(|known| !topic_id.is_zero() && topic_id != known);
+            is_deleted.then(|| TopicDeleted {
                 topic,
                 topic_id,
                 is_replaced: known.is_some(),
@@ -368,34 +370,34 @@ impl CoordinatorDriver {
         }
         // Most requests only postpone the deadline, so a later deadline is picked up when the timer
         // fires.
-        let is_earlier = match (deadline, self.alarm.get()) {
+        let is_earlier = match (deadline, self.timer.get()) {
             (Some(wanted), Some(known)) => wanted < known,
             (Some(_), None) => true,
             (None, _) => false,
         };
         if is_earlier {
-            self.alarm.set(deadline);
+            self.timer.set(deadline);
         }
     }
 
     fn reply(&self, request_id: RequestId, response: Response) {
         if let Some(sender) = self.waiting.borrow_mut().remove(&request_id) {
             // The client may have disconnected.
-            let _unwanted = sender.send(response).err();
+            let _result = sender.send(response).err();
         }
     }
 
     /// Wakes the coordinator at its deadlines.
-    async fn ring(self: Rc<Self>) {
+    async fn run_timer(self: Rc<Self>) {
         loop {
-            let changed = self.alarm.changed();
-            let Some(deadline) = self.alarm.get() else {
+            let changed = self.timer.changed();
+            let Some(deadline) = self.timer.get() else {
                 changed.await;
                 continue;
             };
             runtime::race(changed, runtime::sleep_until(deadline)).await;
-            if self.alarm.get() == Some(deadline) && runtime::now() >= deadline {
-                self.alarm.set(None);
+            if self.timer.get() == Some(deadline) && runtime::now() >= deadline {
+                self.timer.set(None);
                 self.step(Coordinator::expire);
                 // More timers may be due.
                 runtime::yield_if_due().await;
@@ -407,43 +409,49 @@ impl CoordinatorDriver {
     async fn append_in_order(self: Rc<Self>) {
         loop {
             let (append_id, records) = self.appending.pop().await;
-            let placed = self.append(&records).await;
-            self.syncing.push(InFlight { append_id, placed });
+            let appended = self.append(&records).await;
+            self.syncing.push(InFlight {
+                append_id,
+                appended,
+            });
         }
     }
 
     async fn append(&self, records: &[RecordBytes]) -> Result<AppendedBatch, AppendFailure> {
         let now = runtime::wall_clock();
         let batch = batch(records, now).map_err(|_| AppendFailure::TooLarge)?;
-        let enough = self.partition.check_in_sync();
-        enough.map_err(|refused| failure(&refused))?;
+        let enough = self.partition.check_min_isr();
+        enough.map_err(|error| failure(&error))?;
         let appended = self.partition.append(&batch, now, FirstSequence::Any).await;
-        appended.map_err(|refused| failure(&refused))
+        appended.map_err(|error| failure(&error))
     }
 
     /// Reports the result of each append to the coordinator (invariant 2).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
-            let InFlight { append_id, placed } = self.syncing.pop().await;
-            let committed = match placed {
-                Ok(placed) => {
-                    let acknowledged = self.partition.acknowledged(placed, Acks::InSync).await;
-                    acknowledged.map(drop).map_err(|refused| failure(&refused))
+            let InFlight {
+                append_id,
+                appended,
+            } = self.syncing.pop().await;
+            let committed = match appended {
+                Ok(appended) => {
+                    let acknowledged = self.partition.acknowledged(appended, Acks::InSync).await;
+                    acknowledged.map(drop).map_err(|error| failure(&error))
                 }
                 Err(failure) => Err(failure),
             };
             match committed {
                 Ok(()) => {
                     self.step(|coordinator, now| coordinator.committed(now, append_id));
-                    if !self.settled.get() {
+                    if !self.last_append_ok.get() {
                         // A topic may have been deleted while the log was not writable.
-                        self.look_for_deleted().await;
+                        self.check_for_deleted_topics().await;
                     }
-                    self.settled.set(true);
+                    self.last_append_ok.set(true);
                 }
                 Err(failure) => {
                     self.step(|coordinator, now| coordinator.failed(now, append_id, failure));
-                    self.settled.set(false);
+                    self.last_append_ok.set(false);
                 }
             }
         }
@@ -451,20 +459,20 @@ impl CoordinatorDriver {
 }
 
 /// Maps an append error to the coordinator's failure type.
-fn failure(refused: &AppendRefused) -> AppendFailure {
-    match refused {
-        AppendRefused::Invalid(Invalid::TooLarge { .. })
-        | AppendRefused::Storage(AppendError::TooLarge { .. }) => AppendFailure::TooLarge,
-        AppendRefused::Gone
-        | AppendRefused::NotLeader
-        | AppendRefused::OutOfService(_)
-        | AppendRefused::Storage(AppendError::Offline(_)) => AppendFailure::NotOwner,
-        AppendRefused::TooFewInSync
-        | AppendRefused::TooFewInSyncAfterAppend
-        | AppendRefused::TimedOut
-        | AppendRefused::Invalid(_)
-        | AppendRefused::Recompress(_)
-        | AppendRefused::Storage(
+fn failure(error: &AppendRejection) -> AppendFailure {
+    match error {
+        AppendRejection::Invalid(Invalid::TooLarge { .. })
+        | AppendRejection::Storage(AppendError::TooLarge { .. }) => AppendFailure::TooLarge,
+        AppendRejection::Gone
+        | AppendRejection::NotLeader
+        | AppendRejection::LogOffline(_)
+        | AppendRejection::Storage(AppendError::Offline(_)) => AppendFailure::NotOwner,
+        AppendRejection::NotEnoughReplicas
+        | AppendRejection::NotEnoughReplicasAfterAppend
+        | AppendRejection::TimedOut
+        | AppendRejection::Invalid(_)
+        | AppendRejection::Recompress(_)
+        | AppendRejection::Storage(
             AppendError::Busy
             | AppendError::Full
             | AppendError::Repairing

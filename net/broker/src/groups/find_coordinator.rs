@@ -32,11 +32,11 @@ pub(crate) async fn find_coordinator(
     } else {
         vec![body.key]
     };
-    let served = serve(shard, body.key_type).await;
+    let prepared = prepare(shard, body.key_type).await;
     let found: Vec<Coordinator> = keys
         .into_iter()
         .map(|key| {
-            let found = served.clone().and_then(|()| {
+            let found = prepared.clone().and_then(|()| {
                 let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
                 if body.key_type == KEY_TRANSACTION {
                     return Ok((shard.node(), own_address(shard, session)));
@@ -63,7 +63,7 @@ pub(crate) async fn find_coordinator(
 type Failure = (ErrorCode, Option<String>);
 
 /// Checks the key type, and creates the offsets topic if a group needs it.
-async fn serve(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
+async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
     match key_type {
         KEY_GROUP if shard.image().topic_named(OFFSETS_TOPIC).is_some() => Ok(()),
         KEY_GROUP => match auto_create::create(shard, &[OFFSETS_TOPIC])

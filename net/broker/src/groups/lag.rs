@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator::GroupId;
 use types::{Offset, OffsetRange, PartitionIndex, TopicName, TopicPartition};
 
-use crate::metrics::{PartitionReport, ROWS_AT_ONCE, ShardReport};
+use crate::metrics::{PartitionReport, ROWS_PER_YIELD, ShardReport};
 use crate::partition::PartitionOffset;
 
 /// A group's committed offset for one partition.
@@ -44,15 +44,15 @@ pub(super) struct RemoteLog {
 pub(super) async fn lags(
     committed: Vec<Committed>,
     reports: &[ShardReport],
-    elsewhere: &[RemoteLog],
+    remote: &[RemoteLog],
 ) -> Vec<GroupLag> {
-    let elsewhere = elsewhere.iter().map(|it| {
-        let place = (it.topic.as_str(), it.partition.partition);
-        (place, (it.partition, it.log))
+    let remote = remote.iter().map(|it| {
+        let key = (it.topic.as_str(), it.partition.partition);
+        (key, (it.partition, it.log))
     });
-    let mut partitions: BTreeMap<_, _> = elsewhere.collect();
+    let mut partitions: BTreeMap<_, _> = remote.collect();
     for report in reports {
-        for rows in report.partitions.chunks(ROWS_AT_ONCE) {
+        for rows in report.partitions.chunks(ROWS_PER_YIELD) {
             let rows = rows.iter();
             partitions.extend(rows.map(|it| ((it.topic.as_str(), it.partition), readable(it))));
             runtime::yield_if_due().await;
@@ -61,10 +61,10 @@ pub(super) async fn lags(
     let mut lags = Vec::with_capacity(committed.len());
     let mut committed = committed.into_iter();
     while !committed.as_slice().is_empty() {
-        let rows = committed.by_ref().take(ROWS_AT_ONCE);
+        let rows = committed.by_ref().take(ROWS_PER_YIELD);
         lags.extend(rows.filter_map(|committed| {
-            let place = (committed.topic.as_str(), committed.partition);
-            let &(partition, log) = partitions.get(&place)?;
+            let key = (committed.topic.as_str(), committed.partition);
+            let &(partition, log) = partitions.get(&key)?;
             Some(lag(committed, partition, log))
         }));
         runtime::yield_if_due().await;
@@ -137,18 +137,18 @@ mod tests {
     }
 
     #[test]
-    fn lag_counts_what_consumers_may_read_and_the_log_still_has() {
-        let told = [15, 20, 3, 22].map(|offset| {
+    fn lag_counts_readable_records_that_are_still_in_the_log() {
+        let lags = [15, 20, 3, 22].map(|offset| {
             let lag = lag_at(offset);
             (lag.next.1.get(), lag.records)
         });
-        assert_eq!(told, [(15, 5), (20, 0), (10, 10), (22, 0)]);
-        assert_eq!(lag_at(20).age, Some(Duration::ZERO), "nothing waits");
-        assert_eq!(lag_at(19).age, None, "nobody has looked");
+        assert_eq!(lags, [(15, 5), (20, 0), (10, 10), (22, 0)]);
+        assert_eq!(lag_at(20).age, Some(Duration::ZERO), "no unread records");
+        assert_eq!(lag_at(19).age, None, "not looked up yet");
     }
 
     #[test]
-    fn a_partition_that_is_gone_has_no_lag() {
+    fn a_deleted_partition_has_no_lag() {
         let lags = Simulation::new(1).block_on(lags(vec![committed("g", 1)], &[], &[]));
         assert_eq!(lags, []);
     }

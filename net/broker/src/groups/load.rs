@@ -26,10 +26,10 @@ use types::limits::INTERNAL_BATCH_SIZE_MAX;
 use types::{ByteCount, Offset, TimestampMs};
 
 use crate::causes::with_causes;
-use crate::partition::{AppendRefused, Partition};
+use crate::partition::{AppendRejection, Partition};
 
 /// The approximate size of the batches in which a snapshot's state is appended.
-const PIECE_SIZE: usize = 64 * 1024;
+const BATCH_SIZE: usize = 64 * 1024;
 
 /// The delay before retrying a failed append or snapshot removal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub(super) enum LoadError {
     Snapshot(#[from] SnapshotError),
     /// The snapshot's end offset is outside the log.
     #[error("the snapshot ends at offset {snapshot}, but the log has offsets {start} to {end}")]
-    Apart {
+    Gap {
         /// The first offset that the snapshot does not cover.
         snapshot: Offset,
         start: Offset,
@@ -55,7 +55,7 @@ pub(super) enum LoadError {
     },
     /// Appending the snapshot's state failed permanently.
     #[error("the snapshot cannot be moved into the log")]
-    Append(#[from] AppendRefused),
+    Append(#[from] AppendRejection),
     /// A record exceeds the maximum batch size.
     #[error("a record of the snapshot is too large")]
     TooLarge(#[from] BuildError),
@@ -77,7 +77,7 @@ pub(super) async fn load(
     };
     let read = move || Coordinator::from_snapshot(settings, &snapshot);
     let (mut coordinator, end) = runtime::offload(read).await?;
-    check_place(log, end)?;
+    check_contiguous(log, end)?;
     replay(log, &mut coordinator, end).await?;
     append(partition, coordinator.persistent()).await?;
     remove_snapshot(partition).await?;
@@ -85,13 +85,13 @@ pub(super) async fn load(
 }
 
 /// Checks that there is no gap between a snapshot and its log.
-fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
+fn check_contiguous(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
     let positions = log.positions();
     let (start, end) = (positions.start, positions.end);
     if (start..=end).contains(&snapshot) {
         return Ok(());
     }
-    Err(LoadError::Apart {
+    Err(LoadError::Gap {
         snapshot,
         start,
         end,
@@ -100,7 +100,7 @@ fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
 
 /// Appends a state as records, and waits until they are committed.
 async fn append(partition: &Partition, persistent: &PersistentState) -> Result<(), LoadError> {
-    let mut piece: Vec<RecordBytes> = Vec::new();
+    let mut pending: Vec<RecordBytes> = Vec::new();
     let mut size = 0;
     let mut records = persistent
         .records()
@@ -108,48 +108,48 @@ async fn append(partition: &Partition, persistent: &PersistentState) -> Result<(
         .peekable();
     while let Some(record) = records.next() {
         size += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
-        piece.push(record);
-        if size >= PIECE_SIZE || records.peek().is_none() {
-            append_piece(partition, &piece).await?;
-            piece.clear();
+        pending.push(record);
+        if size >= BATCH_SIZE || records.peek().is_none() {
+            append_batch(partition, &pending).await?;
+            pending.clear();
             size = 0;
             runtime::yield_if_due().await;
         }
     }
     let log = partition.log();
     let committed = log.committed_to(log.positions().end).await;
-    committed.map_err(|why| AppendRefused::from(AppendError::from(why)).into())
+    committed.map_err(|why| AppendRejection::from(AppendError::from(why)).into())
 }
 
-async fn append_piece(partition: &Partition, piece: &[RecordBytes]) -> Result<(), LoadError> {
-    let told = LogRateLimiter::default();
+async fn append_batch(partition: &Partition, pending: &[RecordBytes]) -> Result<(), LoadError> {
+    let limiter = LogRateLimiter::default();
     loop {
         let now = runtime::wall_clock();
         match partition
-            .append(&batch(piece, now)?, now, FirstSequence::Any)
+            .append(&batch(pending, now)?, now, FirstSequence::Any)
             .await
         {
             Ok(_) => return Ok(()),
-            Err(refused) if !partition.is_in_service() => return Err(refused.into()),
-            Err(refused) => wait(partition, &told, &refused).await,
+            Err(error) if !partition.is_online() => return Err(error.into()),
+            Err(error) => wait(partition, &limiter, &error).await,
         }
     }
 }
 
 async fn remove_snapshot(partition: &Partition) -> Result<(), LoadError> {
-    let told = LogRateLimiter::default();
+    let limiter = LogRateLimiter::default();
     loop {
         match partition.log().remove_legacy_state().await {
             Ok(()) => return Ok(()),
-            Err(error) if !partition.is_in_service() => return Err(error.into()),
-            Err(error) => wait(partition, &told, &error).await,
+            Err(error) if !partition.is_online() => return Err(error.into()),
+            Err(error) => wait(partition, &limiter, &error).await,
         }
     }
 }
 
 /// Logs why the migration is blocked, with rate limiting, and sleeps until the next attempt.
-async fn wait(partition: &Partition, told: &LogRateLimiter, reason: &dyn std::error::Error) {
-    if told.is_due() {
+async fn wait(partition: &Partition, limiter: &LogRateLimiter, reason: &dyn std::error::Error) {
+    if limiter.is_due() {
         let (partition, reason) = (partition.id(), with_causes(reason));
         tracing::warn!(%partition, reason, "the consumer groups of this partition wait for their snapshot to move into the log");
     }
@@ -295,7 +295,7 @@ mod tests {
         include_bytes!("../../../../replication/coordinator/tests/golden/state.v1.snapshot");
 
     /// The number of points during an upgrade at which a power failure is injected.
-    const MOMENTS: u32 = 40;
+    const CRASH_POINTS: u32 = 40;
 
     struct Node {
         _dir: DataDir,
@@ -304,7 +304,7 @@ mod tests {
     }
 
     /// The metadata of a partition in a single-node cluster.
-    fn alone() -> image::Partition {
+    fn sole_replica() -> image::Partition {
         image::Partition {
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch::ZERO,
@@ -361,7 +361,7 @@ mod tests {
         dir.retire_journals(1).await.unwrap();
         let log = store.log(id.incarnation).unwrap();
         let partition = Partition::new(log, config, work);
-        partition.follow(&alone(), NodeId(1));
+        partition.follow(&sole_replica(), NodeId(1));
         Node {
             partition,
             _dir: dir,
@@ -393,7 +393,7 @@ mod tests {
         let log = node.partition.log();
         for (record, offset) in commits(17).iter().chain(&commits(60)).zip(1..) {
             let record = [record.encode()];
-            append_piece(&node.partition, &record).await.unwrap();
+            append_batch(&node.partition, &record).await.unwrap();
             log.durable_to(log.positions().end).await.unwrap();
             if offset == 17 {
                 log.delete_prefix(log.positions().end).await.unwrap();
@@ -408,7 +408,7 @@ mod tests {
     /// Whether a load found a partial migration, and how long the load took.
     #[derive(Clone, Copy)]
     struct Upgrade {
-        was_begun: bool,
+        was_partial: bool,
         took: Duration,
     }
 
@@ -426,11 +426,11 @@ mod tests {
         }
         assert!(
             loaded.persistent() == want.persistent(),
-            "something is lost"
+            "the loaded state differs"
         );
         assert_eq!(log.legacy_state().await.unwrap(), None);
         Upgrade {
-            was_begun: has_snapshot && is_begun,
+            was_partial: has_snapshot && is_begun,
             took,
         }
     }
@@ -445,39 +445,36 @@ mod tests {
 
     /// Starts the node and waits until its coordinator is loaded.
     fn upgraded(simulation: &Simulation, node: &NodeHandle) -> Upgrade {
-        let told = Rc::new(Cell::new(None));
-        let tell = Rc::clone(&told);
+        let result = Rc::new(Cell::new(None));
+        let sink = Rc::clone(&result);
         simulation.restart(node, move |_: Mesh<(), ()>| {
-            let tell = Rc::clone(&tell);
-            async move { tell.set(Some(upgrade().await)) }
+            let sink = Rc::clone(&sink);
+            async move { sink.set(Some(upgrade().await)) }
         });
         simulation.join(node);
         simulation.crash(node, Crash::Power);
-        told.get().expect("it has ended")
+        result.get().expect("the upgrade has finished")
     }
 
     #[test]
-    fn a_snapshot_moves_into_its_log_whenever_the_power_fails() {
+    fn snapshot_migration_survives_a_power_failure_at_any_point() {
         let simulation = Simulation::new(1);
         let node = prepared(&simulation);
         let began = simulation.now();
         let took = upgraded(&simulation, &node).took;
         let load_begins = simulation.now().since(began).saturating_sub(took);
-        let mut cut = 0;
-        for moment in 0..MOMENTS {
+        let mut interrupted = 0;
+        for point in 0..CRASH_POINTS {
             let simulation = Simulation::new(1);
             let node = prepared(&simulation);
             simulation.restart(&node, |_: Mesh<(), ()>| async {
                 upgrade().await;
             });
-            simulation.run_for(load_begins + took * moment / MOMENTS);
+            simulation.run_for(load_begins + took * point / CRASH_POINTS);
             simulation.crash(&node, Crash::Power);
-            cut += u32::from(upgraded(&simulation, &node).was_begun);
-            assert!(!upgraded(&simulation, &node).was_begun);
+            interrupted += u32::from(upgraded(&simulation, &node).was_partial);
+            assert!(!upgraded(&simulation, &node).was_partial);
         }
-        assert!(
-            cut > 0,
-            "no upgrade was cut between its records and its end"
-        );
+        assert!(interrupted > 0, "no crash interrupted a migration");
     }
 }

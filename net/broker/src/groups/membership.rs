@@ -24,9 +24,9 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 /// The first version that lets the group leader skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// The first SyncGroup version that must include the protocol type and name (KIP-559).
-const PROTOCOL_SAID_VERSION: i16 = 5;
+const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 /// The first LeaveGroup version that takes several members.
-const LEAVE_MANY_VERSION: i16 = 3;
+const BATCHED_LEAVE_VERSION: i16 = 3;
 
 /// Handles JoinGroup. The response is delayed until the join phase completes.
 pub(crate) async fn join_group(
@@ -40,12 +40,12 @@ pub(crate) async fn join_group(
     let join = match join(&body, session, request) {
         Ok(join) => join,
         Err(code) => {
-            let refused = refused_join(body.member_id, code.code(), version);
-            return respond(&refused, version, outcome([code.code()]));
+            let rejected = join_error(body.member_id, code.code(), version);
+            return respond(&rejected, version, outcome([code.code()]));
         }
     };
     let group = join.group.clone();
-    let asked = submit(
+    let pending = submit(
         shard,
         coordinators,
         &group,
@@ -53,18 +53,18 @@ pub(crate) async fn join_group(
     )
     .await;
     Ok(Reply::later(async move {
-        let response = match asked.response().await {
+        let response = match pending.response().await {
             Ok(GroupResponse::Join(Ok(joined))) => joined_response(joined),
             Ok(GroupResponse::Join(Err(JoinError { member, error }))) => {
-                refused_join(member.as_str().to_owned(), code(error), version)
+                join_error(member.as_str().to_owned(), code(error), version)
             }
-            Ok(_) => refused_join(
+            Ok(_) => join_error(
                 body.member_id,
                 ErrorCode::UnknownServerError.code(),
                 version,
             ),
             // Like Kafka, return an empty member ID if the request did not reach the group.
-            Err(error) => refused_join(String::new(), code(error), version),
+            Err(error) => join_error(String::new(), code(error), version),
         };
         respond_later(&response, version, outcome([response.error_code]))
     }))
@@ -136,7 +136,7 @@ fn joined_response(joined: Joined) -> join_group::Response {
     }
 }
 
-fn refused_join(member_id: String, error_code: i16, version: i16) -> join_group::Response {
+fn join_error(member_id: String, error_code: i16, version: i16) -> join_group::Response {
     join_group::Response {
         error_code,
         member_id,
@@ -168,25 +168,25 @@ pub(crate) async fn sync_group(
     let shard = context.shard;
     let body: sync_group::Request = decode(request)?;
     let version = request.version;
-    let sync = match complete(&body, version).and_then(|()| sync(&body)) {
+    let sync = match check_protocol_fields(&body, version).and_then(|()| sync(&body)) {
         Ok(sync) => sync,
-        Err(code) => return respond(&refused_sync(code.code()), version, outcome([code.code()])),
+        Err(code) => return respond(&sync_error(code.code()), version, outcome([code.code()])),
     };
     let group = sync.group.clone();
-    let asked = submit(shard, coordinators, &group, GroupRequest::Sync(sync)).await;
+    let pending = submit(shard, coordinators, &group, GroupRequest::Sync(sync)).await;
     Ok(Reply::later(async move {
-        let response = match asked.response().await {
+        let response = match pending.response().await {
             Ok(GroupResponse::Sync(Ok(synced))) => synced_response(&synced),
-            Ok(GroupResponse::Sync(Err(error))) | Err(error) => refused_sync(code(error)),
-            Ok(_) => refused_sync(ErrorCode::UnknownServerError.code()),
+            Ok(GroupResponse::Sync(Err(error))) | Err(error) => sync_error(code(error)),
+            Ok(_) => sync_error(ErrorCode::UnknownServerError.code()),
         };
         respond_later(&response, version, outcome([response.error_code]))
     }))
 }
 
 /// Checks that the protocol type and name are present if the version requires them.
-fn complete(body: &sync_group::Request, version: i16) -> Result<(), ErrorCode> {
-    if version >= PROTOCOL_SAID_VERSION
+fn check_protocol_fields(body: &sync_group::Request, version: i16) -> Result<(), ErrorCode> {
+    if version >= PROTOCOL_REQUIRED_VERSION
         && (body.protocol_type.is_none() || body.protocol_name.is_none())
     {
         return Err(ErrorCode::InconsistentGroupProtocol);
@@ -225,7 +225,7 @@ fn synced_response(synced: &Synced) -> sync_group::Response {
     }
 }
 
-fn refused_sync(error_code: i16) -> sync_group::Response {
+fn sync_error(error_code: i16) -> sync_group::Response {
     sync_group::Response {
         error_code,
         ..Default::default()
@@ -241,20 +241,20 @@ pub(crate) async fn heartbeat(
     let shard = context.shard;
     let body: heartbeat::Request = decode(request)?;
     let version = request.version;
-    let asked = match alive(&body) {
-        Ok(alive) => {
-            let group = alive.group.clone();
-            submit(shard, coordinators, &group, GroupRequest::Heartbeat(alive)).await
+    let pending = match parse_heartbeat(&body) {
+        Ok(parsed) => {
+            let group = parsed.group.clone();
+            submit(shard, coordinators, &group, GroupRequest::Heartbeat(parsed)).await
         }
-        Err(code) => return heartbeat_answer(code.code(), version),
+        Err(code) => return heartbeat_response(code.code(), version),
     };
-    affinity::note_group(context, request, Requester::Member, asked.owner(shard));
+    affinity::record_group_request(context, request, Requester::Member, pending.owner(shard));
     // The result is already known, so respond without a deferred reply.
-    if let PendingResponse::Refused(error) = asked {
-        return heartbeat_answer(heartbeat_code(Err(error)), version);
+    if let PendingResponse::Rejected(error) = pending {
+        return heartbeat_response(heartbeat_code(Err(error)), version);
     }
     Ok(Reply::later(async move {
-        let error_code = match asked.response().await {
+        let error_code = match pending.response().await {
             Ok(GroupResponse::Heartbeat(result)) => heartbeat_code(result),
             Ok(_) => ErrorCode::UnknownServerError.code(),
             Err(error) => heartbeat_code(Err(error)),
@@ -267,7 +267,7 @@ pub(crate) async fn heartbeat(
     }))
 }
 
-fn alive(body: &heartbeat::Request) -> Result<Heartbeat, ErrorCode> {
+fn parse_heartbeat(body: &heartbeat::Request) -> Result<Heartbeat, ErrorCode> {
     Ok(Heartbeat {
         group: parse(&body.group_id)?,
         claim: claim(
@@ -286,7 +286,7 @@ fn heartbeat_code(result: Result<(), GroupError>) -> i16 {
     }
 }
 
-fn heartbeat_answer(error_code: i16, version: i16) -> HandlerResult {
+fn heartbeat_response(error_code: i16, version: i16) -> HandlerResult {
     let response = heartbeat::Response {
         error_code,
         ..Default::default()
@@ -303,7 +303,7 @@ pub(crate) async fn leave_group(
     let shard = context.shard;
     let body: leave_group::Request = decode(request)?;
     let version = request.version;
-    let members = if version >= LEAVE_MANY_VERSION {
+    let members = if version >= BATCHED_LEAVE_VERSION {
         body.members
     } else {
         vec![leave_group::Member {
@@ -315,7 +315,7 @@ pub(crate) async fn leave_group(
         Ok(leaving) => leaving,
         Err(code) => {
             return respond(
-                &left(code.code(), Vec::new()),
+                &leave_response(code.code(), Vec::new()),
                 version,
                 outcome([code.code()]),
             );
@@ -325,7 +325,7 @@ pub(crate) async fn leave_group(
         Ok(group) => group,
         Err(code) => {
             return respond(
-                &left(code.code(), Vec::new()),
+                &leave_response(code.code(), Vec::new()),
                 version,
                 outcome([code.code()]),
             );
@@ -335,14 +335,14 @@ pub(crate) async fn leave_group(
         group: group.clone(),
         members: leaving,
     };
-    let asked = submit(shard, coordinators, &group, GroupRequest::Leave(leave)).await;
+    let pending = submit(shard, coordinators, &group, GroupRequest::Leave(leave)).await;
     Ok(Reply::later(async move {
-        let result = match asked.response().await {
+        let result = match pending.response().await {
             Ok(GroupResponse::Leave(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),
         };
-        let response = left_response(members, result, version);
+        let response = leave_results_response(members, result, version);
         respond_later(&response, version, outcome([response.error_code]))
     }))
 }
@@ -357,7 +357,10 @@ fn leaving(members: &[leave_group::Member]) -> Result<Vec<LeavingMember>, ErrorC
     members.iter().map(leaving).collect()
 }
 
-fn left(error_code: i16, members: Vec<leave_group::MemberResult>) -> leave_group::Response {
+fn leave_response(
+    error_code: i16,
+    members: Vec<leave_group::MemberResult>,
+) -> leave_group::Response {
     leave_group::Response {
         error_code,
         members,
@@ -365,17 +368,17 @@ fn left(error_code: i16, members: Vec<leave_group::MemberResult>) -> leave_group
     }
 }
 
-fn left_response(
+fn leave_results_response(
     members: Vec<leave_group::Member>,
     result: Result<Vec<Result<(), GroupError>>, GroupError>,
     version: i16,
 ) -> leave_group::Response {
     let results = match result {
         Ok(results) => results,
-        Err(error) => return left(code(error), Vec::new()),
+        Err(error) => return leave_response(code(error), Vec::new()),
     };
-    if version < LEAVE_MANY_VERSION {
-        return left(results.first().map_or(0, code_of), Vec::new());
+    if version < BATCHED_LEAVE_VERSION {
+        return leave_response(results.first().map_or(0, code_of), Vec::new());
     }
     let members = members.into_iter().zip(results);
     let members = members.map(|(member, result)| leave_group::MemberResult {
@@ -383,5 +386,5 @@ fn left_response(
         group_instance_id: member.group_instance_id,
         error_code: code_of(&result),
     });
-    left(0, members.collect())
+    leave_response(0, members.collect())
 }

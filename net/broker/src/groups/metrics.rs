@@ -1,15 +1,15 @@
 //! Metrics of consumer group lag.
 
 use super::lag::{Committed, GroupLag};
-use crate::metrics::{Exposition, ROWS_AT_ONCE, Samples, families};
+use crate::metrics::{Exposition, ROWS_PER_YIELD, Samples, families};
 
 families! {
     GROUP_METRICS;
 
-    /// Records of the partition that the consumer group has not read.
+    /// Records in the partition that the consumer group has not consumed yet.
     GROUP_LAG_RECORDS = "riverrun_group_lag_records", Gauge, ["group", "topic", "partition"], "";
-    /// Age of the first record that the consumer group has not read, by its timestamp; 0 if it has
-    /// read all.
+    /// Age, by its timestamp, of the first record that the consumer group has not consumed yet. 0
+    /// if the group has caught up.
     GROUP_LAG_TIME = "riverrun_group_lag_seconds", Gauge, ["group", "topic", "partition"],
         "exceeds what the application tolerates";
 }
@@ -17,14 +17,14 @@ families! {
 /// Writes both lag families, with one sample per group, topic and partition.
 pub(crate) async fn write_group_metrics(page: &mut Exposition, lags: &[GroupLag]) {
     let mut samples = page.family(&GROUP_LAG_RECORDS);
-    for rows in lags.chunks(ROWS_AT_ONCE) {
+    for rows in lags.chunks(ROWS_PER_YIELD) {
         for lag in rows {
             add(&mut samples, &lag.committed, lag.records);
         }
         runtime::yield_if_due().await;
     }
     let mut samples = page.family(&GROUP_LAG_TIME);
-    for rows in lags.chunks(ROWS_AT_ONCE) {
+    for rows in lags.chunks(ROWS_PER_YIELD) {
         for lag in rows {
             if let Some(age) = lag.age {
                 add(&mut samples, &lag.committed, age.as_secs_f64());

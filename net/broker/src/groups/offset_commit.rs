@@ -24,7 +24,7 @@ const TOPIC_ID_VERSION: i16 = 10;
 const MISSING_GROUP_VERSION: i16 = 9;
 
 /// The validation result of one partition. Only valid partitions are sent to the coordinator.
-type Verdict = Result<(), ErrorCode>;
+type Validation = Result<(), ErrorCode>;
 
 pub(crate) async fn offset_commit(
     context: &RequestContext<'_>,
@@ -34,35 +34,35 @@ pub(crate) async fn offset_commit(
     let shard = context.shard;
     let body: offset_commit::Request = decode(request)?;
     let version = request.version;
-    let (verdicts, offsets) = judge(&shard.image(), &body, version);
+    let (validations, offsets) = validate_commit(&shard.image(), &body, version);
     if offsets.is_empty() {
-        let response = committed(body.topics, verdicts, Ok(Vec::new()));
+        let response = commit_response(body.topics, validations, Ok(Vec::new()));
         return respond(&response, version, codes_of(&response));
     }
     let commit = match commit(&body, offsets, version) {
         Ok(commit) => commit,
         Err(code) => {
-            let refused = vec![Err(code); verdicts.len()];
-            let response = committed(body.topics, refused, Ok(Vec::new()));
+            let errors = vec![Err(code); validations.len()];
+            let response = commit_response(body.topics, errors, Ok(Vec::new()));
             return respond(&response, version, codes_of(&response));
         }
     };
     let group = commit.group.clone();
-    let asked = submit(
+    let pending = submit(
         shard,
         coordinators,
         &group,
         GroupRequest::OffsetCommit(commit),
     )
     .await;
-    affinity::note_group(context, request, requester(&body), asked.owner(shard));
+    affinity::record_group_request(context, request, requester(&body), pending.owner(shard));
     Ok(Reply::later(async move {
-        let result = match asked.response().await {
+        let result = match pending.response().await {
             Ok(GroupResponse::OffsetCommit(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),
         };
-        let response = committed(body.topics, verdicts, result);
+        let response = commit_response(body.topics, validations, result);
         respond_later(&response, version, codes_of(&response))
     }))
 }
@@ -100,12 +100,12 @@ fn commit(
 }
 
 /// Resolves the partitions of a commit. Unknown partitions never reach the coordinator.
-fn judge(
+fn validate_commit(
     image: &Image,
     body: &offset_commit::Request,
     version: i16,
-) -> (Vec<Verdict>, Vec<NewOffset>) {
-    let mut verdicts = Vec::new();
+) -> (Vec<Validation>, Vec<NewOffset>) {
+    let mut validations = Vec::new();
     let mut offsets = Vec::new();
     for topic in &body.topics {
         let by_id = version >= TOPIC_ID_VERSION;
@@ -128,10 +128,10 @@ fn judge(
                     metadata: (metadata.parse()).map_err(|_| ErrorCode::OffsetMetadataTooLarge)?,
                 })
             });
-            verdicts.push(offset.map(|offset| offsets.push(offset)));
+            validations.push(offset.map(|offset| offsets.push(offset)));
         }
     }
-    (verdicts, offsets)
+    (validations, offsets)
 }
 
 fn existing(topic: &controller::image::Topic, partition: i32) -> Result<PartitionIndex, ErrorCode> {
@@ -141,12 +141,12 @@ fn existing(topic: &controller::image::Topic, partition: i32) -> Result<Partitio
 }
 
 /// Builds the response by merging the coordinator's results with the validation errors.
-fn committed(
+fn commit_response(
     topics: Vec<offset_commit::Topic>,
-    verdicts: Vec<Verdict>,
+    validations: Vec<Validation>,
     result: Result<Vec<Result<(), GroupError>>, GroupError>,
 ) -> offset_commit::Response {
-    let mut codes = codes(verdicts, result).into_iter();
+    let mut codes = codes(validations, result).into_iter();
     let topics = topics.into_iter().map(|topic| offset_commit::TopicResult {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -166,7 +166,7 @@ fn committed(
 }
 
 fn codes(
-    verdicts: Vec<Verdict>,
+    validations: Vec<Validation>,
     result: Result<Vec<Result<(), GroupError>>, GroupError>,
 ) -> Vec<i16> {
     let (whole, each) = match result {
@@ -174,11 +174,11 @@ fn codes(
         Err(error) => (code(error), Vec::new()),
     };
     let mut each = each.into_iter();
-    let mut code = |verdict: Verdict| match verdict {
+    let mut code = |validation: Validation| match validation {
         Ok(()) => each.next().map_or(whole, |result| code_of(&result)),
         Err(code) => code.code(),
     };
-    verdicts.into_iter().map(&mut code).collect()
+    validations.into_iter().map(&mut code).collect()
 }
 
 fn codes_of(response: &offset_commit::Response) -> server::Outcome {
@@ -196,14 +196,14 @@ pub(crate) async fn offset_delete(
     let version = request.version;
     let group: GroupId = match parse(&body.group_id) {
         Ok(group) => group,
-        Err(code) => return respond(&undeleted(code.code()), version, outcome([code.code()])),
+        Err(code) => return respond(&delete_error(code.code()), version, outcome([code.code()])),
     };
-    let (verdicts, partitions) = judge_deletion(&shard.image(), &body);
+    let (validations, partitions) = validate_deletion(&shard.image(), &body);
     let delete = OffsetDelete {
         group: group.clone(),
         partitions,
     };
-    let asked = submit(
+    let pending = submit(
         shard,
         coordinators,
         &group,
@@ -211,20 +211,22 @@ pub(crate) async fn offset_delete(
     )
     .await;
     Ok(Reply::later(async move {
-        let response = match asked.response().await {
-            Ok(GroupResponse::OffsetDelete(Ok(each))) => deleted(body.topics, verdicts, each),
-            Ok(GroupResponse::OffsetDelete(Err(error))) | Err(error) => undeleted(code(error)),
-            Ok(_) => undeleted(ErrorCode::UnknownServerError.code()),
+        let response = match pending.response().await {
+            Ok(GroupResponse::OffsetDelete(Ok(each))) => {
+                delete_response(body.topics, validations, each)
+            }
+            Ok(GroupResponse::OffsetDelete(Err(error))) | Err(error) => delete_error(code(error)),
+            Ok(_) => delete_error(ErrorCode::UnknownServerError.code()),
         };
         respond_later(&response, version, outcome([response.error_code]))
     }))
 }
 
-fn judge_deletion(
+fn validate_deletion(
     image: &Image,
     body: &offset_delete::Request,
-) -> (Vec<Verdict>, Vec<(TopicName, PartitionIndex)>) {
-    let mut verdicts = Vec::new();
+) -> (Vec<Validation>, Vec<(TopicName, PartitionIndex)>) {
+    let mut validations = Vec::new();
     let mut partitions = Vec::new();
     for topic in &body.topics {
         let known = resolve(image, &TopicRef::Name(topic.name.as_str().into()));
@@ -233,25 +235,25 @@ fn judge_deletion(
                 let index = existing(known, partition.partition_index)?;
                 Ok((known.name.clone(), index))
             });
-            verdicts.push(found.map(|found| partitions.push(found)));
+            validations.push(found.map(|found| partitions.push(found)));
         }
     }
-    (verdicts, partitions)
+    (validations, partitions)
 }
 
-fn undeleted(error_code: i16) -> offset_delete::Response {
+fn delete_error(error_code: i16) -> offset_delete::Response {
     offset_delete::Response {
         error_code,
         ..Default::default()
     }
 }
 
-fn deleted(
+fn delete_response(
     topics: Vec<offset_delete::Topic>,
-    verdicts: Vec<Verdict>,
+    validations: Vec<Validation>,
     each: Vec<Result<(), GroupError>>,
 ) -> offset_delete::Response {
-    let mut codes = codes(verdicts, Ok(each)).into_iter();
+    let mut codes = codes(validations, Ok(each)).into_iter();
     let topics = topics.into_iter().map(|topic| offset_delete::TopicResult {
         partitions: topic
             .partitions

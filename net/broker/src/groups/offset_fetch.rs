@@ -23,13 +23,13 @@ use super::coordinators::Coordinators;
 use super::error::{code, parse};
 use super::routing::{PendingResponse, still_coordinates, submit};
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, drop_repeated, outcome, respond_later,
-    seldom_repeated,
+    Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions, limit_repeats,
+    outcome, respond_later,
 };
 use crate::shard::Shard;
 
 /// The first version that takes several groups (KIP-709).
-const MANY_GROUPS_VERSION: i16 = 8;
+const BATCHED_VERSION: i16 = 8;
 /// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
 /// The first version with a group-level error code. Older versions repeat the error in every
@@ -50,27 +50,27 @@ pub(crate) async fn offset_fetch(
     } else {
         Stability::Optional
     };
-    let groups = if version >= MANY_GROUPS_VERSION {
+    let groups = if version >= BATCHED_VERSION {
         body.groups
     } else {
         vec![single(body)]
     };
-    let groups = seldom_repeated(groups, |group| group.group_id.clone());
-    let mut asked = Vec::with_capacity(groups.len());
+    let groups = limit_repeats(groups, |group| group.group_id.clone());
+    let mut submitted = Vec::with_capacity(groups.len());
     let mut repeats = Budget::for_repeats();
     for mut group in groups {
         let topics = group.topics.iter_mut().flatten();
         let lists = topics.map(|it| ((it.name.clone(), it.topic_id), &mut it.partition_indexes));
-        drop_repeated(lists, &mut repeats);
-        let question = ask_one(shard, coordinators, &group, stability, version).await;
-        asked.push((group, question));
+        limit_repeated_partitions(lists, &mut repeats);
+        let submission = submit_group(shard, coordinators, &group, stability, version).await;
+        submitted.push((group, submission));
     }
     let shard = Rc::clone(shard);
     Ok(Reply::later(async move {
-        let mut fetched = Vec::with_capacity(asked.len());
-        for (group, question) in asked {
-            let offsets = match question {
-                Ok(asked) => match asked.response().await {
+        let mut fetched = Vec::with_capacity(submitted.len());
+        for (group, submission) in submitted {
+            let offsets = match submission {
+                Ok(pending) => match pending.response().await {
                     Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
                     Ok(_) => Err(code(GroupError::NotAvailable)),
                     Err(error) => Err(code(error)),
@@ -89,13 +89,13 @@ pub(crate) async fn offset_fetch(
         let result = |(group, offsets)| result(&shard.image(), group, offsets, version);
         let mut results: Vec<GroupResult> = fetched.into_iter().map(result).collect();
         let codes = outcome(results.iter().map(|group| group.error_code));
-        let response = if version >= MANY_GROUPS_VERSION {
+        let response = if version >= BATCHED_VERSION {
             Response {
                 groups: results,
                 ..Default::default()
             }
         } else {
-            let result = results.pop().expect("one group was asked for");
+            let result = results.pop().expect("the request has one group");
             single_response(result, version)
         };
         respond_later(&response, version, codes)
@@ -116,7 +116,7 @@ fn single(body: Body) -> Group {
     }
 }
 
-async fn ask_one(
+async fn submit_group(
     shard: &Shard,
     coordinators: &Coordinators,
     group: &Group,
@@ -177,10 +177,10 @@ fn result(
             .filter_map(|topic| whole_topic(image, topic, version))
             .collect(),
         Some(_) if error_code != 0 && version >= GROUP_ERROR_VERSION => Vec::new(),
-        Some(asked) => {
+        Some(requested) => {
             let known = known(fetched);
-            (asked.into_iter())
-                .map(|topic| asked_topic(image, topic, &known, error_code, version))
+            (requested.into_iter())
+                .map(|topic| requested_topic(image, topic, &known, error_code, version))
                 .collect()
         }
     };
@@ -200,7 +200,7 @@ fn whole_topic(image: &Image, topic: FetchedTopic, version: i16) -> Option<Group
         TopicId::ZERO
     };
     // Ignore offsets that were committed for a deleted topic with the same name.
-    let is_of_earlier = |committed: &CommittedOffset| {
+    let is_stale = |committed: &CommittedOffset| {
         known.is_some_and(|known| !committed.topic_id.is_zero() && committed.topic_id != known)
     };
     let partitions = topic.partitions.into_iter();
@@ -208,17 +208,17 @@ fn whole_topic(image: &Image, topic: FetchedTopic, version: i16) -> Option<Group
         name: name.to_owned(),
         topic_id,
         partitions: partitions
-            .filter(|(_, offset)| !offset.as_ref().is_some_and(is_of_earlier))
+            .filter(|(_, offset)| !offset.as_ref().is_some_and(is_stale))
             .map(|(index, offset)| partition(index.get(), offset.as_ref(), 0))
             .collect(),
     })
 }
 
 /// The coordinator's results, by topic name and partition index.
-type Known = BTreeMap<String, BTreeMap<i32, CommittedOffset>>;
+type OffsetsByTopic = BTreeMap<String, BTreeMap<i32, CommittedOffset>>;
 
-fn known(fetched: Vec<FetchedTopic>) -> Known {
-    let mut known = Known::new();
+fn known(fetched: Vec<FetchedTopic>) -> OffsetsByTopic {
+    let mut known = OffsetsByTopic::new();
     for topic in fetched {
         let partitions = known.entry(topic.topic.as_str().to_owned()).or_default();
         let found = topic.partitions.into_iter();
@@ -227,10 +227,10 @@ fn known(fetched: Vec<FetchedTopic>) -> Known {
     known
 }
 
-fn asked_topic(
+fn requested_topic(
     image: &Image,
     topic: GroupTopic,
-    known: &Known,
+    known: &OffsetsByTopic,
     error_code: i16,
     version: i16,
 ) -> GroupTopicResult {
@@ -331,18 +331,18 @@ mod tests {
     }
 
     #[test]
-    fn by_name_the_topic_is_asked_for_that_has_it_now() {
-        let asked = ["t", "gone"].map(|name| GroupTopic {
+    fn a_topic_name_resolves_to_the_current_topic_id() {
+        let requested = ["t", "gone"].map(|name| GroupTopic {
             name: name.to_owned(),
             ..GroupTopic::default()
         });
-        let wanted = wanted(&image(), &asked, TOPIC_ID_VERSION - 1);
+        let wanted = wanted(&image(), &requested, TOPIC_ID_VERSION - 1);
         let ids: Vec<TopicId> = wanted.iter().map(|topic| topic.topic_id).collect();
         assert_eq!(ids, [ID, TopicId::ZERO]);
     }
 
     #[test]
-    fn of_all_offsets_those_of_an_earlier_topic_of_the_name_are_left_out() {
+    fn fetching_all_offsets_omits_those_of_a_recreated_topic() {
         let committed = |topic_id| CommittedOffset {
             offset: 7,
             leader_epoch: None,
@@ -360,10 +360,10 @@ mod tests {
                 .collect(),
         };
         for version in [TOPIC_ID_VERSION - 1, TOPIC_ID_VERSION] {
-            let told = whole_topic(&image(), fetched.clone(), version).unwrap();
-            let partitions = told.partitions.iter();
-            let told: Vec<i32> = partitions.map(|it| it.partition_index).collect();
-            assert_eq!(told, [1, 2], "version {version}");
+            let topic = whole_topic(&image(), fetched.clone(), version).unwrap();
+            let partitions = topic.partitions.iter();
+            let indexes: Vec<i32> = partitions.map(|it| it.partition_index).collect();
+            assert_eq!(indexes, [1, 2], "version {version}");
         }
     }
 }

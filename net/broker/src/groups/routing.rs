@@ -17,31 +17,31 @@ use crate::shard::{Shard, ShardRequest, ShardResponse};
 /// The pending response to a request that was submitted to a coordinator.
 pub(super) enum PendingResponse {
     /// The coordinator is on this shard.
-    Here(Receiver<Response>),
+    Local(Receiver<Response>),
     /// The coordinator is on another shard.
-    There(ShardId, runtime::Reply<ShardResponse>),
+    Remote(ShardId, runtime::Reply<ShardResponse>),
     /// The request could not be submitted.
-    Refused(GroupError),
+    Rejected(GroupError),
 }
 
 impl PendingResponse {
     pub(super) async fn response(self) -> Result<Response, GroupError> {
         match self {
-            Self::Here(answer) => answer.await.map_err(|_| GroupError::NotCoordinator),
-            Self::There(_, reply) => match reply.await {
-                Ok(ShardResponse::Coordinated(answer)) => answer,
+            Self::Local(response) => response.await.map_err(|_| GroupError::NotCoordinator),
+            Self::Remote(_, reply) => match reply.await {
+                Ok(ShardResponse::Coordinated(response)) => response,
                 Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
             },
-            Self::Refused(error) => Err(error),
+            Self::Rejected(error) => Err(error),
         }
     }
 
     /// Returns the shard that serves the request, unless it was refused.
     pub(super) fn owner(&self, shard: &Shard) -> Option<ShardId> {
         match self {
-            Self::Here(_) => Some(shard.id()),
-            Self::There(owner, _) => Some(*owner),
-            Self::Refused(_) => None,
+            Self::Local(_) => Some(shard.id()),
+            Self::Remote(owner, _) => Some(*owner),
+            Self::Rejected(_) => None,
         }
     }
 }
@@ -55,21 +55,21 @@ pub(super) async fn submit(
     request: Request,
 ) -> PendingResponse {
     let Some(partition) = partition_of(&shard.image(), group) else {
-        return PendingResponse::Refused(GroupError::NotCoordinator);
+        return PendingResponse::Rejected(GroupError::NotCoordinator);
     };
     let index = partition.partition;
     let owner = shard.router.owner(partition);
     if owner == shard.id() {
         return match coordinators.submit(index, request) {
-            Ok(answer) => PendingResponse::Here(answer),
-            Err(error) => PendingResponse::Refused(error),
+            Ok(response) => PendingResponse::Local(response),
+            Err(error) => PendingResponse::Rejected(error),
         };
     }
     let message = ShardRequest::Coordinate {
         partition: index,
         request: Box::new(request),
     };
-    PendingResponse::There(owner, shard.mesh.call(owner, message).await)
+    PendingResponse::Remote(owner, shard.mesh.call(owner, message).await)
 }
 
 /// Serves a request that [`submit`] has sent from another shard.
@@ -101,12 +101,12 @@ pub(super) async fn still_coordinates(
 ) -> bool {
     let partitions: BTreeSet<TopicPartition> = {
         let image = shard.image();
-        let has_others = |id: &TopicPartition| {
+        let is_replicated = |id: &TopicPartition| {
             let partition = image.partition(*id);
             partition.is_none_or(|it| it.replicas.len() > 1)
         };
         let partitions = groups.filter_map(|group| partition_of(&image, &group));
-        partitions.filter(has_others).collect()
+        partitions.filter(is_replicated).collect()
     };
     let mut replies = Vec::with_capacity(partitions.len());
     for partition in partitions {

@@ -15,7 +15,7 @@ use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::groups::Coordinators;
 use crate::partition::Partition;
 use crate::replication::{Replicas, announce_offline};
-use crate::shard::{MetadataChange, Opening, Shard, Stores, TopicConfigs};
+use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and group coordinators.
 pub(super) struct Applier<'a> {
@@ -36,18 +36,18 @@ impl<'a> Applier<'a> {
     }
 
     /// Opens the logs of the shard and creates its partitions.
-    pub(super) async fn open(&self, opening: Opening) -> Result<(), storage::Error> {
-        self.restore(self.shard.open(opening).await?);
+    pub(super) async fn open(&self, params: OpenParams) -> Result<(), storage::Error> {
+        self.restore(self.shard.open(params).await?);
         Ok(())
     }
 
     /// Applies a metadata change to the image, and then reconciles the shard with it.
-    pub(super) fn follow(&self, change: &MetadataChange) {
+    pub(super) fn apply_change(&self, change: &MetadataChange) {
         if let Some(image) = &change.image {
             self.restore(image.clone());
         }
         self.apply(&change.records);
-        self.shard.note_metadata_applied(change.leader);
+        self.shard.on_metadata_applied(change.leader);
     }
 
     /// Replaces the image with that of a snapshot.
@@ -69,14 +69,14 @@ impl<'a> Applier<'a> {
                 });
             }
         }
-        self.agree(touched, deleted);
+        self.reconcile(touched, deleted);
     }
 
     fn apply(&self, records: &[Record]) {
         let mut touched = Touched::default();
         let mut deleted = Vec::new();
         for record in records {
-            touched.note(record, self.shard.node());
+            touched.add(record, self.shard.node());
             if let Record::TopicDeleted { topic } = record {
                 deleted.extend(self.shard.image().topic(*topic).map(|entry| TopicDeleted {
                     topic: entry.name.clone(),
@@ -87,18 +87,18 @@ impl<'a> Applier<'a> {
             let applied = self.image.borrow_mut().apply(record);
             applied.expect("the controller applied the same record to the same image");
         }
-        self.agree(touched, deleted);
+        self.reconcile(touched, deleted);
     }
 
     /// Reconciles the shard with the image (invariant 1 of `shard/state.rs`).
     ///
     /// The cost is linear in the size of `touched`. Only a change to brokers or their configs
     /// visits all partitions.
-    fn agree(&self, mut touched: Touched, deleted: Vec<TopicDeleted>) {
+    fn reconcile(&self, mut touched: Touched, deleted: Vec<TopicDeleted>) {
         if !deleted.is_empty() {
             let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
-            self.shard.forget_out_of_service(&gone);
-            self.forget_offsets_of(deleted);
+            self.shard.forget_offline(&gone);
+            self.delete_offsets_of(deleted);
         }
         let Some(stores) = self.shard.stores() else {
             return;
@@ -108,20 +108,20 @@ impl<'a> Applier<'a> {
             touched.topics.extend(image.topics().map(|topic| topic.id));
         }
         let mut configs = TopicConfigs::new(&self.shard.config, &image);
-        let mut is_lost = false;
+        let mut is_offline = false;
         for &topic in &touched.topics {
             let config = image.topic(topic).map(|entry| configs.of(entry));
-            is_lost |= self.agree_on_topic(stores, topic, config);
+            is_offline |= self.reconcile_topic(stores, topic, config);
         }
         for &id in &touched.partitions {
             if self.shard.router.owner(id) == self.shard.id() && !touched.topics.contains(&id.topic)
             {
-                is_lost |= self.agree_on_partition(stores, id);
+                is_offline |= self.reconcile_partition(stores, id);
             }
         }
         drop(image);
         // Partitions that are offline at startup are announced once the shard is ready.
-        if is_lost && self.shard.is_ready() {
+        if is_offline && self.shard.is_ready() {
             let announcement = announce_offline(self.shard);
             self.shard.tasks.spawn(Queue::Background, announcement);
         }
@@ -132,7 +132,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Deletes the committed offsets of deleted topics from this shard's groups.
-    fn forget_offsets_of(&self, deleted: Vec<TopicDeleted>) {
+    fn delete_offsets_of(&self, deleted: Vec<TopicDeleted>) {
         if deleted.iter().any(|it| it.topic.as_str() == OFFSETS_TOPIC) {
             self.coordinators.resign();
         } else {
@@ -143,7 +143,7 @@ impl<'a> Applier<'a> {
 
     /// Reconciles a topic's configuration and partitions with the image. `config` is `None` for a
     /// deleted topic. Returns whether a new partition is offline.
-    fn agree_on_topic(
+    fn reconcile_topic(
         &self,
         stores: &Stores,
         topic: TopicId,
@@ -154,30 +154,30 @@ impl<'a> Applier<'a> {
         if let Some(entry) = self.shard.image().topic(topic) {
             ids.extend(self.shard.owned(entry).map(|(id, _)| id));
         }
-        let mut is_lost = false;
+        let mut is_offline = false;
         for id in ids {
-            is_lost |= self.agree_on_partition(stores, id);
+            is_offline |= self.reconcile_partition(stores, id);
         }
-        is_lost
+        is_offline
     }
 
     /// Reconciles one partition of this shard with the image. Returns whether it is new and
     /// offline.
-    fn agree_on_partition(&self, stores: &Stores, id: TopicPartition) -> bool {
+    fn reconcile_partition(&self, stores: &Stores, id: TopicPartition) -> bool {
         let image = self.shard.image();
-        let placed = image.partition(id).and_then(|state| {
+        let assigned = image.partition(id).and_then(|state| {
             let incarnation = state.replica(self.shard.node())?.incarnation;
             Some((state, incarnation, self.shard.topic_config(id.topic)?))
         });
-        let Some((state, incarnation, config)) = placed else {
+        let Some((state, incarnation, config)) = assigned else {
             self.drop_partition(stores, id);
             return false;
         };
-        if let Some(known) = self.shard.partition(id)
-            && known.log().id().incarnation == incarnation
+        if let Some(existing) = self.shard.partition(id)
+            && existing.log().id().incarnation == incarnation
         {
-            known.set_config(&config);
-            self.give_role(&known, state);
+            existing.set_config(&config);
+            self.assign_role(&existing, state);
             return false;
         }
         self.drop_partition(stores, id);
@@ -188,20 +188,20 @@ impl<'a> Applier<'a> {
         let log = stores
             .log(incarnation)
             .unwrap_or_else(|| stores.create_log(log_id, config.log()));
-        let made = Rc::new(Partition::new(
+        let created = Rc::new(Partition::new(
             log,
             config,
             self.shard.blocking_work.clone(),
         ));
-        self.give_role(&made, state);
-        let is_lost = !made.is_in_service();
-        self.shard.table.insert(made);
-        is_lost
+        self.assign_role(&created, state);
+        let is_offline = !created.is_online();
+        self.shard.table.insert(created);
+        is_offline
     }
 
     /// Gives a partition the role that the metadata assigns to this node. A replicated partition
     /// changes its role asynchronously.
-    fn give_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
+    fn assign_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
         if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
             self.replicas.follow(partition);
         } else {
@@ -243,7 +243,7 @@ impl Touched {
     }
 
     /// Adds the effects of a record on a shard of `node`.
-    pub(super) fn note(&mut self, record: &Record, node: NodeId) {
+    pub(super) fn add(&mut self, record: &Record, node: NodeId) {
         match record {
             Record::TopicCreated(created) => self.topics.extend([created.topic]),
             Record::TopicDeleted { topic } => self.topics.extend([topic]),
@@ -307,7 +307,7 @@ mod tests {
                 has_lost_power: false,
                 found: Err("there is no disk".to_owned()),
             };
-            let opening = Opening {
+            let params = OpenParams {
                 directories: Directories {
                     list: vec![directory],
                     is_complete: true,
@@ -317,7 +317,7 @@ mod tests {
                 cluster: None,
             };
             Services::register(&fixture.shard);
-            Applier::new(&fixture.shard).open(opening).await.unwrap();
+            Applier::new(&fixture.shard).open(params).await.unwrap();
             for node in 1..=3 {
                 let registration = Registration::new(NodeId(node), Run::default());
                 fixture.visits_of(&Request::RegisterBroker(registration));

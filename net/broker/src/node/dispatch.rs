@@ -29,7 +29,7 @@ impl Service for Handlers {
         // Boxed, like the futures in `serve`.
         let metered = Box::pin(async {
             let reply = context.meter.timed(self.serve(&context, request)).await;
-            context.meter.settle(reply).await
+            context.meter.finish(reply).await
         });
         metered.await
     }
@@ -49,7 +49,7 @@ impl Handlers {
             }
             ApiKey::Produce => {
                 let produced = Box::pin(async {
-                    match produce::pass_on(context, &request).await {
+                    match produce::forward_to_new_leader(context, &request).await {
                         Some(reply) => reply,
                         None => produce::produce(context, request)
                             .await

@@ -19,26 +19,26 @@ use super::peer_handler::PeerHandler;
 use super::plan::StartError;
 use super::worker::Worker;
 use crate::controller::{
-    ActiveController, BrokerLifecycle, ControllerDriver, Links, Messages, NodeListener,
-    NodeService, QuorumDriver, Shards, StartMode, begin, initial_metadata, introduce,
-    wanted_voters,
+    ActiveController, BrokerLifecycle, ControllerDriver, MessageQueue, NodeListener, NodeService,
+    QuorumDriver, QuorumLinks, ReplicationSink, StartMode, discover_cluster, initial_metadata,
+    introduce, wanted_voters,
 };
 use crate::replication::{Conditions, Replicas, restored};
-use crate::rpc::{Calls, ClusterSettings, Dialer, registered_address};
+use crate::rpc::{ClusterSettings, Dialer, RpcClient, registered_address};
 use crate::shard::{Shard, ShardMesh, run_on};
 
 /// The capacity of the Raft inbox and outbox. Further messages are dropped.
 const MESSAGES_MAX: usize = 1_024;
 
 /// The interval between log lines while the node waits for other nodes.
-const REMIND_AFTER: Duration = Duration::from_secs(5);
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum time that a new node waits for the other nodes to become voters.
-const FORMING_MAX: Duration = Duration::from_secs(10);
-const FORMING_INTERVAL: Duration = Duration::from_millis(10);
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(10);
+const VOTERS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The capacity of the queue of members whose process has exited.
-const ENDED_MAX: usize = 64;
+const EXITED_MAX: usize = 64;
 
 /// A node that has joined the quorum.
 pub(super) struct Joined {
@@ -73,9 +73,9 @@ pub(super) struct BrokerStart<'a> {
 }
 
 /// Hands each replication connection to the shard that it requested.
-struct ToShards(ShardMesh);
+struct ShardSink(ShardMesh);
 
-impl Shards for ToShards {
+impl ReplicationSink for ShardSink {
     async fn adopt(&self, admitted: Admitted) {
         let pending = run_on(
             &self.0,
@@ -88,7 +88,7 @@ impl Shards for ToShards {
             },
         );
         // A shard that has stopped has closed the connection.
-        let _over = pending.await.await;
+        let _result = pending.await.await;
     }
 }
 
@@ -96,10 +96,10 @@ impl Shards for ToShards {
 struct Transport {
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
-    calls: Rc<Calls>,
+    calls: Rc<RpcClient>,
     /// Incoming Raft messages. `outbox` has the outgoing ones.
-    inbox: Rc<Messages>,
-    outbox: Rc<Messages>,
+    inbox: Rc<MessageQueue>,
+    outbox: Rc<MessageQueue>,
 }
 
 /// Joins the controller quorum, waiting indefinitely for the other nodes.
@@ -116,11 +116,11 @@ pub(super) async fn join(
         content.snapshot.membership == Membership::default() && content.entries.is_empty();
     let transport = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
     let content = if is_blank {
-        get_in(&transport, data, id, &log).await?
+        bootstrap_or_join(&transport, data, id, &log).await?
     } else {
         content
     };
-    let controller = take_part(shard, &transport, id, (log, content))?;
+    let controller = start_quorum(shard, &transport, id, (log, content))?;
     let lease = shard.config.session_timeout;
     let dialer = Rc::clone(&transport.dialer);
     let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
@@ -133,12 +133,17 @@ pub(super) async fn join(
     let quorum = controller.quorum();
     let entered = async {
         // This fails only if the node has left the quorum, which is reported below.
-        let _left = reminding(&controller, "the metadata", quorum.catch_up()).await;
+        let _left = with_progress_log(&controller, "the metadata", quorum.catch_up()).await;
         let vote = await_own_vote(&controller, id);
-        reminding(&controller, "the vote of this node's former disk", vote).await;
+        with_progress_log(
+            &controller,
+            "this node's new disk to replace the old one as a voter",
+            vote,
+        )
+        .await;
     };
-    if let Either::Left(departure) = race(quorum.left(), entered).await {
-        return Err(departure.into());
+    if let Either::Left(exit_reason) = race(quorum.left(), entered).await {
+        return Err(exit_reason.into());
     }
     let broker = BrokerLifecycle::new(
         transport.calls,
@@ -164,19 +169,19 @@ pub(super) async fn join(
 async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
     let is_lost = |it: &quorum::Replica| it.id.node() == own.node() && it.id != own;
     while controller.status().voters.iter().any(is_lost) {
-        runtime::sleep(FORMING_INTERVAL).await;
+        runtime::sleep(VOTERS_POLL_INTERVAL).await;
     }
 }
 
 /// Waits for a startup step, and periodically logs what it is waiting for.
-async fn reminding<T>(
+async fn with_progress_log<T>(
     controller: &ControllerDriver,
     awaited: &str,
     step: impl Future<Output = T>,
 ) -> T {
     let mut step = std::pin::pin!(step);
     loop {
-        if let Ok(done) = runtime::timeout(REMIND_AFTER, &mut step).await {
+        if let Ok(done) = runtime::timeout(PROGRESS_LOG_INTERVAL, &mut step).await {
             return done;
         }
         let status = controller.status();
@@ -187,7 +192,7 @@ async fn reminding<T>(
         } else {
             let voters = status.voters.iter().map(|it| it.id.node().to_string());
             let voters = voters.collect::<Vec<_>>().join(", ");
-            tracing::info!(voters, "waiting until a majority of the voters runs");
+            tracing::info!(voters, "waiting for a majority of the voters");
         }
     }
 }
@@ -206,17 +211,17 @@ async fn listen(
     let image = shard.shared_image();
     let dialer = Rc::new(Dialer::new(Arc::clone(settings), identity, image));
     let service = Rc::new(NodeService::new(Rc::clone(&dialer)));
-    let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
+    let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(MESSAGES_MAX)));
     let listener = NodeListener::new(
         Rc::clone(&dialer),
         Rc::clone(&service),
         Rc::clone(&inbox),
-        ToShards(shard.mesh.clone()),
+        ShardSink(shard.mesh.clone()),
     );
     let bound = bind(settings).await?;
     shard.tasks.spawn(Queue::Latency, listener.serve(bound));
     Ok(Transport {
-        calls: Rc::new(Calls::new(Rc::clone(&dialer))),
+        calls: Rc::new(RpcClient::new(Rc::clone(&dialer))),
         dialer,
         service,
         inbox,
@@ -225,17 +230,17 @@ async fn listen(
 }
 
 /// Bootstraps or joins a cluster on a node without metadata. Returns the node's initial log.
-async fn get_in(
+async fn bootstrap_or_join(
     transport: &Transport,
     data: &mut DataDir,
     id: VoterId,
     log: &MetadataLog,
 ) -> Result<LogContent, StartError> {
-    let content = match begin(&transport.calls, &transport.service, id).await {
+    let content = match discover_cluster(&transport.calls, &transport.service, id).await {
         StartMode::Bootstrap => {
             let content = LogContent::founded_by(id);
             log.replace(&content).await?;
-            tracing::info!(cluster = %data.cluster_id(), "founded a cluster");
+            tracing::info!(cluster = %data.cluster_id(), "bootstrapped a new cluster");
             content
         }
         StartMode::Join(cluster) => {
@@ -249,7 +254,7 @@ async fn get_in(
 }
 
 /// Starts this node's member of the quorum.
-fn take_part(
+fn start_quorum(
     shard: &Shard,
     transport: &Transport,
     id: VoterId,
@@ -259,12 +264,12 @@ fn take_part(
     let outbox = Rc::clone(&transport.outbox);
     let quorum = QuorumDriver::open(id, log, initial_metadata(&shard.config), Rc::clone(&outbox))?;
     quorum.start(tasks, Rc::clone(&transport.inbox));
-    let ended = Rc::new(LocalQueue::new(ENDED_MAX));
-    let links = Links::new(id, Rc::clone(&transport.dialer), Rc::clone(&ended));
-    tasks.spawn(Queue::Latency, Rc::new(links).carry(outbox));
-    let hearing = Rc::clone(&quorum);
+    let exited = Rc::new(LocalQueue::new(EXITED_MAX));
+    let links = QuorumLinks::new(id, Rc::clone(&transport.dialer), Rc::clone(&exited));
+    tasks.spawn(Queue::Latency, Rc::new(links).run(outbox));
+    let driver = Rc::clone(&quorum);
     tasks.spawn(Queue::Latency, async move {
-        hearing.hear_ended(&ended).await;
+        driver.watch_exited_peers(&exited).await;
     });
     let controller = Rc::new(ControllerDriver::new(quorum, shard.mesh.clone()));
     let registry = Rc::downgrade(&controller);
@@ -309,7 +314,7 @@ pub(super) fn admin_endpoint(address: SocketAddr, host: &str) -> Endpoint {
 
 impl Joined {
     /// Returns what each shard needs to reach other nodes.
-    pub(super) fn as_seen_by_shards(&self) -> (Arc<ClusterSettings>, Identity) {
+    pub(super) fn dialer_parameters(&self) -> (Arc<ClusterSettings>, Identity) {
         (Arc::clone(&self.settings), self.dialer.identity())
     }
 
@@ -319,7 +324,7 @@ impl Joined {
         let (controller, is_rejected) = (Rc::clone(&self.controller), Rc::clone(&self.is_rejected));
         async move {
             match race(controller.quorum().left(), is_rejected.wait_until(|&it| it)).await {
-                Either::Left(departure) => departure.into(),
+                Either::Left(exit_reason) => exit_reason.into(),
                 Either::Right(_) => StartError::RegistrationLost,
             }
         }
@@ -336,18 +341,18 @@ impl Joined {
             .tasks
             .spawn(Queue::Latency, Rc::clone(&self.active).run());
         let timeout = shard.config.session_timeout;
-        restored::succeed_later_run(&self.controller, start.data, timeout).await?;
+        restored::supersede_later_run(&self.controller, start.data, timeout).await?;
         let message = RegisterBroker {
             stopped_runs: restored::stopped_runs(start.data).await,
             recent_logs: restored::recent_logs(&self.controller, start.data).await,
             ..self.registration(shard.config.rack.clone(), &start)
         };
         let registered = self.broker.register(message.clone());
-        reminding(&self.controller, "the broker's registration", registered).await?;
+        with_progress_log(&self.controller, "the broker's registration", registered).await?;
         start.data.set_registration_id(start.run_id);
         let recording = restored::record_sole_leaders(Rc::clone(shard), start.data);
         shard.tasks.spawn(Queue::Background, recording);
-        let again = RegisterBroker {
+        let reregistration = RegisterBroker {
             recent_logs: Vec::new(),
             intact_logs: Vec::new(),
             lost_logs: Vec::new(),
@@ -357,10 +362,10 @@ impl Joined {
         };
         let (broker, is_rejected) = (Rc::clone(&self.broker), Rc::clone(&self.is_rejected));
         shard.tasks.spawn(Queue::Latency, async move {
-            broker.keep_alive(again).await;
+            broker.keep_alive(reregistration).await;
             is_rejected.set(true);
         });
-        self.service.work_with(Box::new(PeerHandler::of(node)));
+        self.service.set_backend(Box::new(PeerHandler::of(node)));
         shard.register(Rc::clone(&self.broker));
         if self.is_new {
             self.await_voters().await;
@@ -372,7 +377,7 @@ impl Joined {
     /// voter, and would not survive its loss.
     async fn await_voters(&self) {
         let listed = self.settings.voter_ids();
-        let deadline = runtime::now().after(FORMING_MAX);
+        let deadline = runtime::now().after(VOTERS_TIMEOUT);
         loop {
             let wanted = wanted_voters(&self.controller.image(), &listed);
             let status = self.controller.status();
@@ -394,11 +399,11 @@ impl Joined {
                 let nodes = missing.join(", ");
                 tracing::warn!(
                     nodes,
-                    "nodes of quorum.voters do not vote yet: the cluster cannot go on without those that do"
+                    "some nodes in quorum.voters are not voters yet: the cluster depends on the current voters"
                 );
                 return;
             }
-            runtime::sleep(FORMING_INTERVAL).await;
+            runtime::sleep(VOTERS_POLL_INTERVAL).await;
         }
     }
 
@@ -417,7 +422,7 @@ impl Joined {
         let admin = admin.map(|address| endpoint(&admin_endpoint(address, &internal.host)));
         let directories = start.data.all().filter_map(|(_, opened)| opened.ok());
         let directories: Vec<[u8; 16]> = directories.map(|dir| dir.directory_id().0).collect();
-        let is_as_before = {
+        let has_same_directories = {
             let image = self.controller.image();
             let before = image.broker(self.dialer.identity().node);
             before.is_some_and(|it| {
@@ -427,7 +432,7 @@ impl Joined {
                     .eq(directories.iter().copied())
             })
         };
-        let intact_logs = if is_as_before {
+        let intact_logs = if has_same_directories {
             Vec::new()
         } else {
             start.conditions.intact.clone()

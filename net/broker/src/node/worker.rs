@@ -17,11 +17,11 @@ use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
 use crate::partition::Partition;
-use crate::replication::{announce_offline, keep_led, keep_repaired};
+use crate::replication::{announce_offline, repair_logs, watch_disk};
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
 /// The time that a stopping node gives clients to read their last responses.
-const FAREWELL: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time that requests wait for followers on a stopping node. They then fail, well before
 /// [`DRAIN_TIMEOUT`] expires.
@@ -73,17 +73,17 @@ impl Worker {
             .call(to, ShardRequest::Adopt(incoming))
             .await;
         // A shard that has stopped has closed its connections.
-        let _over = reply.await;
+        let _result = reply.await;
     }
 
     /// Periodically enforces the retention limits. Never returns.
-    pub(super) async fn keep_retention(self: Rc<Self>) {
+    pub(super) async fn run_retention(self: Rc<Self>) {
         self.shard.ready().await;
         loop {
             let interval = runtime::sleep(self.shard.config.retention_interval);
             runtime::race(interval, until_full(&self.shard)).await;
             let partitions = self.shard.partitions();
-            for partition in partitions.iter().filter(|it| it.keeps_retention()) {
+            for partition in partitions.iter().filter(|it| it.enforces_retention()) {
                 let now = runtime::wall_clock();
                 if let Err(error) = partition.apply_retention(now).await {
                     let id = partition.id();
@@ -97,11 +97,11 @@ impl Worker {
     }
 
     /// Compacts the partitions of compacted topics. Never returns.
-    async fn keep_compacting(self: Rc<Self>) {
+    async fn run_compaction(self: Rc<Self>) {
         self.shard.ready().await;
         let config = &self.shard.config;
         let limits = config.compaction_limits(self.shard.mesh.shards());
-        let stores = self.shard.stores().expect("open, if ready");
+        let stores = self.shard.stores().expect("a ready shard has open stores");
         let compactors: Vec<Compactor> = stores
             .each()
             .map(|store| Compactor::new(store.clone(), limits))
@@ -123,45 +123,45 @@ impl Worker {
     /// and report faults to shard 0 for logging.
     async fn watch_stores(self: Rc<Self>) {
         self.shard.ready().await;
-        let stores = self.shard.stores().expect("open, if ready");
+        let stores = self.shard.stores().expect("a ready shard has open stores");
         let known = Rc::new(RefCell::new(KnownFaults::default()));
         for store in stores.each() {
             let tasks = &self.shard.tasks;
-            let repairing = keep_repaired(Rc::clone(&self.shard), store.clone());
+            let repairing = repair_logs(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, repairing);
-            let inspecting = keep_inspected(Rc::clone(&self.shard), store.clone());
+            let inspecting = run_inspection(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, inspecting);
             let inspecting = inspect_unreadable(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, inspecting);
             tasks.spawn(
                 Queue::Background,
-                keep_led(Rc::clone(&self.shard), store.clone()),
+                watch_disk(Rc::clone(&self.shard), store.clone()),
             );
             let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
             self.shard.tasks.spawn(Queue::Background, async move {
                 loop {
-                    let noted = store.faults_changed();
+                    let changed = store.faults_changed();
                     let offline = store.offline();
-                    if offline.is_none_or(|why| why == Offline::Failed) {
+                    if offline.is_none_or(|reason| reason == Offline::Failed) {
                         announce_offline(&node.shard).await;
-                        node.tell_faults(&known).await;
+                        node.report_faults(&known).await;
                     }
                     if offline.is_some() {
                         break;
                     }
-                    noted.await;
+                    changed.await;
                 }
             });
         }
         for partition in self.shard.partitions() {
             // A denied access is recorded as a fault, which the tasks above report.
-            let _told = partition.log().check_access().await;
+            let _result = partition.log().check_access().await;
             runtime::yield_if_due().await;
         }
     }
 
     /// Reports new faults of partitions and data directories to shard 0.
-    async fn tell_faults(&self, known: &RefCell<KnownFaults>) {
+    async fn report_faults(&self, known: &RefCell<KnownFaults>) {
         let shard = &self.shard;
         let faulty = |partition: &Rc<Partition>| {
             let id = partition.id();
@@ -177,7 +177,7 @@ impl Worker {
         let new = known.borrow_mut().update(faulty, offline);
         if !new.is_empty() {
             let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {
-                shard.faults.note(new);
+                shard.faults.record(new);
             });
             // Shard 0 stops last.
             let _gone = pending.await.await;
@@ -187,13 +187,13 @@ impl Worker {
     /// Starts the shard's background tasks.
     pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
-        tasks.spawn(Queue::Background, Rc::clone(self).keep_retention());
+        tasks.spawn(Queue::Background, Rc::clone(self).run_retention());
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
         let shard = Rc::clone(&self.shard);
         tasks.spawn(Queue::Background, async move {
-            shard.faults.keep_writing().await;
+            shard.faults.run().await;
         });
-        tasks.spawn(Queue::Background, Rc::clone(self).keep_compacting());
+        tasks.spawn(Queue::Background, Rc::clone(self).run_compaction());
     }
 
     /// Closes the connections, then flushes and closes the logs. Returns the result for each data
@@ -207,7 +207,7 @@ impl Worker {
             runtime::sleep(REPLICATION_WAIT).await;
             replicas.resign();
         });
-        self.server.shutdown(FAREWELL).await;
+        self.server.shutdown(DRAIN_TIMEOUT).await;
         drop(resigning);
         match self.shard.stores() {
             Some(stores) => stores.close().await,
@@ -225,7 +225,7 @@ impl Worker {
             Pool::Reads => sum(|it| it.read_buffer_bytes),
             Pool::FetchSessions => self.services.fetches.sessions.borrow().size(),
             Pool::Replication => self.services.replicas.memory(),
-            Pool::Producers => Pool::of_producers(sum(|it| it.producers).0),
+            Pool::Producers => Pool::producer_memory(sum(|it| it.producers).0),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
         };
         MemoryReport {
@@ -251,7 +251,7 @@ impl Worker {
         });
         let faults = faults.collect();
         // The offsets of offline partitions may be unknown.
-        partitions.retain(|partition| partition.is_in_service());
+        partitions.retain(|partition| partition.is_online());
         let image = self.shard.image();
         let partitions = partitions.into_iter().map(|partition| {
             let id = partition.id();
@@ -310,7 +310,7 @@ const SEGMENTS_PER_PAUSE: usize = 100;
 const FAULT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Inspects the logs of a store in turn, until the store goes offline.
-async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
+async fn run_inspection(shard: Rc<Shard>, store: ShardStore) {
     while store.offline().is_none() {
         for log in logs(&shard, &store) {
             // An error is recorded as the log's fault.
@@ -328,14 +328,14 @@ async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
 /// Inspects a log as soon as it becomes unreadable, until the store goes offline.
 async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
     while store.offline().is_none() {
-        let noted = store.faults_changed();
+        let changed = store.faults_changed();
         for log in logs(&shard, &store) {
             if log.is_unreadable() {
-                let _noted = log.inspect_files().await;
+                let _result = log.inspect_files().await;
             }
         }
         runtime::sleep(FAULT_PAUSE).await;
-        noted.await;
+        changed.await;
     }
 }
 

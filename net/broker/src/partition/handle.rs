@@ -34,19 +34,19 @@ pub struct Partition {
     /// ended.
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
     /// Whether this is the only replica.
-    is_alone: Cell<bool>,
+    is_sole_replica: Cell<bool>,
     /// Whether the ISR is large enough to commit records.
-    has_minimum: Cell<bool>,
+    has_min_isr: Cell<bool>,
     /// The stall that replication has reported since the repair task last checked.
     stall: Cell<Option<Stall>>,
     /// The start offset of the leader's epoch. Until the high watermark reaches it, earlier leaders
     /// may have committed more than this one knows.
-    known_from: Cell<Offset>,
+    epoch_start: Cell<Offset>,
     /// The lowest log start offset among the replicas on live brokers, as known to the leader.
     low_watermark: Watch<Offset>,
     /// Called after an append or a change of the log start offset, so that followers are notified
     /// immediately.
-    when_moved: RefCell<Option<Box<dyn Fn()>>>,
+    on_log_change: RefCell<Option<Box<dyn Fn()>>>,
     config: RefCell<Rc<TopicConfig>>,
     traffic: Cell<Traffic>,
 }
@@ -76,7 +76,7 @@ pub struct AppendedBatch {
     pub(crate) duplicate: Duplicate,
     /// The leader epoch at the time of the append. In a later epoch, these offsets may hold
     /// different records.
-    pub(super) taken_in: LeaderEpoch,
+    pub(super) leader_epoch: LeaderEpoch,
 }
 
 /// The replicas that must have a batch before it is acknowledged.
@@ -92,7 +92,7 @@ pub enum Acks {
 
 /// The reason why a batch was not appended or cannot be acknowledged.
 #[derive(Debug, thiserror::Error)]
-pub enum AppendRefused {
+pub enum AppendRejection {
     /// The topic was deleted.
     #[error("the partition no longer exists")]
     Gone,
@@ -100,13 +100,13 @@ pub enum AppendRefused {
     NotLeader,
     /// The ISR is smaller than `min.insync.replicas`, so the batch was not appended.
     #[error("too few replicas are in sync")]
-    TooFewInSync,
+    NotEnoughReplicas,
     /// The batch is in the log and may still be committed.
     #[error("the batch was not committed in time")]
     TimedOut,
     /// Like `TimedOut`, but the high watermark cannot advance because the ISR is too small.
     #[error("the batch was not committed in time: too few replicas are in sync")]
-    TooFewInSyncAfterAppend,
+    NotEnoughReplicasAfterAppend,
     /// The batch failed validation.
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -118,7 +118,7 @@ pub enum AppendRefused {
     Storage(#[from] AppendError),
     /// The log is offline. The message names the file and the cause.
     #[error("{0}")]
-    OutOfService(String),
+    LogOffline(String),
 }
 
 /// The result of reading a partition.
@@ -191,7 +191,7 @@ pub(crate) enum PartitionOp {
     /// Accepts the loss of damaged or missing records that no other replica has.
     AcceptLoss,
     /// Waits until the followers have deleted the records below `start`.
-    DeletedByAll {
+    AwaitLowWatermark {
         start: Offset,
         deadline: Monotonic,
     },
@@ -242,7 +242,7 @@ pub enum PartitionError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Storage(#[from] storage::Error),
-    #[error("the other replicas have not confirmed it in time")]
+    #[error("the other replicas did not confirm the deletion in time")]
     TimedOut,
     /// This replica's high watermark has not caught up yet.
     #[error("the offset is not available yet")]
@@ -263,12 +263,12 @@ impl Partition {
             blocking_work,
             role: Watch::new(Role::Follower),
             last_led: Cell::new(None),
-            is_alone: Cell::new(true),
+            is_sole_replica: Cell::new(true),
             stall: Cell::new(None),
-            has_minimum: Cell::new(true),
-            known_from: Cell::new(Offset::ZERO),
+            has_min_isr: Cell::new(true),
+            epoch_start: Cell::new(Offset::ZERO),
             low_watermark: Watch::new(Offset::ZERO),
-            when_moved: RefCell::new(None),
+            on_log_change: RefCell::new(None),
             config: RefCell::new(config),
             traffic: Cell::default(),
         }
@@ -291,28 +291,28 @@ impl Partition {
 
     /// Takes the role that the metadata assigns to `node`.
     pub(crate) fn follow(&self, partition: &image::Partition, node: NodeId) {
-        let is_alone = partition.replicas.len() == 1;
-        self.is_alone.set(is_alone);
-        self.log.set_watermark(if is_alone {
+        let is_sole_replica = partition.replicas.len() == 1;
+        self.is_sole_replica.set(is_sole_replica);
+        self.log.set_watermark(if is_sole_replica {
             Watermark::Local
         } else {
             Watermark::Replicated
         });
-        if is_alone {
-            self.set_enough_in_sync(true);
-            self.known_from.set(Offset::ZERO);
+        if is_sole_replica {
+            self.set_has_min_isr(true);
+            self.epoch_start.set(Offset::ZERO);
             self.set_low_watermark(self.log.positions().start);
-            *self.when_moved.borrow_mut() = None;
+            *self.on_log_change.borrow_mut() = None;
         }
         self.set_role(Role::of(partition, node));
     }
 
     /// Switches to replicated mode, in which the replica driver sets the role and the high
     /// watermark.
-    pub(crate) fn replicate(&self, when_moved: impl Fn() + 'static) {
-        self.is_alone.set(false);
+    pub(crate) fn replicate(&self, on_log_change: impl Fn() + 'static) {
+        self.is_sole_replica.set(false);
         self.log.set_watermark(Watermark::Replicated);
-        *self.when_moved.borrow_mut() = Some(Box::new(when_moved));
+        *self.on_log_change.borrow_mut() = Some(Box::new(on_log_change));
     }
 
     pub(crate) fn set_role(&self, role: Role) {
@@ -325,16 +325,16 @@ impl Partition {
     }
 
     /// Returns whether other nodes have replicas of this partition.
-    pub(crate) fn has_others(&self) -> bool {
-        !self.is_alone.get()
+    pub(crate) fn is_replicated(&self) -> bool {
+        !self.is_sole_replica.get()
     }
 
     /// Sets whether the ISR is large enough to commit records.
-    pub(crate) fn set_enough_in_sync(&self, is_enough: bool) {
-        self.has_minimum.set(is_enough);
+    pub(crate) fn set_has_min_isr(&self, is_enough: bool) {
+        self.has_min_isr.set(is_enough);
     }
 
-    pub(crate) fn note_stall(&self, stall: Stall) {
+    pub(crate) fn record_stall(&self, stall: Stall) {
         self.stall.set(Some(stall));
     }
 
@@ -343,10 +343,12 @@ impl Partition {
         self.stall.take()
     }
 
-    /// Fails with [`AppendRefused::NotEnoughReplicas`] if the ISR is too small to commit records.
-    pub(crate) fn check_in_sync(&self) -> Result<(), AppendRefused> {
-        let is_enough = self.has_minimum.get();
-        is_enough.then_some(()).ok_or(AppendRefused::TooFewInSync)
+    /// Fails with [`AppendRejection::NotEnoughReplicas`] if the ISR is too small to commit records.
+    pub(crate) fn check_min_isr(&self) -> Result<(), AppendRejection> {
+        let is_enough = self.has_min_isr.get();
+        is_enough
+            .then_some(())
+            .ok_or(AppendRejection::NotEnoughReplicas)
     }
 
     pub fn log(&self) -> &Rc<Log> {
@@ -357,27 +359,27 @@ impl Partition {
         self.log.id().partition
     }
 
-    pub(crate) fn is_in_service(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         self.log.check_online().is_ok()
     }
 
     /// Sets the start offset of this leader's epoch. Earlier leaders may have committed up to that
     /// offset.
-    pub(crate) fn set_known_from(&self, start: Offset) {
-        self.known_from.set(start);
+    pub(crate) fn set_epoch_start(&self, start: Offset) {
+        self.epoch_start.set(start);
     }
 
     /// Returns whether this replica enforces retention. Followers adopt the leader's log start
     /// offset instead.
-    pub(crate) fn keeps_retention(&self) -> bool {
-        self.is_in_service() && (self.is_alone.get() || self.role() != Role::Follower)
+    pub(crate) fn enforces_retention(&self) -> bool {
+        self.is_online() && (self.is_sole_replica.get() || self.role() != Role::Follower)
     }
 
     /// Deletes expired records, and notifies the followers of the new log start offset.
     pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
         let applied = self.log.apply_retention(now).await;
         if !mutants::is_on(Mutant::NewLogStartNotSent) {
-            self.note_moved();
+            self.notify_log_change();
         }
         applied.map(drop)
     }
@@ -401,7 +403,7 @@ impl Partition {
         records: &Bytes,
         now: TimestampMs,
         first_sequence: FirstSequence,
-    ) -> Result<AppendedBatch, AppendRefused> {
+    ) -> Result<AppendedBatch, AppendRejection> {
         let config = Rc::clone(&self.config.borrow());
         let rules = Rules {
             batch_size_max: config.batch_size_max(),
@@ -417,11 +419,11 @@ impl Partition {
             rules,
             compression: config.compression(),
         };
-        let batch = validator.take(records, &self.blocking_work).await?;
+        let batch = validator.validate(records, &self.blocking_work).await?;
         let batch = batch.checked();
         loop {
             let Role::Leader(leader_epoch) = self.role.get() else {
-                return Err(AppendRefused::NotLeader);
+                return Err(AppendRejection::NotLeader);
             };
             let context = AppendContext {
                 now,
@@ -431,26 +433,26 @@ impl Partition {
             match self.log.append(&batch, context) {
                 Ok(appended) => {
                     self.count(ByteCount::from(records.len()), ByteCount::ZERO);
-                    self.note_moved();
-                    return Ok(self.placed(appended, leader_epoch));
+                    self.notify_log_change();
+                    return Ok(self.appended_batch(appended, leader_epoch));
                 }
                 Err(AppendError::Busy) => {
-                    let room = self.log.until_writable().await;
-                    room.map_err(|why| self.refused(why.into()))?;
+                    let writable = self.log.until_writable().await;
+                    writable.map_err(|why| self.append_error(why.into()))?;
                 }
                 // The log must record a new leader epoch before the first batch of that epoch.
                 Err(AppendError::LeaderEpoch { got, current }) if got > current => {
                     let started = self.log.start_epoch(got).await;
-                    started.map_err(|_| self.refused(Offline::Failed.into()))?;
+                    started.map_err(|_| self.append_error(Offline::Failed.into()))?;
                 }
-                Err(error) => return Err(self.refused(error)),
+                Err(error) => return Err(self.append_error(error)),
             }
         }
     }
 
-    fn note_moved(&self) {
-        if let Some(when_moved) = &*self.when_moved.borrow() {
-            when_moved();
+    fn notify_log_change(&self) {
+        if let Some(on_log_change) = &*self.on_log_change.borrow() {
+            on_log_change();
         }
     }
 
@@ -462,12 +464,12 @@ impl Partition {
 
     /// Waits until the other replicas have deleted the records below `start`. Otherwise the next
     /// leader could serve them again.
-    async fn deleted_by_all(
+    async fn await_low_watermark(
         &self,
         start: Offset,
         deadline: Monotonic,
     ) -> Result<(), PartitionError> {
-        if self.is_alone.get() {
+        if self.is_sole_replica.get() {
             return Ok(());
         }
         let deleted = self.low_watermark.wait_until(|&low| low >= start);
@@ -480,79 +482,79 @@ impl Partition {
     }
 
     /// Converts an append error, adding the fault's description if the log has failed.
-    fn refused(&self, error: AppendError) -> AppendRefused {
+    fn append_error(&self, error: AppendError) -> AppendRejection {
         match self.log.fault() {
             Some(fault) if error == AppendError::Offline(Offline::Failed) => {
-                AppendRefused::OutOfService(fault.text.to_string())
+                AppendRejection::LogOffline(fault.text.to_string())
             }
             _ => error.into(),
         }
     }
 
-    fn placed(&self, appended: Appended, taken_in: LeaderEpoch) -> AppendedBatch {
+    fn appended_batch(&self, appended: Appended, leader_epoch: LeaderEpoch) -> AppendedBatch {
         AppendedBatch {
             first: appended.first,
             end: appended.end,
             log_append_time: appended.log_append_time,
             log_start: self.log.positions().start,
             duplicate: appended.duplicate,
-            taken_in,
+            leader_epoch,
         }
     }
 
     /// Waits until an appended batch can be acknowledged.
     pub(crate) async fn acknowledged(
         &self,
-        placed: AppendedBatch,
+        batch: AppendedBatch,
         acks: Acks,
-    ) -> Result<AppendedBatch, AppendRefused> {
+    ) -> Result<AppendedBatch, AppendRejection> {
         let reached = async {
             match acks {
-                Acks::Leader => self.log.acknowledged_to(placed.end).await,
-                Acks::InSync => self.log.committed_to(placed.end).await,
+                Acks::Leader => self.log.acknowledged_to(batch.end).await,
+                Acks::InSync => self.log.committed_to(batch.end).await,
                 Acks::InSyncBy(deadline) => {
-                    let late = async { runtime::sleep_until(deadline).await };
-                    match race(self.log.committed_to(placed.end), late).await {
+                    let timeout = async { runtime::sleep_until(deadline).await };
+                    match race(self.log.committed_to(batch.end), timeout).await {
                         Either::Left(committed) => committed,
-                        Either::Right(()) => return Err(self.late()),
+                        Either::Right(()) => return Err(self.timeout_error()),
                     }
                 }
             }
-            .map_err(|why| self.refused(why.into()))
+            .map_err(|why| self.append_error(why.into()))
         };
         // Acknowledgements are awaited one at a time, so leadership may have changed since the
         // append, possibly more than once.
-        let leads = |role: &Role| *role == Role::Leader(placed.taken_in);
-        let reached = if self.is_alone.get() {
+        let leads = |role: &Role| *role == Role::Leader(batch.leader_epoch);
+        let reached = if self.is_sole_replica.get() {
             reached.await
         } else {
-            let is_over = self.role.wait_until(|role| !leads(role));
-            match race(is_over, reached).await {
-                Either::Left(_) => return self.acknowledged_earlier(placed),
+            let epoch_ended = self.role.wait_until(|role| !leads(role));
+            match race(epoch_ended, reached).await {
+                Either::Left(_) => return self.acknowledged_earlier(batch),
                 Either::Right(reached) => reached,
             }
         };
         if !leads(&self.role.get()) {
-            return self.acknowledged_earlier(placed);
+            return self.acknowledged_earlier(batch);
         }
-        reached.map(|()| placed)
+        reached.map(|()| batch)
     }
 
-    fn late(&self) -> AppendRefused {
-        if self.has_minimum.get() {
-            AppendRefused::TimedOut
+    fn timeout_error(&self) -> AppendRejection {
+        if self.has_min_isr.get() {
+            AppendRejection::TimedOut
         } else {
-            AppendRefused::TooFewInSyncAfterAppend
+            AppendRejection::NotEnoughReplicasAfterAppend
         }
     }
 
     /// Acknowledges a batch if it was committed before its leader epoch ended. Its response may
     /// have been waiting for another partition, and an error would make the producer write the
     /// batch twice.
-    fn acknowledged_earlier(&self, placed: AppendedBatch) -> Result<AppendedBatch, AppendRefused> {
+    fn acknowledged_earlier(&self, batch: AppendedBatch) -> Result<AppendedBatch, AppendRejection> {
         match self.last_led.get() {
-            Some((epoch, end)) if epoch == placed.taken_in && placed.end <= end => Ok(placed),
-            _ => Err(AppendRefused::NotLeader),
+            Some((epoch, end)) if epoch == batch.leader_epoch && batch.end <= end => Ok(batch),
+            _ => Err(AppendRejection::NotLeader),
         }
     }
 
@@ -560,7 +562,7 @@ impl Partition {
     ///
     /// Fails if the log is offline, because it may never have been loaded and its offsets are
     /// unknown.
-    pub(crate) fn nothing(&self) -> Result<PartitionData, PartitionError> {
+    pub(crate) fn empty_read(&self) -> Result<PartitionData, PartitionError> {
         self.log.check_online()?;
         let positions = self.log.positions();
         Ok(PartitionData {
@@ -587,8 +589,8 @@ impl Partition {
         size_max: ByteCount,
         memory_max: ByteCount,
     ) -> Result<PartitionData, PartitionError> {
-        let nothing = self.nothing()?;
-        if self.role() == Role::Follower && from > nothing.high_watermark {
+        let empty = self.empty_read()?;
+        if self.role() == Role::Follower && from > empty.high_watermark {
             // Only the leader may report an offset as out of range, because that makes the consumer
             // reset its position.
             return Err(if from > self.log.positions().end {
@@ -599,7 +601,7 @@ impl Partition {
         }
         let limits = ReadLimits {
             size_max,
-            until: nothing.high_watermark,
+            until: empty.high_watermark,
             first_batch: FirstBatch::Whole,
         };
         let read = self.log.read_within(from, limits, memory_max).await?;
@@ -609,7 +611,7 @@ impl Partition {
             size: read.size,
             checked: read.checked,
             needs_memory: read.needs_memory,
-            ..nothing
+            ..empty
         })
     }
 
@@ -683,13 +685,13 @@ impl Partition {
             return Err(PartitionError::NotLeader);
         }
         let until = self.high_watermark();
-        let is_about_the_end = matches!(
+        let needs_high_watermark = matches!(
             op,
             PartitionOp::End | PartitionOp::AtTimestamp(_) | PartitionOp::MaxTimestamp
         );
         // The metadata may name this node as the leader before its replica has taken that role.
-        let does_not_lead_yet = self.has_others() && self.role() == Role::Follower;
-        if is_about_the_end && (does_not_lead_yet || until < self.known_from.get()) {
+        let does_not_lead_yet = self.is_replicated() && self.role() == Role::Follower;
+        if needs_high_watermark && (does_not_lead_yet || until < self.epoch_start.get()) {
             return Err(PartitionError::NotAvailable);
         }
         Ok(match op {
@@ -729,7 +731,7 @@ impl Partition {
                 // The high watermark can be ahead of the durable end.
                 self.log.durable_to(offset).await?;
                 let start = self.log.delete_prefix(offset).await?;
-                self.note_moved();
+                self.notify_log_change();
                 PartitionOpResult::Start(start)
             }
             PartitionOp::AcceptLoss => {
@@ -738,8 +740,8 @@ impl Partition {
                 // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)
             }
-            PartitionOp::DeletedByAll { start, deadline } => {
-                self.deleted_by_all(start, deadline).await?;
+            PartitionOp::AwaitLowWatermark { start, deadline } => {
+                self.await_low_watermark(start, deadline).await?;
                 PartitionOpResult::Start(start)
             }
             PartitionOp::Batches { from, until } => {
@@ -749,9 +751,9 @@ impl Partition {
     }
 }
 
-impl From<ValidationError> for AppendRefused {
-    fn from(unfit: ValidationError) -> Self {
-        match unfit {
+impl From<ValidationError> for AppendRejection {
+    fn from(source: ValidationError) -> Self {
+        match source {
             ValidationError::Invalid(invalid) => Self::Invalid(invalid),
             ValidationError::Recompress(error) => Self::Recompress(error),
         }

@@ -6,7 +6,7 @@ mod role;
 mod tests;
 mod validator;
 
-pub use handle::{Acks, AppendRefused, AppendedBatch, Partition, PartitionData, PartitionError};
+pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionData, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
 pub use role::Role;
 pub(crate) use role::Stall;

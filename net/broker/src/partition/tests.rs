@@ -15,7 +15,7 @@ use types::{
     TopicPartition,
 };
 
-use super::handle::{Acks, AppendRefused, Partition, PartitionError, PartitionOp};
+use super::handle::{Acks, AppendRejection, Partition, PartitionError, PartitionOp};
 use super::role::Role;
 use crate::config::{NodeConfig, TopicConfig};
 
@@ -84,52 +84,58 @@ async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
 }
 
 #[test]
-fn a_partition_takes_appends_while_its_node_leads() {
+fn only_the_leader_accepts_appends() {
     on_uring("roles", |path| async {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
-        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
-        assert!(matches!(refused, Err(AppendRefused::NotLeader)));
+        let result = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        assert!(matches!(result, Err(AppendRejection::NotLeader)));
 
         for epoch in [0, 3] {
             partition.follow(&entry(Some(1), epoch, &[1]), node);
-            let placed = partition
+            let appended = partition
                 .append(&batch(), NOW, FirstSequence::Any)
                 .await
                 .unwrap();
-            partition.acknowledged(placed, Acks::InSync).await.unwrap();
-            assert_eq!(partition.high_watermark(), placed.end);
+            partition
+                .acknowledged(appended, Acks::InSync)
+                .await
+                .unwrap();
+            assert_eq!(partition.high_watermark(), appended.end);
             assert_eq!(partition.log().latest_epoch().get(), epoch);
         }
 
         partition.follow(&entry(Some(2), 4, &[1, 2]), node);
         assert_eq!(partition.role(), Role::Follower);
-        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
-        assert!(matches!(refused, Err(AppendRefused::NotLeader)));
-        let refused = partition.execute(PartitionOp::DeleteBelow(None)).await;
-        assert!(matches!(refused, Err(PartitionError::NotLeader)));
+        let result = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        assert!(matches!(result, Err(AppendRejection::NotLeader)));
+        let result = partition.execute(PartitionOp::DeleteBelow(None)).await;
+        assert!(matches!(result, Err(PartitionError::NotLeader)));
         store.close().await.unwrap();
     });
 }
 
 #[test]
-fn what_others_do_not_have_is_not_committed() {
+fn an_unreplicated_batch_is_not_committed() {
     on_uring("committed", |path| async {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
         partition.follow(&entry(Some(1), 0, &[1, 2]), node);
-        let placed = partition
+        let appended = partition
             .append(&batch(), NOW, FirstSequence::Any)
             .await
             .unwrap();
-        partition.acknowledged(placed, Acks::Leader).await.unwrap();
+        partition
+            .acknowledged(appended, Acks::Leader)
+            .await
+            .unwrap();
         assert_eq!(partition.high_watermark(), Offset::ZERO);
 
         // A pending acknowledgement fails when another node becomes the leader.
-        let waiting = partition.acknowledged(placed, Acks::InSync);
+        let waiting = partition.acknowledged(appended, Acks::InSync);
         let elected = async { partition.follow(&entry(Some(2), 1, &[1, 2]), node) };
         let both: Vec<std::pin::Pin<Box<dyn Future<Output = bool> + '_>>> = vec![
-            Box::pin(async { matches!(waiting.await, Err(AppendRefused::NotLeader)) }),
+            Box::pin(async { matches!(waiting.await, Err(AppendRejection::NotLeader)) }),
             Box::pin(async {
                 elected.await;
                 true
@@ -142,29 +148,29 @@ fn what_others_do_not_have_is_not_committed() {
 }
 
 #[test]
-fn a_batch_that_was_committed_in_its_epoch_is_acknowledged_after_it() {
+fn a_committed_batch_is_acknowledged_after_its_epoch_ends() {
     on_uring("committed-before", |path| async {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
         partition.follow(&entry(Some(1), 0, &[1, 2]), node);
         let records = batch();
-        let placed = partition.append(&records, NOW, FirstSequence::Any).await;
-        let placed = placed.unwrap();
-        partition.log().advance_high_watermark(placed.end);
+        let appended = partition.append(&records, NOW, FirstSequence::Any).await;
+        let appended = appended.unwrap();
+        partition.log().advance_high_watermark(appended.end);
         partition.follow(&entry(Some(2), 1, &[1, 2]), node);
-        let acknowledged = partition.acknowledged(placed, Acks::InSync).await;
-        assert_eq!(acknowledged.unwrap(), placed);
+        let acknowledged = partition.acknowledged(appended, Acks::InSync).await;
+        assert_eq!(acknowledged.unwrap(), appended);
         store.close().await.unwrap();
     });
 }
 
 #[test]
-fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
+fn a_batch_not_committed_in_its_epoch_is_never_acknowledged() {
     on_uring("deposed", |path| async {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
         partition.follow(&entry(Some(1), 0, &[1, 2]), node);
-        let placed = partition
+        let appended = partition
             .append(&batch(), NOW, FirstSequence::Any)
             .await
             .unwrap();
@@ -172,10 +178,13 @@ fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
         // Before the acknowledgement, later leaders commit up to the same offset.
         for (leader, epoch) in [(2, 1), (1, 2)] {
             partition.follow(&entry(Some(leader), epoch, &[1, 2]), node);
-            partition.log().advance_high_watermark(placed.end);
+            partition.log().advance_high_watermark(appended.end);
             for acks in [Acks::Leader, Acks::InSync] {
-                let answer = partition.acknowledged(placed, acks).await;
-                assert!(matches!(answer, Err(AppendRefused::NotLeader)), "{acks:?}");
+                let result = partition.acknowledged(appended, acks).await;
+                assert!(
+                    matches!(result, Err(AppendRejection::NotLeader)),
+                    "{acks:?}"
+                );
             }
         }
         let again = partition
@@ -189,15 +198,15 @@ fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
 }
 
 #[test]
-fn the_end_is_not_told_before_the_replica_leads() {
+fn the_latest_offset_is_unavailable_until_the_replica_leads() {
     on_uring("ends", |path| async move {
         let (_directory, store, partition) = open(path).await;
         partition.replicate(|| {});
         assert!(partition.execute(PartitionOp::Start).await.is_ok());
-        let told = partition.execute(PartitionOp::End).await;
+        let result = partition.execute(PartitionOp::End).await;
         assert!(
-            matches!(told, Err(PartitionError::NotAvailable)),
-            "{told:?}"
+            matches!(result, Err(PartitionError::NotAvailable)),
+            "{result:?}"
         );
         partition.set_role(Role::Leader(LeaderEpoch::ZERO));
         assert!(partition.execute(PartitionOp::End).await.is_ok());

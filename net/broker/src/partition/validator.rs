@@ -37,12 +37,12 @@ impl BatchValidator {
     ///
     /// A batch that turns out to be large when it is decompressed inline is processed again on a
     /// worker thread.
-    pub(super) async fn take(
+    pub(super) async fn validate(
         self,
         records: &Bytes,
         work: &BlockingWork,
     ) -> Result<OwnedBatch, ValidationError> {
-        if let Some(max) = self.in_place_max(records) {
+        if let Some(max) = self.inline_max(records) {
             match self.convert(records, max) {
                 Err(ValidationError::Invalid(Invalid::DecompressedTooLarge { .. })) => {}
                 converted => return converted,
@@ -58,7 +58,7 @@ impl BatchValidator {
 
     /// Returns the largest decompressed size to process inline, or `None` if the body already
     /// exceeds it.
-    fn in_place_max(&self, records: &[u8]) -> Option<ByteCount> {
+    fn inline_max(&self, records: &[u8]) -> Option<ByteCount> {
         let batch = match Batch::split_first(records) {
             Ok((batch, _)) if ByteCount::of(batch.bytes()) <= self.rules.batch_size_max => batch,
             // The header alone is enough to reject this batch.
@@ -66,7 +66,7 @@ impl BatchValidator {
         };
         let source = batch.header().attributes().compression();
         let max = match self.compression {
-            Some(target) if source != Ok(target) => recompressed_in_place_max(target),
+            Some(target) if source != Ok(target) => recompress_inline_max(target),
             _ => DECOMPRESSED_IN_PLACE_MAX,
         };
         (ByteCount::of(batch.body()) <= max).then_some(max)
@@ -95,7 +95,7 @@ impl BatchValidator {
 /// The limits were measured with 100-byte lines of text on one core of an EPYC VM. gzip compresses
 /// 16 KiB in 0.2 ms, and the other codecs compress 64 KiB in 0.05 to 0.15 ms from any source codec.
 /// Decompressing 256 KiB of gzip, the slowest source, takes 0.2 ms.
-fn recompressed_in_place_max(target: Compression) -> ByteCount {
+fn recompress_inline_max(target: Compression) -> ByteCount {
     match target {
         Compression::None => ByteCount::kib(256),
         Compression::Gzip => ByteCount::kib(16),
@@ -138,15 +138,15 @@ mod tests {
     }
 
     /// Returns whether validation yields to other tasks before it completes.
-    async fn lets_others_run(validator: BatchValidator, records: &Bytes) -> bool {
+    async fn yields(validator: BatchValidator, records: &Bytes) -> bool {
         let work = BlockingWork::new();
-        let taken = race(validator.take(records, &work), async {}).await;
-        matches!(taken, Either::Right(()))
+        let result = race(validator.validate(records, &work), async {}).await;
+        matches!(result, Either::Right(()))
     }
 
     #[test]
-    fn what_takes_long_to_check_or_to_recompress_lets_others_run() {
-        on_uring("intake", |_| async {
+    fn large_batches_are_processed_off_the_shard() {
+        on_uring("validator", |_| async {
             use Compression::{Gzip, Lz4, None as Plain, Snappy, Zstd};
             // The producer's codec, the topic's codec, and the inline size limit in KiB.
             let cases = [
@@ -163,15 +163,15 @@ mod tests {
             for (source, target, kib_max) in cases {
                 let largest = vec![7; (kib_max << 10) - 100];
                 let larger = vec![7; (kib_max << 10) + 100];
-                let here = batch(source, &largest);
-                let beside = batch(source, &larger);
+                let inline = batch(source, &largest);
+                let offloaded = batch(source, &larger);
                 let name = format!("{source} to {target:?}");
-                assert!(!lets_others_run(validator(target), &here).await, "{name}");
-                assert!(lets_others_run(validator(target), &beside).await, "{name}");
-                for sent in [here, beside] {
+                assert!(!yields(validator(target), &inline).await, "{name}");
+                assert!(yields(validator(target), &offloaded).await, "{name}");
+                for sent in [inline, offloaded] {
                     let work = BlockingWork::new();
-                    let taken = validator(target).take(&sent, &work).await.unwrap();
-                    let compression = taken.checked().header().attributes().compression();
+                    let result = validator(target).validate(&sent, &work).await.unwrap();
+                    let compression = result.checked().header().attributes().compression();
                     assert_eq!(compression, Ok(target.unwrap_or(source)), "{name}");
                 }
             }
@@ -179,25 +179,25 @@ mod tests {
     }
 
     #[test]
-    fn a_large_batch_is_refused_as_a_small_one_is() {
+    fn invalid_batches_are_rejected_regardless_of_size() {
         on_uring("refused", |_| async {
             let work = BlockingWork::new();
             let mut garbled = batch(Compression::Zstd, &vec![7; 5 << 20]).to_vec();
             let last = garbled.len() - 1;
             garbled[last] ^= 1;
-            let taken = validator(None).take(&garbled.into(), &work).await;
+            let result = validator(None).validate(&garbled.into(), &work).await;
             assert!(matches!(
-                taken,
+                result,
                 Err(ValidationError::Invalid(Invalid::Checksum(_)))
             ));
             let plain = Some(Compression::None);
             let grown = batch(Compression::Zstd, &vec![7; 3 << 20]);
-            let taken = validator(plain).take(&grown, &work).await;
+            let result = validator(plain).validate(&grown, &work).await;
             assert!(matches!(
-                taken,
+                result,
                 Err(ValidationError::Invalid(Invalid::TooLarge { .. }))
             ));
-            let nothing = validator(plain).take(&Bytes::new(), &work).await;
+            let nothing = validator(plain).validate(&Bytes::new(), &work).await;
             assert!(matches!(
                 nothing,
                 Err(ValidationError::Invalid(Invalid::Malformed(_)))

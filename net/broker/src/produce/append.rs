@@ -5,7 +5,7 @@ use std::rc::Rc;
 use runtime::{LocalQueue, Queue, Responder};
 use types::TopicPartition;
 
-use crate::partition::{Acks, AppendRefused, AppendedBatch};
+use crate::partition::{Acks, AppendRejection, AppendedBatch};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 
 /// The capacity of the queue of appends from other shards.
@@ -59,15 +59,15 @@ async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>
         responder,
     }) = appends.pop().await
     {
-        let placed = append_each(&shard, &parts).await;
+        let appended = append_each(&shard, &parts).await;
         match ack {
-            AppendAck::Appended => responder.respond(ShardResponse::Appended(placed)),
+            AppendAck::Appended => responder.respond(ShardResponse::Appended(appended)),
             AppendAck::Acknowledged(acks) => {
                 let partitions: Vec<TopicPartition> =
                     parts.iter().map(|part| part.partition).collect();
                 let waiting = Rc::clone(&shard);
                 shard.tasks.spawn(Queue::Latency, async move {
-                    let outcomes = acknowledge_each(&waiting, &partitions, placed, acks).await;
+                    let outcomes = acknowledge_each(&waiting, &partitions, appended, acks).await;
                     responder.respond(ShardResponse::Appended(outcomes));
                 });
             }
@@ -79,7 +79,7 @@ async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>
 pub(super) async fn append_each(
     shard: &Shard,
     parts: &[AppendPart],
-) -> Vec<Result<AppendedBatch, AppendRefused>> {
+) -> Vec<Result<AppendedBatch, AppendRejection>> {
     shard.ready().await;
     let now = runtime::wall_clock();
     let mut outcomes = Vec::with_capacity(parts.len());
@@ -90,8 +90,8 @@ pub(super) async fn append_each(
                     .append(&part.records, now, part.first_sequence)
                     .await
             }
-            None if shard.is_elsewhere(part.partition) => Err(AppendRefused::NotLeader),
-            None => Err(AppendRefused::Gone),
+            None if shard.is_on_other_nodes(part.partition) => Err(AppendRejection::NotLeader),
+            None => Err(AppendRejection::Gone),
         });
         runtime::yield_if_due().await;
     }
@@ -102,16 +102,16 @@ pub(super) async fn append_each(
 pub(super) async fn acknowledge_each(
     shard: &Shard,
     partitions: &[TopicPartition],
-    placed: Vec<Result<AppendedBatch, AppendRefused>>,
+    appended: Vec<Result<AppendedBatch, AppendRejection>>,
     acks: Acks,
-) -> Vec<Result<AppendedBatch, AppendRefused>> {
-    let mut outcomes = Vec::with_capacity(placed.len());
-    for (partition, placed) in partitions.iter().zip(placed) {
-        outcomes.push(match (placed, shard.partition(*partition)) {
-            (Ok(placed), Some(partition)) => partition.acknowledged(placed, acks).await,
-            (Ok(_), None) if shard.is_elsewhere(*partition) => Err(AppendRefused::NotLeader),
-            (Ok(_), None) => Err(AppendRefused::Gone),
-            (Err(refused), _) => Err(refused),
+) -> Vec<Result<AppendedBatch, AppendRejection>> {
+    let mut outcomes = Vec::with_capacity(appended.len());
+    for (partition, appended) in partitions.iter().zip(appended) {
+        outcomes.push(match (appended, shard.partition(*partition)) {
+            (Ok(appended), Some(partition)) => partition.acknowledged(appended, acks).await,
+            (Ok(_), None) if shard.is_on_other_nodes(*partition) => Err(AppendRejection::NotLeader),
+            (Ok(_), None) => Err(AppendRejection::Gone),
+            (Err(error), _) => Err(error),
         });
     }
     outcomes

@@ -4,20 +4,20 @@ use record::{Invalid, Malformed, RecordErrors};
 use storage::AppendError;
 use types::ErrorCode;
 
-use crate::partition::AppendRefused;
+use crate::partition::AppendRejection;
 
 /// Returns the Kafka error code of a failed append.
-pub(super) fn append_code(refused: &AppendRefused) -> ErrorCode {
-    match refused {
-        AppendRefused::Gone => ErrorCode::UnknownTopicOrPartition,
-        AppendRefused::NotLeader => ErrorCode::NotLeaderOrFollower,
-        AppendRefused::TooFewInSync => ErrorCode::NotEnoughReplicas,
-        AppendRefused::TimedOut => ErrorCode::RequestTimedOut,
-        AppendRefused::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
-        AppendRefused::Invalid(invalid) => invalid_code(invalid),
-        AppendRefused::Recompress(_) => ErrorCode::InvalidRecord,
-        AppendRefused::OutOfService(_) => ErrorCode::KafkaStorageError,
-        AppendRefused::Storage(error) => match error {
+pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
+    match rejection {
+        AppendRejection::Gone => ErrorCode::UnknownTopicOrPartition,
+        AppendRejection::NotLeader => ErrorCode::NotLeaderOrFollower,
+        AppendRejection::NotEnoughReplicas => ErrorCode::NotEnoughReplicas,
+        AppendRejection::TimedOut => ErrorCode::RequestTimedOut,
+        AppendRejection::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
+        AppendRejection::Invalid(invalid) => invalid_code(invalid),
+        AppendRejection::Recompress(_) => ErrorCode::InvalidRecord,
+        AppendRejection::LogOffline(_) => ErrorCode::KafkaStorageError,
+        AppendRejection::Storage(error) => match error {
             AppendError::Busy | AppendError::LeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
             AppendError::Full | AppendError::Repairing | AppendError::Offline(_) => {
                 ErrorCode::KafkaStorageError
@@ -55,9 +55,9 @@ fn invalid_code(invalid: &Invalid) -> ErrorCode {
 }
 
 /// Returns the per-record errors, if individual records caused the rejection.
-pub(super) fn record_errors(refused: &AppendRefused) -> Option<&RecordErrors> {
-    match refused {
-        AppendRefused::Invalid(Invalid::Timestamps(errors) | Invalid::KeysMissing(errors)) => {
+pub(super) fn record_errors(rejection: &AppendRejection) -> Option<&RecordErrors> {
+    match rejection {
+        AppendRejection::Invalid(Invalid::Timestamps(errors) | Invalid::KeysMissing(errors)) => {
             Some(errors)
         }
         _ => None,

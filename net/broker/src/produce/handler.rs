@@ -21,11 +21,11 @@ use super::append::{acknowledge_each, append_each};
 use super::error::{append_code, record_errors};
 use super::sequences;
 use crate::api::{
-    Budget, ByOwner, Group, HandlerResult, Leaders, RequestContext, affinity, check_leader,
+    Budget, ByOwner, Group, HandlerResult, LeaderHints, RequestContext, affinity, check_leader,
     error_text, outcome, resolve, throttle_ms,
 };
 use crate::config::is_internal;
-use crate::partition::{Acks, AppendRefused, AppendedBatch};
+use crate::partition::{Acks, AppendRejection, AppendedBatch};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardRequest, ShardResponse};
 
 /// The first version that allows zstd.
@@ -43,12 +43,12 @@ const OWNER_GRACE: Duration = Duration::from_secs(1);
 const PARTITION_WORK_SIZE: usize = 256;
 
 /// The batches for one shard, either appended locally or sent to their owner.
-enum Placing {
-    Here {
+enum PendingAppend {
+    Local {
         group: Vec<TopicPartition>,
-        placed: Vec<Result<AppendedBatch, AppendRefused>>,
+        appended: Vec<Result<AppendedBatch, AppendRejection>>,
     },
-    There(runtime::Reply<ShardResponse>),
+    Remote(runtime::Reply<ShardResponse>),
 }
 
 /// Handles a Produce request.
@@ -61,25 +61,25 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     let size = ByteCount::of(&request.body);
     let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
     let work = reserve_work(&view, size, &request.budget).await;
-    let (mut outcomes, sorted) = plan(shard, session, &view, request.received)?;
-    affinity::note(
+    let (mut outcomes, by_owner) = plan(shard, session, &view, request.received)?;
+    affinity::record_request(
         shard,
         session,
-        sorted.groups().iter().map(|group| group.owner),
+        by_owner.groups().iter().map(|group| group.owner),
     );
     let ack = match view.acks() {
         0 => AppendAck::Appended,
         1 => AppendAck::Acknowledged(Acks::Leader),
-        _ => AppendAck::Acknowledged(in_sync(shard, &view, request.received)),
+        _ => AppendAck::Acknowledged(acks_all(shard, &view, request.received)),
     };
-    let mut placings = Vec::with_capacity(sorted.groups().len());
+    let mut appends = Vec::with_capacity(by_owner.groups().len());
     for Group {
         owner,
         slots,
         parts,
-    } in sorted.into_groups()
+    } in by_owner.into_groups()
     {
-        placings.push((slots, place(shard, owner, parts, ack).await));
+        appends.push((slots, start_append(shard, owner, parts, ack).await));
     }
     // Charge the quota now rather than with the response, so that throttling applies before the
     // next request is read.
@@ -87,10 +87,10 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     Ok(Reply::later(async move {
         let _work = work;
-        let mut texts = Budget::for_texts();
-        for (slots, placing) in placings {
-            let results = finish(&shard, placing, ack).await;
-            settle(&mut outcomes, &slots, results, &mut texts);
+        let mut texts = Budget::for_error_messages();
+        for (slots, pending) in appends {
+            let results = finish(&shard, pending, ack).await;
+            fill_results(&mut outcomes, &slots, results, &mut texts);
         }
         match ack {
             AppendAck::Acknowledged(_) => {
@@ -99,12 +99,12 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
                     || !session.rejected_batches().is_empty()
                     || !session.first_batches().is_empty()
                 {
-                    sequences::explain(&shard, &session, &view, outcomes.iter_mut());
+                    sequences::adjust_errors(&shard, &session, &view, outcomes.iter_mut());
                 }
-                let endpoints = name_leaders(&shard, &session, &view, &mut outcomes);
+                let endpoints = add_current_leaders(&shard, &session, &view, &mut outcomes);
                 DeferredReply::Response(respond(&view, &outcomes, wait, &endpoints))
             }
-            AppendAck::Appended => unanswered(&outcomes),
+            AppendAck::Appended => without_response(&outcomes),
         }
     }))
 }
@@ -114,19 +114,19 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
 async fn reserve_work(
     view: &RequestView,
     size: ByteCount,
-    room: &ResponseBudget,
+    budget: &ResponseBudget,
 ) -> Option<Reservation> {
     let count: usize = view.topics().map(|topic| topic.partitions.len()).sum();
     let work = ByteCount::from(count.min(CLUSTER_PARTITIONS_MAX) * PARTITION_WORK_SIZE);
     if count <= FEW_PARTITIONS || work <= size {
         return None;
     }
-    Some(room.for_produce(work).await)
+    Some(budget.for_produce(work).await)
 }
 
 /// Returns the wait condition for `acks=all`. The request's timeout applies only in a cluster. A
 /// single node waits for its disk without a limit.
-fn in_sync(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
+fn acks_all(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
     if !shard.is_clustered() {
         return Acks::InSync;
     }
@@ -143,9 +143,9 @@ fn plan(
     view: &RequestView,
     received: Monotonic,
 ) -> Result<(Vec<PartitionResponse>, ByOwner<AppendPart>), Refusal> {
-    let refused = refusal_of_all(view);
+    let request_code = request_error(view);
     let mut outcomes = Vec::new();
-    let mut sorted = ByOwner::new();
+    let mut by_owner = ByOwner::new();
     let image = shard.image();
     let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
@@ -169,7 +169,7 @@ fn plan(
                 ..PartitionResponse::default()
             });
             let outcome = &mut outcomes[slot];
-            if let Some(code) = refused {
+            if let Some(code) = request_code {
                 outcome.error_code = code.code();
                 continue;
             }
@@ -196,13 +196,13 @@ fn plan(
                         records,
                         first_sequence,
                     };
-                    sorted.push(shard.router.owner(partition), slot, part);
+                    by_owner.push(shard.router.owner(partition), slot, part);
                 }
                 Err(code) => outcome.error_code = code.code(),
             }
         }
     }
-    Ok((outcomes, sorted))
+    Ok((outcomes, by_owner))
 }
 
 /// Looks up a partition and checks that this node leads it.
@@ -218,7 +218,7 @@ fn locate(topic: &Topic, index: i32, node: NodeId) -> Result<TopicPartition, Err
 }
 
 /// Returns the error, if any, that applies to every partition of the request.
-fn refusal_of_all(view: &RequestView) -> Option<ErrorCode> {
+fn request_error(view: &RequestView) -> Option<ErrorCode> {
     if !matches!(view.acks(), -1..=1) {
         return Some(ErrorCode::InvalidRequiredAcks);
     }
@@ -248,7 +248,7 @@ fn checked_records(
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
     }
-    if view.acks() == -1 && !enough_in_sync(shard, id) {
+    if view.acks() == -1 && !has_min_isr(shard, id) {
         return Err(ErrorCode::NotEnoughReplicas);
     }
     Ok(records)
@@ -256,7 +256,7 @@ fn checked_records(
 
 /// Returns whether the ISR satisfies `min.insync.replicas`. As in Kafka's
 /// `Partition.effectiveMinIsr`, the minimum is capped at the replication factor.
-fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
+fn has_min_isr(shard: &Shard, id: TopicPartition) -> bool {
     let image = shard.image();
     let topic = image.topic(id.topic);
     let entry = topic.and_then(|topic| Some((topic, topic.partition(id.partition)?)));
@@ -266,15 +266,20 @@ fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
 }
 
 /// Appends the batches for one shard, or sends them there if it is another shard.
-async fn place(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, ack: AppendAck) -> Placing {
+async fn start_append(
+    shard: &Shard,
+    owner: ShardId,
+    parts: Vec<AppendPart>,
+    ack: AppendAck,
+) -> PendingAppend {
     if owner == shard.id() {
-        let placed = append_each(shard, &parts).await;
-        return Placing::Here {
+        let appended = append_each(shard, &parts).await;
+        return PendingAppend::Local {
             group: parts.iter().map(|part| part.partition).collect(),
-            placed,
+            appended,
         };
     }
-    Placing::There(
+    PendingAppend::Remote(
         shard
             .mesh
             .call(owner, ShardRequest::Append { parts, ack })
@@ -286,15 +291,15 @@ async fn place(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, ack: Appen
 /// shard has stopped or is stuck.
 async fn finish(
     shard: &Shard,
-    placing: Placing,
+    pending: PendingAppend,
     ack: AppendAck,
-) -> Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode> {
-    match placing {
-        Placing::Here { group, placed } => Ok(match ack {
-            AppendAck::Appended => placed,
-            AppendAck::Acknowledged(acks) => acknowledge_each(shard, &group, placed, acks).await,
+) -> Result<Vec<Result<AppendedBatch, AppendRejection>>, ErrorCode> {
+    match pending {
+        PendingAppend::Local { group, appended } => Ok(match ack {
+            AppendAck::Appended => appended,
+            AppendAck::Acknowledged(acks) => acknowledge_each(shard, &group, appended, acks).await,
         }),
-        Placing::There(reply) => {
+        PendingAppend::Remote(reply) => {
             let reply = match ack {
                 AppendAck::Acknowledged(Acks::InSyncBy(deadline)) => {
                     match race(reply, runtime::sleep_until(deadline.after(OWNER_GRACE))).await {
@@ -314,10 +319,10 @@ async fn finish(
 }
 
 /// Writes one shard's results into their slots in the response.
-fn settle(
+fn fill_results(
     outcomes: &mut [PartitionResponse],
     slots: &[usize],
-    results: Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode>,
+    results: Result<Vec<Result<AppendedBatch, AppendRejection>>, ErrorCode>,
     texts: &mut Budget,
 ) {
     let results = match results {
@@ -332,20 +337,20 @@ fn settle(
     for (&slot, result) in slots.iter().zip(results) {
         let outcome = &mut outcomes[slot];
         match result {
-            Ok(placed) => {
-                outcome.base_offset = placed.first.get();
-                outcome.log_append_time_ms = placed.log_append_time.map_or(-1, |time| time.0);
-                outcome.log_start_offset = placed.log_start.get();
+            Ok(appended) => {
+                outcome.base_offset = appended.first.get();
+                outcome.log_append_time_ms = appended.log_append_time.map_or(-1, |time| time.0);
+                outcome.log_start_offset = appended.log_start.get();
             }
-            Err(refused) => refuse(outcome, &refused, texts),
+            Err(rejection) => set_error(outcome, &rejection, texts),
         }
     }
 }
 
-fn refuse(outcome: &mut PartitionResponse, refused: &AppendRefused, texts: &mut Budget) {
-    outcome.error_code = append_code(refused).code();
-    outcome.error_message = texts.take().then(|| error_text(refused));
-    if let Some(errors) = record_errors(refused) {
+fn set_error(outcome: &mut PartitionResponse, rejection: &AppendRejection, texts: &mut Budget) {
+    outcome.error_code = append_code(rejection).code();
+    outcome.error_message = texts.take().then(|| error_text(rejection));
+    if let Some(errors) = record_errors(rejection) {
         outcome.record_errors = errors
             .errors
             .iter()
@@ -360,7 +365,7 @@ fn refuse(outcome: &mut PartitionResponse, refused: &AppendRefused, texts: &mut 
 
 /// Adds the current leader to each partition that failed with `NOT_LEADER_OR_FOLLOWER`, and returns
 /// those leaders' endpoints (KIP-951).
-fn name_leaders(
+fn add_current_leaders(
     shard: &Shard,
     session: &Session,
     view: &RequestView,
@@ -372,7 +377,7 @@ fn name_leaders(
         return Vec::new();
     }
     let image = shard.image();
-    let mut leaders = Leaders::new(&image);
+    let mut leaders = LeaderHints::new(&image);
     let mut outcomes = outcomes.iter_mut();
     for topic in view.topics() {
         for (partition, outcome) in topic.partitions.zip(&mut outcomes) {
@@ -393,13 +398,13 @@ fn respond(
     let outcome = outcome(outcomes.iter().map(|outcome| outcome.error_code));
     let body = view.encode_response(outcomes, throttle_ms(wait), endpoints);
     let body = body
-        .expect("error texts are cut to what the protocol can say")
+        .expect("error messages are truncated to the protocol's limit")
         .into_bytes();
     Response::from(body).with_outcome(outcome)
 }
 
 /// Completes a request with `acks=0`. There is no response, so a failure closes the connection.
-fn unanswered(outcomes: &[PartitionResponse]) -> DeferredReply {
+fn without_response(outcomes: &[PartitionResponse]) -> DeferredReply {
     let failed = outcomes.iter().find(|outcome| outcome.error_code != 0);
     match failed.and_then(|outcome| ErrorCode::from_wire(outcome.error_code)) {
         Some(code) => DeferredReply::Close(Refusal::NoResponse(code)),

@@ -19,7 +19,7 @@ use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
 use super::sequences;
-use crate::api::{Leaders, RequestContext, outcome, resolve};
+use crate::api::{LeaderHints, RequestContext, outcome, resolve};
 use crate::controller::BrokerLifecycle;
 use crate::rpc::CallError;
 use crate::shard::Shard;
@@ -28,29 +28,32 @@ use crate::shard::Shard;
 const SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// The time that a request waits for a new leader.
-const PATIENCE: Duration = Duration::from_millis(500);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The cap on the timeout of a forwarded request. The new leader must respond before the RPC times
 /// out, so that one slow partition does not fail the others.
 const TIMEOUT_MS_MAX: i32 = 1_500;
 
 /// The delay before retrying a new leader that has not yet learned of its election.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Forwards a request if all its partitions move to the same new leader. Returns `None` if the
 /// request must be handled locally.
 ///
 /// Requests stay ordered if the caller awaits each in turn.
-pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> Option<Reply> {
+pub(crate) async fn forward_to_new_leader(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> Option<Reply> {
     let RequestContext { shard, session, .. } = *context;
-    if !shard.hands_over() || shard.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
+    if !shard.is_handing_over() || shard.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
         return None;
     }
     let view = RequestView::parse(request.body.clone(), request.version).ok()?;
     if view.acks() == 0 {
         return None; // There is no response that could name the leader.
     }
-    let deadline = runtime::now().after(PATIENCE);
+    let deadline = runtime::now().after(NEW_LEADER_TIMEOUT);
     loop {
         let left = deadline.since(runtime::now());
         let leader = runtime::timeout(left, next_leader(shard, &view))
@@ -59,15 +62,15 @@ pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> 
         if view.version() < produce::LEADER_VERSION {
             return None;
         }
-        let answered = match ask(shard, leader, request).await {
+        let decoded = match send_to_leader(shard, leader, request).await {
             Ok(body) => produce::Response::decode(&body, request.version).ok(),
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
             Err(_) => return None,
         };
         // Without a response, it is unknown whether the batches were appended.
-        let response = answered.unwrap_or_else(|| failed(&view, ErrorCode::RequestTimedOut));
-        if is_refused(&response) && runtime::now() < deadline {
-            runtime::sleep(ASK_AGAIN_AFTER).await;
+        let response = decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
+        if is_not_leader(&response) && runtime::now() < deadline {
+            runtime::sleep(RETRY_BACKOFF).await;
             continue;
         }
         let (shard, session) = (Rc::clone(shard), Rc::clone(session));
@@ -85,8 +88,8 @@ fn respond(
 ) -> DeferredReply {
     let topics = response.responses.iter_mut();
     let outcomes = topics.flat_map(|topic| &mut topic.partition_responses);
-    sequences::explain(shard, session, view, outcomes);
-    name_leaders(shard, session, view, &mut response);
+    sequences::adjust_errors(shard, session, view, outcomes);
+    add_current_leaders(shard, session, view, &mut response);
     let Ok(body) = response.encode(view.version()) else {
         return DeferredReply::Close(Refusal::NoResponse(ErrorCode::UnknownServerError));
     };
@@ -102,7 +105,7 @@ async fn next_leader(shard: &Shard, view: &RequestView) -> Option<NodeId> {
         match leader(&shard.image(), shard.node(), view) {
             Leader::Another(node) => return Some(node),
             Leader::None => return None,
-            Leader::Leaving => {}
+            Leader::Pending => {}
         }
         changed.await;
     }
@@ -113,13 +116,13 @@ async fn next_leader(shard: &Shard, view: &RequestView) -> Option<NodeId> {
 enum Leader {
     Another(NodeId),
     /// Some partition has no leader, or is still being handed over by this node.
-    Leaving,
+    Pending,
     /// The partitions have different leaders, or one of them cannot be handed over.
     None,
 }
 
 fn leader(image: &Image, node: NodeId, view: &RequestView) -> Leader {
-    let (mut another, mut is_leaving) = (None, false);
+    let (mut another, mut is_pending) = (None, false);
     for topic in view.topics() {
         for partition in topic.partitions {
             let entry = resolve(image, &topic.topic).ok();
@@ -131,19 +134,23 @@ fn leader(image: &Image, node: NodeId, view: &RequestView) -> Leader {
                         return Leader::None;
                     }
                 }
-                Some((None, _) | (Some(_), 2..)) => is_leaving = true,
+                Some((None, _) | (Some(_), 2..)) => is_pending = true,
                 Some((Some(_), _)) | None => return Leader::None,
             }
         }
     }
     match another {
-        _ if is_leaving => Leader::Leaving,
+        _ if is_pending => Leader::Pending,
         Some(leader) => Leader::Another(leader),
         None => Leader::None,
     }
 }
 
-async fn ask(shard: &Shard, node: NodeId, request: &Request) -> Result<Bytes, CallError> {
+async fn send_to_leader(
+    shard: &Shard,
+    node: NodeId,
+    request: &Request,
+) -> Result<Bytes, CallError> {
     let request = Forward {
         api_key: request.key.wire(),
         api_version: request.version,
@@ -154,7 +161,7 @@ async fn ask(shard: &Shard, node: NodeId, request: &Request) -> Result<Bytes, Ca
         let lifecycle = shard
             .try_service::<BrokerLifecycle>()
             .ok_or(CallError::NotController)?;
-        lifecycle.pass_on(node, request).await
+        lifecycle.forward_to_leader(node, request).await
     });
     pending.await.await.unwrap_or(Err(CallError::Lost))
 }
@@ -171,11 +178,11 @@ fn errors(response: &produce::Response) -> impl Iterator<Item = i16> {
 }
 
 /// Returns whether every partition failed because the other node is not the leader yet.
-fn is_refused(response: &produce::Response) -> bool {
+fn is_not_leader(response: &produce::Response) -> bool {
     errors(response).all(|code| code == ErrorCode::NotLeaderOrFollower.code())
 }
 
-fn failed(view: &RequestView, code: ErrorCode) -> produce::Response {
+fn error_response(view: &RequestView, code: ErrorCode) -> produce::Response {
     let partition = |partition: produce::Partition| produce::PartitionResponse {
         index: partition.index,
         error_code: code.code(),
@@ -200,16 +207,16 @@ fn failed(view: &RequestView, code: ErrorCode) -> produce::Response {
 }
 
 /// Adds the current leader to every partition, including those that succeeded.
-fn name_leaders(
+fn add_current_leaders(
     shard: &Shard,
     session: &Session,
     view: &RequestView,
     response: &mut produce::Response,
 ) {
     let image = shard.image();
-    let mut leaders = Leaders::new(&image);
-    for (topic, answered) in view.topics().zip(&mut response.responses) {
-        for partition in &mut answered.partition_responses {
+    let mut leaders = LeaderHints::new(&image);
+    for (topic, topic_response) in view.topics().zip(&mut response.responses) {
+        for partition in &mut topic_response.partition_responses {
             partition.current_leader = leaders.of(&topic.topic, partition.index);
         }
     }

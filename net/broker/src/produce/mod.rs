@@ -9,5 +9,5 @@ mod sequences;
 
 pub(crate) use append::AppendQueue;
 pub(crate) use handler::produce;
-pub(crate) use handover::pass_on;
+pub(crate) use handover::forward_to_new_leader;
 pub(crate) use producers::{ProducerIds, describe_producers, init_producer_id};

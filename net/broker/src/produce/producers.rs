@@ -14,8 +14,8 @@ use wire::messages::topic::TopicRef;
 use wire::messages::{describe_producers, init_producer_id};
 
 use crate::api::{
-    Budget, HandlerResult, Planned, RequestContext, decode, drop_repeated, execute_all, outcome,
-    resolve, respond,
+    Budget, HandlerResult, PlannedOp, RequestContext, decode, execute_all,
+    limit_repeated_partitions, outcome, resolve, respond,
 };
 use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
 use crate::partition::{PartitionOp, PartitionOpResult};
@@ -33,7 +33,7 @@ pub(crate) async fn init_producer_id(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: init_producer_id::Request = decode(request)?;
-    let given = if is_contradictory(&body) {
+    let allocated = if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
         // The response has no error message, so the reason is logged. This is the only code that
@@ -58,7 +58,7 @@ pub(crate) async fn init_producer_id(
             }),
         }
     };
-    let (response, outcome) = match given {
+    let (response, outcome) = match allocated {
         Ok(id) => {
             let response = init_producer_id::Response {
                 producer_id: id.0,
@@ -93,7 +93,7 @@ pub(crate) async fn describe_producers(
     let mut body: describe_producers::Request = decode(request)?;
     let topics = body.topics.iter_mut();
     let lists = topics.map(|it| (it.name.clone(), &mut it.partition_indexes));
-    drop_repeated(lists, &mut Budget::for_repeats());
+    limit_repeated_partitions(lists, &mut Budget::for_repeats());
     let mut planned = Vec::new();
     for topic in &body.topics {
         for &index in &topic.partition_indexes {
@@ -108,7 +108,7 @@ pub(crate) async fn describe_producers(
     let mut op_results = execute_all(shard, planned).await.into_iter();
     // A partition can be partly damaged even though its producer state is available.
     let mut faults = execute_all(shard, faults).await.into_iter();
-    let mut texts = Budget::for_texts();
+    let mut texts = Budget::for_error_messages();
     let mut codes = Vec::new();
     let topics = body
         .topics
@@ -118,7 +118,7 @@ pub(crate) async fn describe_producers(
                 .partition_indexes
                 .iter()
                 .map(|&index| {
-                    let op_result = op_results.next().expect("one finding per partition");
+                    let op_result = op_results.next().expect("one result per partition");
                     let fault = match faults.next() {
                         Some(Ok(PartitionOpResult::Fault(fault))) => fault,
                         _ => None,
@@ -139,7 +139,7 @@ pub(crate) async fn describe_producers(
     respond(&response, request.version, outcome(codes))
 }
 
-fn plan(shard: &Shard, topic: &str, index: i32) -> Planned {
+fn plan(shard: &Shard, topic: &str, index: i32) -> PlannedOp {
     let image = shard.image();
     if topic.parse::<types::TopicName>().is_err() {
         return Err(ErrorCode::InvalidTopic);
@@ -217,7 +217,7 @@ impl ProducerIds {
         // Compute the deadline before waiting for the permit, so that the timeouts of queued
         // producers do not add up.
         let deadline = runtime::now().after(CONTROLLER_WAIT);
-        let _turn = self.refill.acquire(1).await;
+        let _permit = self.refill.acquire(1).await;
         if self.next.get() == self.end.get() {
             let reply = control_until(mesh, Control::AllocateProducerIds(node), deadline).await?;
             let Controlled::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {

@@ -38,28 +38,28 @@ pub(super) fn first_sequence(
 /// Adjusts the error codes of batches that follow a rejected batch.
 ///
 /// This must see a connection's responses in order, so call it from a [`server::Reply::Later`].
-pub(super) fn explain<'a>(
+pub(super) fn adjust_errors<'a>(
     shard: &Shard,
     session: &Session,
     view: &RequestView,
     mut outcomes: impl Iterator<Item = &'a mut PartitionResponse>,
 ) {
     let image = shard.image();
-    let mut refused = session.rejected_batches();
+    let mut rejected = session.rejected_batches();
     let mut first_batches = session.first_batches();
     for topic in view.topics() {
         let id = resolve(&image, &topic.topic).map(|topic| topic.id);
-        for (asked, outcome) in topic.partitions.zip(&mut outcomes) {
+        for (requested, outcome) in topic.partitions.zip(&mut outcomes) {
             let Some(code) = ErrorCode::from_wire(outcome.error_code) else {
                 continue;
             };
-            first_batches.record_result(&topic.topic, asked.index, code);
+            first_batches.record_result(&topic.topic, requested.index, code);
             if let Ok(topic) = id
-                && let Some(partition) = PartitionIndex::new(asked.index)
+                && let Some(partition) = PartitionIndex::new(requested.index)
             {
-                let answered = refused.record_result(TopicPartition { topic, partition }, code);
-                if answered != code {
-                    outcome.error_code = answered.code();
+                let adjusted = rejected.record_result(TopicPartition { topic, partition }, code);
+                if adjusted != code {
+                    outcome.error_code = adjusted.code();
                     outcome.error_message = None;
                 }
             }

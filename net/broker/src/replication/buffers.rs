@@ -47,7 +47,7 @@ impl Buffers {
 
     /// Waits until there is memory for another frame. Meanwhile, TCP applies backpressure to the
     /// leader.
-    pub(super) async fn room_to_receive(&self) {
+    pub(super) async fn wait_to_receive(&self) {
         let size_max = self.read.capacity();
         self.received.wait_until(|&size| size <= size_max).await;
     }
@@ -63,7 +63,7 @@ impl Buffers {
 
     /// Waits for the memory for one disk read. `own` is the connection's private reserve for one
     /// read, so a stalled follower cannot block the others.
-    pub(super) async fn room_to_read(&self, own: &Semaphore) -> Permit {
+    pub(super) async fn reserve_read(&self, own: &Semaphore) -> Permit {
         let size = own.capacity();
         let shared = self.read.acquire(size.min(self.read.capacity()));
         let (Either::Left(permit) | Either::Right(permit)) = race(own.acquire(size), shared).await;
@@ -99,24 +99,24 @@ mod tests {
     }
 
     #[test]
-    fn no_frame_is_received_while_waiting_records_keep_too_many() {
+    fn receiving_pauses_while_unappended_records_exceed_the_budget() {
         let buffers = Buffers::new(ByteCount::mib(8));
         let waiting = |()| Records::of(&buffers.receive(ByteCount::mib(4)), Bytes::new());
         let [first, _second] = [(), ()].map(waiting);
-        let mut room = pin!(buffers.room_to_receive());
-        assert!(poll(room.as_mut()).is_pending());
+        let mut ready = pin!(buffers.wait_to_receive());
+        assert!(poll(ready.as_mut()).is_pending());
         drop(first);
-        assert!(poll(room.as_mut()).is_ready());
+        assert!(poll(ready.as_mut()).is_ready());
         assert_eq!(buffers.size(), ByteCount::mib(4));
     }
 
     #[test]
-    fn a_follower_that_takes_nothing_stops_only_its_own_reads() {
+    fn a_stalled_follower_blocks_only_its_own_reads() {
         let buffers = Buffers::new(ByteCount(4));
         let (stalled, other) = (Semaphore::new(1), Semaphore::new(1));
-        let held = [(); 3].map(|()| poll(pin!(buffers.room_to_read(&stalled))));
+        let held = [(); 3].map(|()| poll(pin!(buffers.reserve_read(&stalled))));
         assert!(held.iter().all(Poll::is_ready));
-        assert!(poll(pin!(buffers.room_to_read(&stalled))).is_pending());
-        assert!(poll(pin!(buffers.room_to_read(&other))).is_ready());
+        assert!(poll(pin!(buffers.reserve_read(&stalled))).is_pending());
+        assert!(poll(pin!(buffers.reserve_read(&other))).is_ready());
     }
 }

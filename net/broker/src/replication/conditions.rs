@@ -36,15 +36,15 @@ impl Conditions {
                 };
                 // A log whose directory is missing keeps its end offset. That counts as damage only
                 // if another replica can take over.
-                let is_damaged = directories.has_twice(log)
+                let is_damaged = directories.is_duplicated(log)
                     || (directories.has_lost(log) && partition.replicas.len() > 1);
-                conditions.judge(log, is_damaged, durability, directories);
+                conditions.classify(log, is_damaged, durability, directories);
             }
         }
         conditions
     }
 
-    fn judge(
+    fn classify(
         &mut self,
         log: Incarnation,
         is_damaged: bool,
@@ -91,8 +91,8 @@ impl Conditions {
 }
 
 /// Converts a log's durability setting to the `replica` crate's type.
-pub(super) fn durability(of_log: storage::Durability) -> replica::Durability {
-    match of_log {
+pub(super) fn durability(setting: storage::Durability) -> replica::Durability {
+    match setting {
         storage::Durability::Group => replica::Durability::Synced,
         storage::Durability::Os => replica::Durability::Written,
     }
@@ -112,7 +112,7 @@ mod tests {
     use crate::shard::Directory;
 
     /// Classifies a log that is in no data directory.
-    fn judged(durability: &str, has_lost_power: bool) -> Conditions {
+    fn classify_missing_log(durability: &str, has_lost_power: bool) -> Conditions {
         let settings = [format!("durability={durability}")];
         let config = Arc::new(NodeConfig::parse("", &settings).unwrap());
         let schema = Box::new(Schema::new(Arc::clone(&config)));
@@ -149,10 +149,10 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_a_trace_may_have_been_lost_with_the_power() {
-        assert_eq!(judged("os", true).unsynced.len(), 1);
+    fn a_missing_log_may_have_been_lost_in_a_power_failure() {
+        assert_eq!(classify_missing_log("os", true).unsynced.len(), 1);
         // With `group` durability, any acknowledged record would have survived.
-        assert_eq!(judged("group", true).unsynced.len(), 0);
-        assert_eq!(judged("os", false).unsynced.len(), 0);
+        assert_eq!(classify_missing_log("group", true).unsynced.len(), 0);
+        assert_eq!(classify_missing_log("os", false).unsynced.len(), 0);
     }
 }

@@ -14,12 +14,12 @@ use wire::cluster::replication::{FetchResponses, Fetches};
 use wire::cluster::{decode, encode};
 
 use super::buffers::{Buffers, Records};
-use super::messages::{FetchRequest, fetch_message, read_answer};
+use super::messages::{FetchRequest, fetch_message, read_response};
 use crate::rpc::Dialer;
 use crate::shard::Router;
 
 /// The delay before reconnecting to an unreachable leader.
-const REDIAL_AFTER: Duration = Duration::from_millis(50);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The limit on fetches per frame.
 const FETCHES_MAX: usize = 1_000;
@@ -32,10 +32,10 @@ pub(super) trait Followers {
     /// Returns the epoch of this broker's current registration.
     fn broker_epoch(&self) -> i64;
 
-    fn answered(&self, asked: &FetchRequest, answer: &FetchResponse, records: Records);
+    fn on_response(&self, request: &FetchRequest, response: &FetchResponse, records: Records);
 
     /// Called when the leader rejects a fetch or the connection is lost.
-    fn refused(&self, asked: &FetchRequest);
+    fn on_failure(&self, request: &FetchRequest);
 }
 
 /// Fetches from one leader node.
@@ -56,7 +56,7 @@ struct Link {
     /// The latest unsent fetch for records of each partition. Fetches that only report progress are
     /// in `progress_reports`.
     waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
-    promises: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
+    progress_reports: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     filled: Watch<()>,
     /// The fetches in flight, each with its number on the wire.
     sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
@@ -86,14 +86,14 @@ impl ReplicaFetcher {
     }
 
     /// Queues a fetch for the leader's shard that owns the partition.
-    pub(super) fn ask(self: &Rc<Self>, asked: FetchRequest) {
-        let shard = Router::new(self.shards.get()).owner(asked.id);
+    pub(super) fn enqueue(self: &Rc<Self>, request: FetchRequest) {
+        let shard = Router::new(self.shards.get()).owner(request.id);
         let link = {
             let mut links = self.links.borrow_mut();
             let link = links.entry(shard).or_insert_with(|| self.connect(shard));
             Rc::clone(link)
         };
-        link.add(asked);
+        link.add(request);
     }
 
     fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
@@ -110,7 +110,7 @@ impl ReplicaFetcher {
             link.wait().await;
             let purpose = Purpose::Replication;
             let Ok(connected) = self.dialer.dial(self.node, purpose, link.shard).await else {
-                runtime::sleep(REDIAL_AFTER).await;
+                runtime::sleep(RECONNECT_BACKOFF).await;
                 continue;
             };
             let shards = connected.peer.shards;
@@ -134,10 +134,10 @@ impl ReplicaFetcher {
             };
             let sent = std::mem::take(&mut *link.sent.borrow_mut());
             let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
-            link.promises.borrow_mut().clear();
-            let sent = sent.into_values().map(|(_, asked)| asked);
-            for asked in sent.chain(waiting.into_values()) {
-                followers.refused(&asked);
+            link.progress_reports.borrow_mut().clear();
+            let sent = sent.into_values().map(|(_, request)| request);
+            for request in sent.chain(waiting.into_values()) {
+                followers.on_failure(&request);
             }
         }
     }
@@ -148,10 +148,10 @@ impl ReplicaFetcher {
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
-            let asked = link.take();
+            let requests = link.take();
             let message = Fetches {
                 broker_epoch: followers.broker_epoch(),
-                partitions: asked.iter().map(fetch_message).collect(),
+                partitions: requests.iter().map(fetch_message).collect(),
             };
             drop(followers);
             let Ok(frame) = encode(&message, version) else {
@@ -167,13 +167,13 @@ impl ReplicaFetcher {
     async fn receive(&self, link: &Link, mut reader: FrameReader, version: i16) {
         while let Ok(Some(frame)) = reader.frame(FRAME_SIZE_MAX).await {
             let held = self.buffers.receive(ByteCount::of(&frame));
-            let Ok((answers, mut records)) = decode::<FetchResponses>(&frame, version) else {
+            let Ok((responses, mut records)) = decode::<FetchResponses>(&frame, version) else {
                 return;
             };
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
-            for message in &answers.partitions {
+            for message in &responses.partitions {
                 let Some(id) = partition_of(message) else {
                     return;
                 };
@@ -181,17 +181,17 @@ impl ReplicaFetcher {
                 if size > records.len() {
                     return;
                 }
-                let of_partition = Records::of(&held, records.split_to(size));
-                let Some(asked) = link.complete(id, message.number.cast_unsigned()) else {
+                let partition_records = Records::of(&held, records.split_to(size));
+                let Some(request) = link.complete(id, message.number.cast_unsigned()) else {
                     continue;
                 };
-                match read_answer(message) {
-                    Some(answer) => followers.answered(&asked, &answer, of_partition),
-                    None => followers.refused(&asked),
+                match read_response(message) {
+                    Some(response) => followers.on_response(&request, &response, partition_records),
+                    None => followers.on_failure(&request),
                 }
             }
             drop((followers, held, frame, records));
-            self.buffers.room_to_receive().await;
+            self.buffers.wait_to_receive().await;
             runtime::yield_if_due().await;
         }
     }
@@ -211,7 +211,7 @@ impl Link {
         Self {
             shard,
             waiting: RefCell::default(),
-            promises: RefCell::default(),
+            progress_reports: RefCell::default(),
             filled: Watch::new(()),
             sent: RefCell::default(),
             sent_count: Cell::new(0),
@@ -220,30 +220,33 @@ impl Link {
 
     /// Queues a fetch. Two unsent fetches for one partition are merged, because the leader must
     /// receive the latest persisted end last.
-    fn add(&self, asked: FetchRequest) {
-        let (mut waiting, mut promises) = (self.waiting.borrow_mut(), self.promises.borrow_mut());
-        if asked.fetch.wants_records {
-            promises.remove(&asked.id);
-            waiting.insert(asked.id, asked);
-        } else if let Some(known) = waiting.get_mut(&asked.id) {
+    fn add(&self, request: FetchRequest) {
+        let (mut waiting, mut progress_reports) = (
+            self.waiting.borrow_mut(),
+            self.progress_reports.borrow_mut(),
+        );
+        if request.fetch.wants_records {
+            progress_reports.remove(&request.id);
+            waiting.insert(request.id, request);
+        } else if let Some(known) = waiting.get_mut(&request.id) {
             known.fetch = Fetch {
                 wants_records: true,
-                ..asked.fetch
+                ..request.fetch
             };
         } else {
-            promises.insert(asked.id, asked);
+            progress_reports.insert(request.id, request);
         }
         self.filled.set(());
     }
 
-    fn has_something(&self) -> bool {
-        !self.waiting.borrow().is_empty() || !self.promises.borrow().is_empty()
+    fn has_queued(&self) -> bool {
+        !self.waiting.borrow().is_empty() || !self.progress_reports.borrow().is_empty()
     }
 
     async fn wait(&self) {
         loop {
             let filled = self.filled.changed();
-            if self.has_something() {
+            if self.has_queued() {
                 return;
             }
             filled.await;
@@ -254,12 +257,12 @@ impl Link {
     /// for them.
     fn take(&self) -> Vec<FetchRequest> {
         let mut taken = Vec::new();
-        for place in [&self.promises, &self.waiting] {
-            let mut place = place.borrow_mut();
+        for queue in [&self.progress_reports, &self.waiting] {
+            let mut queue = queue.borrow_mut();
             while taken.len() < FETCHES_MAX
-                && let Some((_, asked)) = place.pop_first()
+                && let Some((_, request)) = queue.pop_first()
             {
-                taken.push(self.numbered(asked));
+                taken.push(self.assign_number(request));
             }
         }
         taken
@@ -267,21 +270,21 @@ impl Link {
 
     /// Assigns a fetch its number on the wire. A progress report reuses the number of the fetch in
     /// flight.
-    fn numbered(&self, mut asked: FetchRequest) -> FetchRequest {
+    fn assign_number(&self, mut request: FetchRequest) -> FetchRequest {
         let mut sent = self.sent.borrow_mut();
-        if asked.fetch.wants_records {
+        if request.fetch.wants_records {
             self.sent_count.update(|count| count + 1);
-            sent.insert(asked.id, (self.sent_count.get(), asked));
+            sent.insert(request.id, (self.sent_count.get(), request));
         }
-        asked.fetch.number = sent.get(&asked.id).map_or(0, |&(number, _)| number);
-        asked
+        request.fetch.number = sent.get(&request.id).map_or(0, |&(number, _)| number);
+        request
     }
 
     /// Returns the fetch that a response is for, unless a later one has replaced it.
     fn complete(&self, id: TopicPartition, number: u64) -> Option<FetchRequest> {
         let mut sent = self.sent.borrow_mut();
         sent.get(&id).filter(|(latest, _)| *latest == number)?;
-        sent.remove(&id).map(|(_, asked)| asked)
+        sent.remove(&id).map(|(_, request)| request)
     }
 }
 
@@ -292,7 +295,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(number: u64, persisted_end: i64, wants_records: bool) -> FetchRequest {
+    fn fetch_request(number: u64, persisted_end: i64, wants_records: bool) -> FetchRequest {
         FetchRequest {
             id: TopicPartition {
                 topic: TopicId([1; 16]),
@@ -323,9 +326,9 @@ mod tests {
     }
 
     #[test]
-    fn a_response_to_an_earlier_replica_is_not_taken_for_one_to_its_successor() {
+    fn a_response_to_a_previous_incarnation_is_ignored() {
         let link = Link::new(ShardId(0));
-        let mut replica = asked(1, 0, true);
+        let mut replica = fetch_request(1, 0, true);
         let numbers = [1, 2].map(|incarnation| {
             replica.incarnation = Incarnation(incarnation);
             link.add(replica);
@@ -338,11 +341,17 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_promise_is_heard_last() {
-        assert_eq!(taken(&[asked(1, 5, true), asked(1, 9, false)]), [(9, true)]);
-        assert_eq!(taken(&[asked(1, 5, false), asked(2, 9, true)]), [(9, true)]);
+    fn merged_fetches_keep_the_latest_persisted_end() {
         assert_eq!(
-            taken(&[asked(1, 5, false), asked(1, 9, false)]),
+            taken(&[fetch_request(1, 5, true), fetch_request(1, 9, false)]),
+            [(9, true)]
+        );
+        assert_eq!(
+            taken(&[fetch_request(1, 5, false), fetch_request(2, 9, true)]),
+            [(9, true)]
+        );
+        assert_eq!(
+            taken(&[fetch_request(1, 5, false), fetch_request(1, 9, false)]),
             [(9, false)]
         );
     }

@@ -43,20 +43,19 @@ pub(crate) fn start_replication(shard: &Shard) {
 pub(crate) async fn still_leads(shard: &Shard, partition: TopicPartition) -> bool {
     let Some(leadership_check) = shard.service::<Replicas>().leadership_check(partition) else {
         let partition = shard.partition(partition);
-        return partition.is_some_and(|it| !it.has_others() && it.role() != Role::Follower);
+        return partition.is_some_and(|it| !it.is_replicated() && it.role() != Role::Follower);
     };
     let confirmed = with_lifecycle(&shard.mesh, move |lifecycle| async move {
-        lifecycle.still_leads(partition, &leadership_check).await
+        lifecycle
+            .confirm_leadership(partition, &leadership_check)
+            .await
     });
     confirmed.await == Some(true)
 }
 
 /// Marks the offline partitions of this shard as offline on every shard, and reports them to the controller.
 pub(crate) fn announce_offline(shard: &Shard) -> impl Future<Output = ()> + use<> {
-    let offline = shard
-        .partitions()
-        .into_iter()
-        .filter(|it| !it.is_in_service());
+    let offline = shard.partitions().into_iter().filter(|it| !it.is_online());
     let offline: Arc<[TopicPartition]> = offline.map(|it| it.id()).collect();
     let (mesh, router) = (shard.mesh.clone(), shard.router);
     async move {
@@ -66,11 +65,11 @@ pub(crate) fn announce_offline(shard: &Shard) -> impl Future<Output = ()> + use<
         for peer in router.all() {
             let offline = Arc::clone(&offline);
             let pending = run_on(&mesh, peer, Queue::Latency, |shard| async move {
-                shard.note_out_of_service(&offline);
+                shard.mark_offline(&offline);
                 report_offline(&shard, &offline);
             });
             // A shard that has stopped serves no clients.
-            let _gone = pending.await.await;
+            let _result = pending.await.await;
         }
     }
 }

@@ -21,12 +21,12 @@ pub(super) struct FetchRequest {
     pub(super) fetch: Fetch,
 }
 
-pub(super) fn fetch_message(asked: &FetchRequest) -> PartitionFetch {
+pub(super) fn fetch_message(request: &FetchRequest) -> PartitionFetch {
     let FetchRequest {
         id,
         incarnation,
         fetch,
-    } = asked;
+    } = request;
     PartitionFetch {
         topic_id: id.topic,
         partition: id.partition.get(),
@@ -61,10 +61,10 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
 }
 
 /// Builds the response to a fetch, without its records. `None` builds a rejection.
-pub(super) fn answer_message(
+pub(super) fn response_message(
     id: TopicPartition,
     fetch: &Fetch,
-    answer: Option<&FetchResponse>,
+    response: Option<&FetchResponse>,
 ) -> PartitionFetchResponse {
     let mut message = PartitionFetchResponse {
         topic_id: id.topic,
@@ -74,7 +74,7 @@ pub(super) fn answer_message(
         relation: REFUSED,
         ..PartitionFetchResponse::default()
     };
-    let Some(FetchResponse { relation, leader }) = answer else {
+    let Some(FetchResponse { relation, leader }) = response else {
         return message;
     };
     message.relation = match relation {
@@ -94,7 +94,7 @@ pub(super) fn answer_message(
 }
 
 /// Decodes a response. Returns `None` for a rejection or an out-of-range value.
-pub(super) fn read_answer(message: &PartitionFetchResponse) -> Option<FetchResponse> {
+pub(super) fn read_response(message: &PartitionFetchResponse) -> Option<FetchResponse> {
     let relation = match message.relation {
         MATCHES => Relation::Matches,
         DIVERGES => Relation::Diverges(EpochEnd {

@@ -7,22 +7,24 @@ families! {
 
     /// Partitions that this node leads.
     PARTITIONS_LED = "riverrun_partitions_led", Gauge, ["shard"], "";
-    /// Partitions that this node leads and whose replicas are not all in sync.
+    /// Partitions led by this node that have a replica outside the ISR.
     UNDER_REPLICATED = "riverrun_partitions_under_replicated", Gauge, ["shard"], "stays above 0";
-    /// Partitions that this node leads and that refuse writes with `acks=all`, because fewer replicas than
-    /// `min.insync.replicas` are in sync.
+    /// Partitions led by this node that reject writes with `acks=all` because their ISR is smaller
+    /// than `min.insync.replicas`.
     UNDER_MIN_IN_SYNC = "riverrun_partitions_under_min_in_sync", Gauge, ["shard"], "is above 0";
-    /// Times that a replicated partition of this node got another leader.
+    /// Leader changes of replicated partitions that have a replica on this node.
     LEADER_CHANGES = "riverrun_leader_changes_total", Counter, ["shard"], "keeps increasing";
 }
 
 pub(crate) fn write_replication_metrics(page: &mut Exposition, reports: &[ShardReport]) {
     by_shard(page, &PARTITIONS_LED, reports, |it| it.led().count());
     by_shard(page, &UNDER_REPLICATED, reports, |it| {
-        it.led().filter(|it| it.replicas.is_incomplete()).count()
+        it.led()
+            .filter(|it| it.replicas.is_under_replicated())
+            .count()
     });
     by_shard(page, &UNDER_MIN_IN_SYNC, reports, |it| {
-        it.led().filter(|it| it.replicas.are_too_few()).count()
+        it.led().filter(|it| it.replicas.is_under_min_isr()).count()
     });
     by_shard(page, &LEADER_CHANGES, reports, |it| it.leader_changes);
 }

@@ -27,6 +27,6 @@ pub(crate) use isr::{announce_offline, start_replication, still_leads};
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
-pub(crate) use repair::{keep_led, keep_repaired};
+pub(crate) use repair::{repair_logs, watch_disk};
 pub(crate) use replicas::Replicas;
 pub(crate) use throttle::ThrottleSchedule;

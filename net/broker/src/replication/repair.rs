@@ -15,7 +15,7 @@ use wire::cluster::calls::ReadBatches;
 use crate::causes::with_causes;
 use crate::controller::with_lifecycle;
 use crate::partition::{Partition, Role, Stall};
-use crate::rpc::Calls;
+use crate::rpc::RpcClient;
 use crate::shard::{GATHER_TIME, Shard};
 
 /// A repair is retried after a quarter of the time since its first attempt, within these bounds.
@@ -30,10 +30,10 @@ const RESIGN_AFTER: Duration = Duration::from_millis(150);
 const RESIGNATIONS_MAX: usize = 3;
 
 /// The timeout for reading the missing batches from another node.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between disk health checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The disk is considered hung if a journal write takes longer than this.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ struct Attempts {
     began: Monotonic,
     next: Monotonic,
     /// The last failure reason that was logged.
-    told: String,
+    logged_reason: String,
     resigned: BTreeSet<LeaderEpoch>,
 }
 
@@ -52,7 +52,7 @@ impl Attempts {
         Self {
             began: now,
             next: now,
-            told: String::new(),
+            logged_reason: String::new(),
             resigned: BTreeSet::new(),
         }
     }
@@ -78,12 +78,14 @@ impl Attempts {
 }
 
 /// Repairs a store's logs whenever damage is detected, until the store goes offline.
-pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
-    let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
-    let mut left = BTreeMap::new();
+pub(crate) async fn repair_logs(shard: Rc<Shard>, store: ShardStore) {
+    let calls = shard
+        .dialer()
+        .map(|dialer| RpcClient::new(Rc::clone(dialer)));
+    let mut unrepaired = BTreeMap::new();
     while store.offline().is_none() {
-        let noted = store.faults_changed();
-        let mut earlier = std::mem::take(&mut left);
+        let faults_changed = store.faults_changed();
+        let mut earlier = std::mem::take(&mut unrepaired);
         for partition in shard.partitions() {
             let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
             let log = store.log(incarnation);
@@ -95,20 +97,21 @@ pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
                     partition.take_stall();
                     Attempts::new(now)
                 });
-                let is_given_up = |&segment: &Offset| partition.log().is_loss_accepted(segment);
-                if now >= attempts.next || segments.iter().any(is_given_up) {
+                let is_loss_accepted =
+                    |&segment: &Offset| partition.log().is_loss_accepted(segment);
+                if now >= attempts.next || segments.iter().any(is_loss_accepted) {
                     repair(&shard, calls.as_ref(), &partition, &segments, &mut attempts).await;
                 }
                 if partition.log().damaged_segment().is_some() {
-                    left.insert(incarnation, attempts);
+                    unrepaired.insert(incarnation, attempts);
                 }
             }
             runtime::yield_if_due().await;
         }
-        if let Some(next) = left.values().map(|attempts| attempts.next).min() {
-            race(noted, runtime::sleep_until(next)).await;
+        if let Some(next) = unrepaired.values().map(|attempts| attempts.next).min() {
+            race(faults_changed, runtime::sleep_until(next)).await;
         } else {
-            noted.await;
+            faults_changed.await;
         }
     }
 }
@@ -116,7 +119,7 @@ pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
 /// Repairs segments with batches from other replicas. If damage remains, this replica may resign.
 async fn repair(
     shard: &Rc<Shard>,
-    calls: Option<&Calls>,
+    calls: Option<&RpcClient>,
     partition: &Partition,
     segments: &[Offset],
     attempts: &mut Attempts,
@@ -125,17 +128,17 @@ async fn repair(
     // Take the stall first. Only an attempt that starts after a stall proves that repair cannot
     // resolve it.
     let stall = partition.take_stall();
-    let others = others(shard, id);
-    let find = async |from, until| find(calls?, &others, id, (from, until)).await;
+    let others = other_replicas(shard, id);
+    let find = async |from, until| fetch_batches(calls?, &others, id, (from, until)).await;
     let topic = shard.topic_name(id.topic);
     let (mut has_progressed, mut failure) = (false, None);
     for &segment in segments {
-        let is_given_up = log.is_loss_accepted(segment);
-        if others.is_empty() && !is_given_up {
+        let is_loss_accepted = log.is_loss_accepted(segment);
+        if others.is_empty() && !is_loss_accepted {
             continue;
         }
         match log.repair(segment, &find).await {
-            Ok(()) if is_given_up => has_progressed = true,
+            Ok(()) if is_loss_accepted => has_progressed = true,
             Ok(()) => {
                 has_progressed = true;
                 let topic = topic.clone();
@@ -150,9 +153,10 @@ async fn repair(
             Err(error) => failure = failure.or_else(|| Some((segment, with_causes(&error)))),
         }
     }
-    if let Some((segment, reason)) = failure.filter(|(_, reason)| *reason != attempts.told) {
+    if let Some((segment, reason)) = failure.filter(|(_, reason)| *reason != attempts.logged_reason)
+    {
         tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
-        attempts.told = reason;
+        attempts.logged_reason = reason;
     }
     if others.is_empty() {
         attempts.failed(Role::Follower, None, runtime::now());
@@ -176,18 +180,18 @@ async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>
 }
 
 /// Lists the other active brokers that have a replica, with ISR members first.
-fn others(shard: &Shard, id: TopicPartition) -> Vec<NodeId> {
+fn other_replicas(shard: &Shard, id: TopicPartition) -> Vec<NodeId> {
     let image = shard.image();
     let replicas = image.partition(id).into_iter().flat_map(|it| &it.replicas);
-    let is_there = |node| image.broker(node).is_some_and(Broker::is_active);
-    let there = replicas.filter(|it| it.node != shard.node() && is_there(it.node));
-    let mut there: Vec<&Replica> = there.collect();
-    there.sort_by_key(|replica| replica.state != ReplicaState::InSync);
-    there.into_iter().map(|replica| replica.node).collect()
+    let is_active = |node| image.broker(node).is_some_and(Broker::is_active);
+    let active = replicas.filter(|it| it.node != shard.node() && is_active(it.node));
+    let mut active: Vec<&Replica> = active.collect();
+    active.sort_by_key(|replica| replica.state != ReplicaState::InSync);
+    active.into_iter().map(|replica| replica.node).collect()
 }
 
-async fn find(
-    calls: &Calls,
+async fn fetch_batches(
+    calls: &RpcClient,
     nodes: &[NodeId],
     id: TopicPartition,
     (from, until): (Offset, Offset),
@@ -199,7 +203,7 @@ async fn find(
         until: until.get(),
     };
     for &node in nodes {
-        let Ok(found) = calls.ask(node, &request, PATIENCE).await else {
+        let Ok(found) = calls.call(node, &request, READ_TIMEOUT).await else {
             continue;
         };
         let marks = Offset::new(found.next).zip(Offset::new(found.tombstones_removed));
@@ -216,13 +220,13 @@ async fn find(
 
 /// Hands over the leadership of a store's partitions while its disk is full or hung. Runs until the
 /// store goes offline.
-pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
+pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
     if !shard.is_clustered() {
         return;
     }
     let mut was_full = false;
     while store.offline().is_none() {
-        runtime::sleep(LOOK_INTERVAL).await;
+        runtime::sleep(DISK_CHECK_INTERVAL).await;
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let is_full = store.is_full();
         let is_stuck = (is_full && was_full) || store.pending_write_age() > WRITE_TIME_MAX;
@@ -233,7 +237,7 @@ pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
         let is_led_here = |partition: &Rc<Partition>| {
             let log = partition.log();
             matches!(partition.role(), Role::Leader(_))
-                && partition.has_others()
+                && partition.is_replicated()
                 && store.log(log.id().incarnation).is_some()
         };
         let led = shard.partitions().into_iter().filter(is_led_here);
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_counts_only_in_the_role_that_met_it() {
+    fn a_stall_counts_only_in_the_role_that_recorded_it() {
         let follower = NodeId(3);
         let (of_leader, of_follower) = (Some(Stall::Leader { follower }), Some(Stall::Follower));
         let mut attempts = Attempts::new(at(0));

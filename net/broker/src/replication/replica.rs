@@ -46,12 +46,12 @@ const KEEP_RECORDS_MAX: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The delay before retrying a failed truncation.
-const RESHAPE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const TRUNCATE_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The services that a replica driver needs from its shard.
-pub(super) trait Outlet {
+pub(super) trait ReplicaHost {
     /// Sends a fetch to the leader.
-    fn ask(&self, leader: NodeId, asked: FetchRequest);
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest);
 
     /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
@@ -60,7 +60,7 @@ pub(super) trait Outlet {
     fn wake_at(&self, id: TopicPartition, at: Monotonic);
 
     /// Records whether the partition has no leader on any node.
-    fn note_leaderless(&self, id: TopicPartition, is_leaderless: bool);
+    fn set_leaderless(&self, id: TopicPartition, is_leaderless: bool);
 
     /// Called after the partition's role has changed.
     fn role_changed(&self, partition: &Rc<Partition>);
@@ -85,18 +85,18 @@ pub(super) struct ReplicaDriver {
     partition: Rc<Partition>,
     image: Rc<RefCell<Image>>,
     lag_time_max: Duration,
-    outlet: Weak<dyn Outlet>,
+    host: Weak<dyn ReplicaHost>,
     machine: RefCell<Machine>,
     /// Whether the log's leader epochs are loaded.
-    is_read: Cell<bool>,
+    is_loaded: Cell<bool>,
     /// Whether a log operation that must run to completion is in progress.
     is_busy: Cell<bool>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     /// The offsets last sent to each follower, and when they were sent.
-    told: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
+    sent_marks: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
     /// The time of the next scheduled wakeup.
-    alarm: Cell<Option<Monotonic>>,
+    timer: Cell<Option<Monotonic>>,
     /// The reason for the last failed truncation.
     failure: Cell<String>,
     tasks: TaskGroup,
@@ -108,21 +108,21 @@ impl ReplicaDriver {
         partition: Rc<Partition>,
         image: Rc<RefCell<Image>>,
         lag_time_max: Duration,
-        outlet: Weak<dyn Outlet>,
+        host: Weak<dyn ReplicaHost>,
     ) -> Rc<Self> {
         let driver = Rc::new(Self {
             node,
             partition,
             image,
             lag_time_max,
-            outlet,
+            host,
             machine: RefCell::new(Machine::Waiting),
-            is_read: Cell::new(false),
+            is_loaded: Cell::new(false),
             is_busy: Cell::new(false),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
-            told: RefCell::default(),
-            alarm: Cell::new(None),
+            sent_marks: RefCell::default(),
+            timer: Cell::new(None),
             failure: Cell::default(),
             tasks: TaskGroup::new(),
         });
@@ -141,10 +141,10 @@ impl ReplicaDriver {
         self.tasks.spawn(Queue::Latency, async move {
             if let Err(error) = driver.log().last_record_epoch().await {
                 let (partition, reason) = (driver.id(), with_causes(&error));
-                tracing::error!(%partition, reason, "a replica cannot take part: its log cannot be read");
+                tracing::error!(%partition, reason, "cannot start a replica: its log cannot be read");
                 return;
             }
-            driver.is_read.set(true);
+            driver.is_loaded.set(true);
             driver.follow();
             loop {
                 let moved = driver.log().progress().changed();
@@ -164,7 +164,7 @@ impl ReplicaDriver {
 
     /// Gives up any role permanently. A log operation in progress still runs to completion.
     pub(super) fn resign(&self) {
-        self.is_read.set(false);
+        self.is_loaded.set(false);
         self.machine.replace(Machine::Waiting);
         self.partition.set_role(Role::Follower);
     }
@@ -203,12 +203,12 @@ impl ReplicaDriver {
     /// Takes the role that the committed metadata assigns to this node, as soon as invariant 1
     /// allows.
     pub(super) fn follow(self: &Rc<Self>) {
-        self.settle();
+        self.update_role();
         self.drive();
     }
 
-    fn settle(&self) {
-        if !self.is_read.get() || self.is_busy.get() {
+    fn update_role(&self) {
+        if !self.is_loaded.get() || self.is_busy.get() {
             return; // Invariant 1.
         }
         let now = runtime::now();
@@ -243,7 +243,7 @@ impl ReplicaDriver {
         });
         let role = match &next {
             Some(Machine::Leader(leader)) => {
-                self.partition.set_known_from(leader.epoch_start().start);
+                self.partition.set_epoch_start(leader.epoch_start().start);
                 Role::Leader(leader.epoch())
             }
             _ => Role::Follower,
@@ -251,21 +251,21 @@ impl ReplicaDriver {
         if let Some(next) = next {
             *self.machine.borrow_mut() = next;
         }
-        if let Some(outlet) = self.outlet.upgrade() {
-            outlet.note_leaderless(self.id(), is_leaderless);
+        if let Some(host) = self.host.upgrade() {
+            host.set_leaderless(self.id(), is_leaderless);
         }
         if is_new {
             self.log().keep_tombstones_from(None);
             self.parked.borrow_mut().clear();
-            self.told.borrow_mut().clear();
+            self.sent_marks.borrow_mut().clear();
         }
         if self.partition.role() != role {
             self.partition.set_role(role);
             if let Role::Leader(epoch) = role {
                 self.begin_epoch(epoch);
             }
-            if let Some(outlet) = self.outlet.upgrade() {
-                outlet.role_changed(&self.partition);
+            if let Some(host) = self.host.upgrade() {
+                host.role_changed(&self.partition);
             }
         }
     }
@@ -300,13 +300,13 @@ impl ReplicaDriver {
         let log = Rc::clone(self.log());
         self.tasks.spawn(Queue::Latency, async move {
             // The store reports log failures.
-            let _offline = log.start_epoch(epoch).await;
+            let _result = log.start_epoch(epoch).await;
         });
     }
 
     /// Calls `f` with the partition's committed metadata. Returns `None` if the partition or the
     /// local replica was removed.
-    fn with_state<T>(&self, take: impl FnOnce(&replica::Partition<'_>) -> T) -> Option<T> {
+    fn with_state<T>(&self, f: impl FnOnce(&replica::Partition<'_>) -> T) -> Option<T> {
         let image = self.image.borrow();
         let id = self.id();
         let topic = image.topic(id.topic)?;
@@ -327,7 +327,7 @@ impl ReplicaDriver {
         let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();
         // If the local replica is missing, this driver is about to be stopped.
         let own = entry.replica(self.node)?;
-        Some(take(&replica::Partition {
+        Some(f(&replica::Partition {
             leader: entry.leader,
             leader_epoch: entry.leader_epoch,
             partition_epoch: entry.partition_epoch,
@@ -362,7 +362,7 @@ impl ReplicaDriver {
 
     /// Polls the state machine and executes its outputs. Call this after every event.
     pub(super) fn drive(&self) {
-        let Some(outlet) = self.outlet.upgrade() else {
+        let Some(host) = self.host.upgrade() else {
             return;
         };
         let (id, now) = (self.id(), runtime::now());
@@ -371,16 +371,15 @@ impl ReplicaDriver {
             Machine::Leader(leader) => {
                 leader.update_log(self.marks(), now);
                 if let Some(proposal) = leader.poll(now) {
-                    outlet.propose(id, proposal);
+                    host.propose(id, proposal);
                 }
                 self.log().advance_high_watermark(leader.high_watermark());
-                self.partition
-                    .set_enough_in_sync(leader.has_enough_replicas());
+                self.partition.set_has_min_isr(leader.has_enough_replicas());
                 self.partition.set_low_watermark(leader.low_watermark());
                 self.log()
                     .keep_tombstones_from(leader.tombstones_needed_from(now));
-                let news = self.ring(leader, now);
-                earliest(leader.deadline(now), news)
+                let next_response = self.wake_parked(leader, now);
+                earliest(leader.deadline(now), next_response)
             }
             Machine::Follower(_) if self.is_busy.get() => None,
             Machine::Follower(follower) => {
@@ -390,42 +389,42 @@ impl ReplicaDriver {
                 let fetch = follower.poll(now);
                 if let (Some(fetch), Some(leader)) = (fetch, follower.leader()) {
                     let incarnation = self.log().id().incarnation;
-                    let asked = FetchRequest {
+                    let request = FetchRequest {
                         id,
                         incarnation,
                         fetch,
                     };
-                    outlet.ask(leader, asked);
+                    host.send_fetch(leader, request);
                 }
                 follower.deadline()
             }
         };
         // A later deadline is picked up when the earlier timer fires.
         if let Some(deadline) = deadline
-            && self.alarm.get().is_none_or(|known| deadline < known)
+            && self.timer.get().is_none_or(|known| deadline < known)
         {
-            self.alarm.set(Some(deadline));
-            outlet.wake_at(id, deadline);
+            self.timer.set(Some(deadline));
+            host.wake_at(id, deadline);
         }
     }
 
-    pub(super) fn woken(&self) {
-        self.alarm.set(None);
+    pub(super) fn on_timer(&self) {
+        self.timer.set(None);
         self.drive();
     }
 
     /// Handles the leader's response to a fetch.
-    pub(super) fn answered(
+    pub(super) fn on_response(
         self: &Rc<Self>,
         fetch: &Fetch,
-        answer: &FetchResponse,
+        response: &FetchResponse,
         records: Records,
     ) {
-        let FetchResponse { relation, leader } = answer;
+        let FetchResponse { relation, leader } = response;
         let ours = match relation {
             Relation::Diverges(theirs) => {
                 let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
-                    self.read_epochs(theirs.epoch, *fetch, *answer);
+                    self.read_epochs(theirs.epoch, *fetch, *response);
                     return;
                 };
                 ours.map(|ours| ours.end)
@@ -454,22 +453,22 @@ impl ReplicaDriver {
         match step {
             None => self.drive(),
             Some(Step::Append) => self.copy(records),
-            Some(step) => self.reshape(step, fetch.leader_epoch),
+            Some(step) => self.truncate(step, fetch.leader_epoch),
         }
     }
 
     /// Loads the epoch history needed to compare the logs, and then handles the response.
-    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: FetchResponse) {
+    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, response: FetchResponse) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
             let Err(error) = driver.log().epoch_end(epoch).await else {
-                driver.answered(&fetch, &answer, Records::default());
+                driver.on_response(&fetch, &response, Records::default());
                 return;
             };
-            if !driver.cut_off_damage(&error, fetch.leader_epoch).await {
+            if !driver.truncate_damage(&error, fetch.leader_epoch).await {
                 // The store reports the fault. Meanwhile, this replica falls behind.
                 runtime::sleep(RETRY_AFTER).await;
-                driver.refused(&fetch);
+                driver.on_failure(&fetch);
             }
         });
     }
@@ -480,7 +479,7 @@ impl ReplicaDriver {
     /// Such damage cannot be repaired, because no other replica has the records. The truncation may
     /// also remove committed records, which are then fetched again, so it is done only once this
     /// replica cannot be elected.
-    async fn cut_off_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
+    async fn truncate_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
         let &ReadError::Corrupt { segment, position } = error else {
             return false;
         };
@@ -490,7 +489,7 @@ impl ReplicaDriver {
         let state = self.state_of(self.node).filter(|&(now, _)| now == epoch);
         let state = state.map(|(_, state)| state);
         if state.is_some_and(is_eligible) {
-            self.partition.note_stall(Stall::Follower);
+            self.partition.record_stall(Stall::Follower);
         }
         if state != Some(ReplicaState::OutOfSync) || self.is_busy.replace(true) {
             return false;
@@ -498,7 +497,7 @@ impl ReplicaDriver {
         // Reset the follower, because responses in flight refer to the log before truncation.
         self.machine.replace(Machine::Waiting);
         if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
-            self.tell_failure(&error);
+            self.log_failure(&error);
             runtime::sleep(RETRY_AFTER).await;
         }
         self.is_busy.set(false);
@@ -514,7 +513,7 @@ impl ReplicaDriver {
     }
 
     /// Handles a fetch that the leader rejected or that was lost with its connection.
-    pub(super) fn refused(&self, fetch: &Fetch) {
+    pub(super) fn on_failure(&self, fetch: &Fetch) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             follower.fetch_failed(fetch, runtime::now());
         }
@@ -532,13 +531,13 @@ impl ReplicaDriver {
         }
         let start = inherited_state.log_start;
         if start > self.log().positions().start && !self.is_deleting.replace(true) {
-            let (log, outlet, id) = (Rc::clone(self.log()), Weak::clone(&self.outlet), self.id());
+            let (log, host, id) = (Rc::clone(self.log()), Weak::clone(&self.host), self.id());
             let is_deleting = Rc::clone(&self.is_deleting);
             self.tasks.spawn(Queue::Background, async move {
-                let _offline = log.delete_prefix(start).await;
+                let _result = log.delete_prefix(start).await;
                 is_deleting.set(false);
-                if let Some(outlet) = outlet.upgrade() {
-                    outlet.wake_at(id, runtime::now());
+                if let Some(host) = host.upgrade() {
+                    host.wake_at(id, runtime::now());
                 }
             });
         }
@@ -575,13 +574,13 @@ impl ReplicaDriver {
             match self.log().copy(&records.bytes, runtime::wall_clock()) {
                 Ok(_) => return true,
                 Err(CopyError::Busy) => {
-                    let mut room = pin!(self.log().until_writable());
-                    match runtime::timeout(KEEP_RECORDS_MAX, &mut room).await {
+                    let mut writable = pin!(self.log().until_writable());
+                    match runtime::timeout(KEEP_RECORDS_MAX, &mut writable).await {
                         Ok(Ok(())) => {}
                         Ok(Err(_)) => return false,
                         Err(_) => {
                             drop(records);
-                            return room.await.is_ok();
+                            return writable.await.is_ok();
                         }
                     }
                 }
@@ -603,7 +602,7 @@ impl ReplicaDriver {
                 }
                 Err(error) => {
                     let (id, reason) = (self.id(), with_causes(&error));
-                    tracing::warn!(partition = %id, reason, "records of the leader cannot be copied");
+                    tracing::warn!(partition = %id, reason, "cannot append the records fetched from the leader");
                     drop(records);
                     runtime::sleep(RETRY_AFTER).await;
                     return true;
@@ -613,7 +612,7 @@ impl ReplicaDriver {
     }
 
     /// Truncates or restarts the log to match the leader of `epoch`.
-    fn reshape(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
+    fn truncate(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
@@ -622,12 +621,12 @@ impl ReplicaDriver {
             match done {
                 Ok(()) => {}
                 Err(storage::Error::Read(error @ ReadError::Corrupt { .. })) => {
-                    if !driver.cut_off_damage(&error, epoch).await {
-                        driver.failed(&error, RETRY_AFTER).await;
+                    if !driver.truncate_damage(&error, epoch).await {
+                        driver.retry_truncation(&error, RETRY_AFTER).await;
                     }
                     return;
                 }
-                Err(error) => return driver.failed(&error, RESHAPE_AGAIN_AFTER).await,
+                Err(error) => return driver.retry_truncation(&error, TRUNCATE_RETRY_AFTER).await,
             }
             driver.step_completed();
         });
@@ -635,10 +634,10 @@ impl ReplicaDriver {
 
     /// Handles a failed truncation by fetching again after a backoff, during which the role can
     /// change.
-    async fn failed(&self, error: &dyn std::error::Error, pause: Duration) {
-        self.tell_failure(error);
-        self.settle();
-        runtime::sleep(pause).await;
+    async fn retry_truncation(&self, error: &dyn std::error::Error, backoff: Duration) {
+        self.log_failure(error);
+        self.update_role();
+        runtime::sleep(backoff).await;
         if !self.is_busy.get() {
             self.step_completed();
         }
@@ -646,7 +645,7 @@ impl ReplicaDriver {
 
     /// Logs a truncation failure only if its reason has changed, because retries may continue for a
     /// long time.
-    fn tell_failure(&self, error: &dyn std::error::Error) {
+    fn log_failure(&self, error: &dyn std::error::Error) {
         let reason = with_causes(error);
         if self.failure.replace(reason.clone()) != reason {
             tracing::error!(partition = %self.id(), reason, "a replica cannot follow its leader");
@@ -658,7 +657,7 @@ impl ReplicaDriver {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             follower.step_completed(marks, runtime::now());
         }
-        self.settle();
+        self.update_role();
         self.drive();
     }
 }

@@ -17,8 +17,8 @@ use wire::cluster::{calls, decode, encode};
 
 use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
-use super::messages::{FetchRequest, Mailbox, Ready, answer_message, read_fetch};
-use super::replica::{Outlet, ReplicaDriver};
+use super::messages::{FetchRequest, Mailbox, Ready, read_fetch, response_message};
+use super::replica::{ReplicaDriver, ReplicaHost};
 use super::throttle::Throttle;
 use crate::config::leader_rate;
 use crate::partition::Partition;
@@ -29,7 +29,7 @@ use crate::shard::ShardMesh;
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
 
 /// The size limit of one partition's response. At least one batch is returned.
-const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(1);
+const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// The size limit of a request frame.
 const FETCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -44,11 +44,11 @@ const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
 
 /// The callback for a change of a partition's role.
-pub(crate) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
+pub(crate) type OnRoleChange = Box<dyn Fn(&Rc<Partition>)>;
 
 /// The disk reads for one follower connection.
 struct DiskReads {
-    places: Semaphore,
+    slots: Semaphore,
     /// This connection's private memory reserve.
     memory: Semaphore,
     tasks: TaskGroup,
@@ -61,7 +61,7 @@ pub(crate) struct Replicas {
     shards: u16,
     image: Rc<RefCell<Image>>,
     lag_time_max: Duration,
-    when_role_changes: WhenRoleChanges,
+    on_role_change: OnRoleChange,
     /// The number of role changes of this shard's replicas.
     leader_changes: Cell<u64>,
     /// Set when replication starts.
@@ -74,8 +74,8 @@ pub(crate) struct Replicas {
     /// The local partitions that have no leader.
     leaderless: RefCell<BTreeSet<TopicPartition>>,
     has_leaderless: Watch<()>,
-    alarms: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
-    alarm_set: Watch<()>,
+    timers: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
+    timer_set: Watch<()>,
     throttle: Rc<Throttle>,
     buffers: Rc<Buffers>,
     tasks: TaskGroup,
@@ -88,7 +88,7 @@ impl Replicas {
         image: Rc<RefCell<Image>>,
         lag_time_max: Duration,
         memory_max: ByteCount,
-        when_role_changes: WhenRoleChanges,
+        on_role_change: OnRoleChange,
     ) -> Rc<Self> {
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -96,7 +96,7 @@ impl Replicas {
             shards: mesh.shards(),
             image,
             lag_time_max,
-            when_role_changes,
+            on_role_change,
             leader_changes: Cell::new(0),
             dialer: OnceCell::new(),
             is_started: Cell::new(false),
@@ -106,8 +106,8 @@ impl Replicas {
             has_proposals: Watch::new(()),
             leaderless: RefCell::default(),
             has_leaderless: Watch::new(()),
-            alarms: RefCell::default(),
-            alarm_set: Watch::new(()),
+            timers: RefCell::default(),
+            timer_set: Watch::new(()),
             throttle: Rc::new(Throttle::new(mesh)),
             buffers: Rc::new(Buffers::new(memory_max)),
             tasks: TaskGroup::new(),
@@ -121,7 +121,7 @@ impl Replicas {
         self.is_started.set(true);
         let replicas = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            replicas.keep_time().await;
+            replicas.run_timers().await;
         });
         let (replicas, waiting) = (Rc::clone(self), self.all());
         self.tasks.spawn(Queue::Latency, async move {
@@ -133,8 +133,8 @@ impl Replicas {
     /// heartbeats.
     async fn start_each(&self, waiting: Vec<Rc<ReplicaDriver>>) {
         for driver in waiting {
-            let present = self.drivers.borrow().get(&driver.partition().id()).cloned();
-            if present.is_some_and(|present| Rc::ptr_eq(&present, &driver)) {
+            let current = self.drivers.borrow().get(&driver.partition().id()).cloned();
+            if current.is_some_and(|current| Rc::ptr_eq(&current, &driver)) {
                 driver.start();
             }
             runtime::yield_if_due().await;
@@ -146,9 +146,9 @@ impl Replicas {
     }
 
     /// Returns the driver that sent a fetch, unless its log has since been replaced.
-    fn sender_of(&self, asked: &FetchRequest) -> Option<Rc<ReplicaDriver>> {
-        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
-        driver.filter(|it| it.partition().log().id().incarnation == asked.incarnation)
+    fn sender_of(&self, request: &FetchRequest) -> Option<Rc<ReplicaDriver>> {
+        let driver = self.drivers.borrow().get(&request.id).map(Rc::clone);
+        driver.filter(|it| it.partition().log().id().incarnation == request.incarnation)
     }
 
     /// Applies the current metadata to a partition's driver, creating the driver if necessary.
@@ -159,17 +159,17 @@ impl Replicas {
             known.follow();
             return;
         }
-        let outlet: Weak<Self> = Rc::downgrade(self);
+        let host: Weak<Self> = Rc::downgrade(self);
         let driver = ReplicaDriver::new(
             self.node,
             Rc::clone(partition),
             Rc::clone(&self.image),
             self.lag_time_max,
-            outlet,
+            host,
         );
-        let former = self.drivers.borrow_mut().insert(id, Rc::clone(&driver));
-        if let Some(former) = former {
-            former.stop();
+        let previous = self.drivers.borrow_mut().insert(id, Rc::clone(&driver));
+        if let Some(previous) = previous {
+            previous.stop();
         }
         if self.is_started.get() {
             driver.start();
@@ -187,11 +187,11 @@ impl Replicas {
     /// Stops the driver of a partition that was removed from this node or has only one replica
     /// left.
     pub(crate) fn forget(&self, id: TopicPartition) {
-        let former = self.drivers.borrow_mut().remove(&id);
-        if let Some(former) = former {
-            former.stop();
+        let previous = self.drivers.borrow_mut().remove(&id);
+        if let Some(previous) = previous {
+            previous.stop();
         }
-        self.note_leaderless(id, false);
+        self.set_leaderless(id, false);
     }
 
     /// Returns the check that confirms that there is no newer leader. Returns `None` if this node
@@ -240,9 +240,9 @@ impl Replicas {
     /// reported repeatedly, because a new controller has not seen earlier reports.
     pub(crate) async fn log_ends(&self) -> Vec<calls::LogEnd> {
         loop {
-            let noted = self.has_leaderless.changed();
+            let changed = self.has_leaderless.changed();
             if self.leaderless.borrow().is_empty() {
-                noted.await;
+                changed.await;
                 // Usually a new leader is elected within this delay.
                 runtime::sleep(LOG_ENDS_DELAY).await;
             } else {
@@ -258,10 +258,10 @@ impl Replicas {
     }
 
     /// Wakes the drivers at their deadlines.
-    async fn keep_time(&self) {
+    async fn run_timers(&self) {
         loop {
-            let set = self.alarm_set.changed();
-            let first = self.alarms.borrow().first().copied();
+            let set = self.timer_set.changed();
+            let first = self.timers.borrow().first().copied();
             let Some((at, _)) = first else {
                 set.await;
                 continue;
@@ -272,16 +272,16 @@ impl Replicas {
             let now = runtime::now();
             loop {
                 let due = {
-                    let mut alarms = self.alarms.borrow_mut();
-                    let is_due = alarms.first().is_some_and(|&(at, _)| at <= now);
-                    is_due.then(|| alarms.pop_first()).flatten()
+                    let mut timers = self.timers.borrow_mut();
+                    let is_due = timers.first().is_some_and(|&(at, _)| at <= now);
+                    is_due.then(|| timers.pop_first()).flatten()
                 };
                 let Some((_, id)) = due else {
                     break;
                 };
                 let driver = self.drivers.borrow().get(&id).map(Rc::clone);
                 if let Some(driver) = driver {
-                    driver.woken();
+                    driver.on_timer();
                 }
                 runtime::yield_if_due().await;
             }
@@ -303,7 +303,7 @@ impl Replicas {
         )
         .await;
         for driver in self.all() {
-            driver.hung_up(&mailbox);
+            driver.on_disconnect(&mailbox);
         }
     }
 
@@ -320,22 +320,22 @@ impl Replicas {
             };
             let epoch = BrokerEpoch(fetches.broker_epoch);
             for message in &fetches.partitions {
-                let Some(asked) = read_fetch(message) else {
+                let Some(request) = read_fetch(message) else {
                     return;
                 };
-                self.fetched(Broker { node, epoch }, &asked, mailbox);
+                self.fetched(Broker { node, epoch }, &request, mailbox);
             }
             runtime::yield_if_due().await;
         }
     }
 
-    fn fetched(&self, from: Broker, asked: &FetchRequest, mailbox: &Rc<Mailbox>) {
-        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
+    fn fetched(&self, from: Broker, request: &FetchRequest, mailbox: &Rc<Mailbox>) {
+        let driver = self.drivers.borrow().get(&request.id).map(Rc::clone);
         if let Some(driver) = driver {
-            driver.fetched(from, *asked, mailbox);
+            driver.fetched(from, *request, mailbox);
         } else {
-            let refused = answer_message(asked.id, &asked.fetch, None);
-            mailbox.push(Ready::FetchResponse(refused, Vec::new()));
+            let rejection = response_message(request.id, &request.fetch, None);
+            mailbox.push(Ready::FetchResponse(rejection, Vec::new()));
         }
     }
 
@@ -347,26 +347,26 @@ impl Replicas {
         mailbox: &Rc<Mailbox>,
     ) {
         let reads = DiskReads {
-            places: Semaphore::new(DISK_READS_MAX),
-            memory: Semaphore::new(ANSWER_SIZE_MAX.0),
+            slots: Semaphore::new(DISK_READS_MAX),
+            memory: Semaphore::new(RESPONSE_SIZE_MAX.0),
             tasks: TaskGroup::new(),
         };
         loop {
-            let (mut answers, mut held) = (Vec::new(), Vec::new());
+            let (mut responses, mut held) = (Vec::new(), Vec::new());
             let mut next = Some(mailbox.pop().await);
             let mut size = ByteCount::ZERO;
             while let Some(ready) = next {
-                let answer = match ready {
+                let response = match ready {
                     Ready::FetchResponse(message, chunks) => Some((message, chunks)),
                     Ready::Read(message, chunks, memory) => {
                         held.push(memory);
                         Some((message, chunks))
                     }
-                    Ready::Parked(id) => self.answer(node, id, mailbox, &reads).await,
+                    Ready::Parked(id) => self.complete_fetch(node, id, mailbox, &reads).await,
                 };
-                if let Some((message, chunks)) = answer {
+                if let Some((message, chunks)) = response {
                     size.0 += chunks.iter().map(|chunk| chunk.size().0).sum::<u64>();
-                    answers.push((message, chunks));
+                    responses.push((message, chunks));
                 }
                 next = if size < FRAME_SIZE {
                     mailbox.try_pop()
@@ -374,11 +374,11 @@ impl Replicas {
                     None
                 };
             }
-            if answers.is_empty() {
+            if responses.is_empty() {
                 continue;
             }
             let (partitions, chunks): (Vec<PartitionFetchResponse>, Vec<Vec<Chunk>>) =
-                answers.into_iter().unzip();
+                responses.into_iter().unzip();
             let Ok(head) = encode(&FetchResponses { partitions }, version) else {
                 return;
             };
@@ -393,7 +393,7 @@ impl Replicas {
 
     /// Completes a parked fetch from memory. A disk read runs in a separate task that queues the
     /// response later, so it does not delay other partitions.
-    async fn answer(
+    async fn complete_fetch(
         &self,
         node: NodeId,
         id: TopicPartition,
@@ -402,21 +402,23 @@ impl Replicas {
     ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
         let driver = self.drivers.borrow().get(&id).map(Rc::clone)?;
         if driver.is_in_memory(node) {
-            return driver.answer(node, ANSWER_SIZE_MAX).await;
+            return driver.complete_fetch(node, RESPONSE_SIZE_MAX).await;
         }
-        let (place, mailbox) = (reads.places.acquire(1), Rc::clone(mailbox));
+        let (slot, mailbox) = (reads.slots.acquire(1), Rc::clone(mailbox));
         let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
         let (buffers, own) = (Rc::clone(&self.buffers), reads.memory.clone());
         reads.tasks.spawn(Queue::Throughput, async move {
-            let turn = match rate {
-                Some(_) => Some(throttle.turn().await),
+            let permit = match rate {
+                Some(_) => Some(throttle.acquire().await),
                 None => None,
             };
-            let place = place.await;
-            let mut memory = buffers.room_to_read(&own).await;
-            let size_max = rate.map_or(ANSWER_SIZE_MAX, Throttle::size_max);
-            let response = driver.answer(node, size_max.min(ANSWER_SIZE_MAX)).await;
-            drop(place);
+            let slot = slot.await;
+            let mut memory = buffers.reserve_read(&own).await;
+            let size_max = rate.map_or(RESPONSE_SIZE_MAX, Throttle::size_max);
+            let response = driver
+                .complete_fetch(node, size_max.min(RESPONSE_SIZE_MAX))
+                .await;
+            drop(slot);
             if let Some((message, chunks)) = response {
                 let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
                 memory.shrink_to(memory.permits().min(size));
@@ -425,7 +427,7 @@ impl Replicas {
                 }
                 mailbox.push(Ready::Read(message, chunks, memory));
             }
-            drop(turn);
+            drop(permit);
         });
         None
     }
@@ -446,8 +448,8 @@ impl Replicas {
     }
 }
 
-impl Outlet for Replicas {
-    fn ask(&self, leader: NodeId, asked: FetchRequest) {
+impl ReplicaHost for Replicas {
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest) {
         let Some(dialer) = self.dialer.get() else {
             return;
         };
@@ -465,7 +467,7 @@ impl Outlet for Replicas {
             });
             Rc::clone(fetcher)
         };
-        fetcher.ask(asked);
+        fetcher.enqueue(request);
     }
 
     fn propose(&self, id: TopicPartition, proposal: &Proposal) {
@@ -485,17 +487,17 @@ impl Outlet for Replicas {
 
     fn wake_at(&self, id: TopicPartition, at: Monotonic) {
         let is_first = {
-            let mut alarms = self.alarms.borrow_mut();
-            let is_first = alarms.first().is_none_or(|&(first, _)| at < first);
-            alarms.insert((at, id));
+            let mut timers = self.timers.borrow_mut();
+            let is_first = timers.first().is_none_or(|&(first, _)| at < first);
+            timers.insert((at, id));
             is_first
         };
         if is_first {
-            self.alarm_set.set(());
+            self.timer_set.set(());
         }
     }
 
-    fn note_leaderless(&self, id: TopicPartition, is_leaderless: bool) {
+    fn set_leaderless(&self, id: TopicPartition, is_leaderless: bool) {
         let mut leaderless = self.leaderless.borrow_mut();
         if !is_leaderless {
             leaderless.remove(&id);
@@ -506,7 +508,7 @@ impl Outlet for Replicas {
 
     fn role_changed(&self, partition: &Rc<Partition>) {
         self.leader_changes.update(|count| count + 1);
-        (self.when_role_changes)(partition);
+        (self.on_role_change)(partition);
     }
 }
 
@@ -516,15 +518,15 @@ impl Followers for Replicas {
         image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
     }
 
-    fn answered(&self, asked: &FetchRequest, answer: &FetchResponse, records: Records) {
-        if let Some(driver) = self.sender_of(asked) {
-            driver.answered(&asked.fetch, answer, records);
+    fn on_response(&self, request: &FetchRequest, response: &FetchResponse, records: Records) {
+        if let Some(driver) = self.sender_of(request) {
+            driver.on_response(&request.fetch, response, records);
         }
     }
 
-    fn refused(&self, asked: &FetchRequest) {
-        if let Some(driver) = self.sender_of(asked) {
-            driver.refused(&asked.fetch);
+    fn on_failure(&self, request: &FetchRequest) {
+        if let Some(driver) = self.sender_of(request) {
+            driver.on_failure(&request.fetch);
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::shard::Shard;
 /// The minimum interval between scans for partitions whose only in-sync replica is on this node.
 const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns, for each online data directory, the ID of the run that shut it down cleanly, or zeros
 /// after an unclean shutdown.
@@ -120,7 +120,7 @@ pub(crate) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) 
 ///
 /// This waits until the registered run is fenced. If that run stays active, the copy was started
 /// while its original is still running, and the controller rejects it.
-pub(crate) async fn succeed_later_run(
+pub(crate) async fn supersede_later_run(
     controller: &ControllerDriver,
     data: &mut DataDirs,
     session_timeout: Duration,
@@ -131,9 +131,9 @@ pub(crate) async fn succeed_later_run(
     while runtime::now() < deadline {
         let later = {
             let image = controller.image();
-            let present = image.broker(node);
-            let present = present.filter(|it| it.directories.first() == Some(&directory));
-            let later = present.filter(|it| it.run.generation >= own);
+            let current = image.broker(node);
+            let current = current.filter(|it| it.directories.first() == Some(&directory));
+            let later = current.filter(|it| it.run.generation >= own);
             later.map(|it| (it.run.generation, it.is_fenced))
         };
         match later {
@@ -144,7 +144,7 @@ pub(crate) async fn succeed_later_run(
                 );
                 return data.skip_generations(generation).await;
             }
-            Some((_, false)) => runtime::sleep(LOOK_INTERVAL).await,
+            Some((_, false)) => runtime::sleep(POLL_INTERVAL).await,
         }
     }
     Ok(())

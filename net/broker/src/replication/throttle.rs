@@ -21,13 +21,13 @@ const RESPONSES_PER_SECOND: u64 = 2;
 pub(super) struct Throttle {
     mesh: ShardMesh,
     /// One permit, so that a shard keeps one throttled response in memory at a time.
-    turn: Semaphore,
+    permits: Semaphore,
 }
 
 impl Throttle {
     pub(super) fn new(mesh: ShardMesh) -> Self {
-        let turn = Semaphore::new(1);
-        Self { mesh, turn }
+        let permits = Semaphore::new(1);
+        Self { mesh, permits }
     }
 
     /// Returns the size limit of one throttled response.
@@ -36,8 +36,8 @@ impl Throttle {
     }
 
     /// Waits until a read may begin. The caller keeps the permit until it has sent the response.
-    pub(super) async fn turn(&self) -> Permit {
-        self.turn.acquire(1).await
+    pub(super) async fn acquire(&self) -> Permit {
+        self.permits.acquire(1).await
     }
 
     /// Waits until a response of this size may be sent.

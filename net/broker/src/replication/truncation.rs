@@ -15,7 +15,7 @@ pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
             } else if log.damaged_segment().is_some() {
                 return truncate_damaged(log, to).await;
             } else {
-                tracing::info!(%partition, %to, "records that were never committed are removed");
+                tracing::info!(%partition, %to, "truncating records that were never committed");
             }
             log.truncate(to).await
         }
@@ -23,7 +23,7 @@ pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
             if keeps_copy {
                 set_aside(log, Offset::ZERO).await?;
             } else {
-                tracing::info!(%partition, %at, "a replica is copied anew");
+                tracing::info!(%partition, %at, "discarding the local log to fetch it again from the leader");
             }
             log.truncate_fully_and_start_at(at).await
         }
@@ -33,7 +33,7 @@ pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
 async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "records are removed, and kept in a copy: a replica without them was elected by order");
+    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: an unclean election chose a leader that lacks them");
     Ok(())
 }
 
@@ -43,7 +43,7 @@ async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     log.truncate(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "records of a damaged log are removed, and kept in a copy: they were never committed");
+    tracing::warn!(%partition, %from, %directory, "backed up and truncated records of a damaged log: they were never committed");
     Ok(())
 }
 
@@ -51,7 +51,7 @@ async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
 pub(super) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "a damaged end of a log is removed, and kept in a copy: it diverges from the leader's");
+    tracing::warn!(%partition, %from, %directory, "backed up the damaged end of a log before truncating it: it diverges from the leader's log");
     let start = log.positions().start;
     if from < start {
         log.truncate_fully_and_start_at(start).await

@@ -17,7 +17,7 @@ use storage::FirstSequence;
 use types::{ByteCount, NodeId, Offset, PartitionIndex, TopicPartition};
 
 use crate::metrics::ShardReport;
-use crate::partition::{Acks, AppendRefused, AppendedBatch, PartitionData, PartitionError};
+use crate::partition::{Acks, AppendRejection, AppendedBatch, PartitionData, PartitionError};
 
 /// One shard's end of the mesh.
 pub type ShardMesh = Mesh<ShardRequest, ShardResponse>;
@@ -69,7 +69,7 @@ pub enum ShardRequest {
 #[derive(Debug)]
 pub enum ShardResponse {
     Done,
-    Appended(Vec<Result<AppendedBatch, AppendRefused>>),
+    Appended(Vec<Result<AppendedBatch, AppendRejection>>),
     Read(Vec<Result<PartitionData, PartitionError>>),
     Coordinated(Result<coordinator::Response, GroupError>),
     /// The time for which the client is throttled.

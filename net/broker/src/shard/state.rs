@@ -39,7 +39,7 @@ const REMOVALS_MAX: u64 = 16;
 
 /// The parameters with which a shard opens its logs.
 #[derive(Clone, Debug)]
-pub(crate) struct Opening {
+pub(crate) struct OpenParams {
     pub(crate) directories: Directories,
     pub(crate) image: Image,
     pub(crate) cluster_id: String,
@@ -70,11 +70,11 @@ pub struct Shard {
     topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
     pub(crate) table: PartitionTable,
     /// The offline partitions of the whole node, as announced by their shards.
-    out_of_service: RefCell<BTreeSet<TopicPartition>>,
+    offline_partitions: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
     ready: Watch<bool>,
     /// Whether other nodes are about to take over the partitions.
-    hands_over: Cell<bool>,
+    is_handing_over: Cell<bool>,
     is_stopping: Watch<bool>,
     /// Set after every change of the metadata.
     metadata_changed: Watch<()>,
@@ -97,10 +97,10 @@ impl Shard {
             dialer: OnceCell::new(),
             topic_configs: RefCell::new(BTreeMap::new()),
             table: PartitionTable::default(),
-            out_of_service: RefCell::default(),
+            offline_partitions: RefCell::default(),
             stores: OnceCell::new(),
             ready: Watch::new(false),
-            hands_over: Cell::new(false),
+            is_handing_over: Cell::new(false),
             is_stopping: Watch::new(false),
             metadata_changed: Watch::new(()),
             mesh,
@@ -169,7 +169,7 @@ impl Shard {
 
     /// For a partition that this shard does not have, returns whether it exists on other nodes. If
     /// not, its topic was deleted.
-    pub(crate) fn is_elsewhere(&self, partition: TopicPartition) -> bool {
+    pub(crate) fn is_on_other_nodes(&self, partition: TopicPartition) -> bool {
         self.is_clustered() && self.image().partition(partition).is_some()
     }
 
@@ -191,13 +191,13 @@ impl Shard {
     }
 
     /// Returns whether a partition on any shard of this node is offline.
-    pub(crate) fn is_out_of_service(&self, partition: TopicPartition) -> bool {
-        self.out_of_service.borrow().contains(&partition)
+    pub(crate) fn is_partition_offline(&self, partition: TopicPartition) -> bool {
+        self.offline_partitions.borrow().contains(&partition)
     }
 
     /// Marks partitions of this node as offline until the next restart.
-    pub(crate) fn note_out_of_service(&self, partitions: &[TopicPartition]) {
-        self.out_of_service.borrow_mut().extend(partitions);
+    pub(crate) fn mark_offline(&self, partitions: &[TopicPartition]) {
+        self.offline_partitions.borrow_mut().extend(partitions);
     }
 
     /// Waits until partitions can be served.
@@ -228,13 +228,13 @@ impl Shard {
     }
 
     /// Opens this shard's logs, and returns the image that the caller must apply next.
-    pub(crate) async fn open(&self, opening: Opening) -> Result<Image, storage::Error> {
-        let Opening {
+    pub(crate) async fn open(&self, params: OpenParams) -> Result<Image, storage::Error> {
+        let OpenParams {
             directories,
             image,
             cluster_id,
             cluster,
-        } = opening;
+        } = params;
         if let Some((settings, identity)) = cluster {
             let dialer = Dialer::new(settings, identity, Rc::clone(&self.image));
             assert!(
@@ -286,8 +286,8 @@ impl Shard {
     }
 
     /// Returns whether other nodes are about to take over this shard's partitions.
-    pub(crate) fn hands_over(&self) -> bool {
-        self.hands_over.get()
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.is_handing_over.get()
     }
 
     /// Starts the handover of partitions. From now on, code that checks [`Self::is_handing_over`]
@@ -296,10 +296,10 @@ impl Shard {
     /// Waits up to [`COMMIT_WAIT`] for accepted batches to be committed. Records that only this
     /// node has would be lost when leadership moves, and producers would have to resend them.
     pub(crate) async fn hand_over(&self) {
-        self.hands_over.set(true);
+        self.is_handing_over.set(true);
         let committed = async {
             for partition in self.partitions() {
-                if partition.has_others() && partition.role() != Role::Follower {
+                if partition.is_replicated() && partition.role() != Role::Follower {
                     let log = partition.log();
                     // An offline partition has nothing to hand over.
                     let _offline = log.committed_to(log.positions().end).await;
@@ -308,7 +308,7 @@ impl Shard {
         };
         if runtime::timeout(COMMIT_WAIT, committed).await.is_err() {
             tracing::warn!(
-                "some records are not replicated yet, and their producers send them again"
+                "some records are not replicated yet: their producers will have to resend them"
             );
         }
     }
@@ -353,7 +353,7 @@ impl Shard {
 
     /// Records the active controller after a metadata change, and wakes the callers of
     /// [`Self::metadata_changed`].
-    pub(crate) fn note_metadata_applied(&self, controller: Option<NodeId>) {
+    pub(crate) fn on_metadata_applied(&self, controller: Option<NodeId>) {
         self.controller_node.set(controller);
         self.metadata_changed.set(());
     }
@@ -368,17 +368,17 @@ impl Shard {
     }
 
     /// Forgets the offline partitions of deleted topics.
-    pub(crate) fn forget_out_of_service(&self, deleted: &BTreeSet<TopicId>) {
-        let mut offline = self.out_of_service.borrow_mut();
+    pub(crate) fn forget_offline(&self, deleted: &BTreeSet<TopicId>) {
+        let mut offline = self.offline_partitions.borrow_mut();
         offline.retain(|it| !deleted.contains(&it.topic));
     }
 
     /// Deletes the files of a log in the background.
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
         let stores = stores.clone();
-        let turn = self.removals.acquire(1);
+        let permit = self.removals.acquire(1);
         self.tasks.spawn(Queue::Background, async move {
-            let _turn = turn.await;
+            let _permit = permit.await;
             if let Err(error) = stores.remove_log(id.incarnation).await {
                 let reason = with_causes(&error);
                 tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
@@ -392,19 +392,23 @@ impl Shard {
 pub(crate) struct TopicConfigs<'a> {
     node: &'a NodeConfig,
     image: &'a Image,
-    plain: Option<Rc<TopicConfig>>,
+    default_config: Option<Rc<TopicConfig>>,
 }
 
 impl<'a> TopicConfigs<'a> {
     pub(crate) fn new(node: &'a NodeConfig, image: &'a Image) -> Self {
-        let plain = None;
-        Self { node, image, plain }
+        let default_config = None;
+        Self {
+            node,
+            image,
+            default_config,
+        }
     }
 
     pub(crate) fn of(&mut self, topic: &Topic) -> Rc<TopicConfig> {
         let effective = || Rc::new(TopicConfig::effective(self.node, self.image, topic));
         if topic.configs.is_empty() && !is_internal(topic.name.as_str()) {
-            Rc::clone(self.plain.get_or_insert_with(effective))
+            Rc::clone(self.default_config.get_or_insert_with(effective))
         } else {
             effective()
         }

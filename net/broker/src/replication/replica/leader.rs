@@ -13,24 +13,24 @@ use wire::cluster::replication::PartitionFetchResponse;
 
 use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
 use crate::partition::Stall;
-use crate::replication::messages::{FetchRequest, Mailbox, Ready, answer_message};
+use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
 
 /// The delay before sending a new high watermark without records. Usually records follow within
 /// this time.
-const NEWS_DELAY: Duration = Duration::from_millis(5);
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(5);
 
 impl ReplicaDriver {
     /// Queues the parked fetches that can be completed, and returns when the next one is due.
-    pub(super) fn ring(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
+    pub(super) fn wake_parked(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
         let marks = leader.marks();
         let end = self.log().positions().end;
-        let told = self.told.borrow();
+        let sent_marks = self.sent_marks.borrow();
         let mut next = None;
         for (node, parked) in &mut *self.parked.borrow_mut() {
-            let due = match told.get(node) {
+            let due = match sent_marks.get(node) {
                 None => Some(now),
                 Some(_) if parked.fetch.offset < end || leader.needs_fetch_from(*node) => Some(now),
-                Some((last, at)) => (*last != marks).then(|| at.after(NEWS_DELAY)),
+                Some((last, at)) => (*last != marks).then(|| at.after(HIGH_WATERMARK_DELAY)),
             };
             if parked.is_ready {
                 continue;
@@ -58,26 +58,26 @@ impl ReplicaDriver {
     pub(in super::super) fn fetched(
         self: &Rc<Self>,
         from: Broker,
-        asked: FetchRequest,
+        request: FetchRequest,
         mailbox: &Rc<Mailbox>,
     ) {
-        let fetch = asked.fetch;
+        let fetch = request.fetch;
         let known = match fetch.last_epoch {
             None => Some(None),
             Some(epoch) => self.log().known_epoch_end(epoch),
         };
         if let Some(known) = known {
-            self.compare(from, asked, known, mailbox);
+            self.compare(from, request, known, mailbox);
             return;
         }
         let (driver, mailbox) = (Rc::clone(self), Rc::clone(mailbox));
         self.tasks.spawn(Queue::Latency, async move {
             let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
             match driver.log().epoch_end(epoch).await {
-                Ok(known) => driver.compare(from, asked, known, &mailbox),
+                Ok(known) => driver.compare(from, request, known, &mailbox),
                 Err(error) => {
-                    driver.cannot_serve(from.node, &error);
-                    driver.answer_now(&fetch, None, &mailbox);
+                    driver.on_read_error(from.node, &error);
+                    driver.respond_now(&fetch, None, &mailbox);
                 }
             }
         });
@@ -86,21 +86,21 @@ impl ReplicaDriver {
     fn compare(
         &self,
         from: Broker,
-        asked: FetchRequest,
+        request: FetchRequest,
         known: Option<storage::EpochEnd>,
         mailbox: &Rc<Mailbox>,
     ) {
-        let fetch = asked.fetch;
+        let fetch = request.fetch;
         // The replica may have been removed and added again since it sent the fetch.
         let is_replica = {
             let image = self.image.borrow();
             let replica = image
-                .partition(asked.id)
+                .partition(request.id)
                 .and_then(|it| it.replica(from.node));
-            replica.is_some_and(|replica| replica.incarnation == asked.incarnation)
+            replica.is_some_and(|replica| replica.incarnation == request.incarnation)
         };
         if !is_replica {
-            self.answer_now(&fetch, None, mailbox);
+            self.respond_now(&fetch, None, mailbox);
             return;
         }
         let known = known.map(|storage::EpochEnd { epoch, end }| EpochEnd { epoch, end });
@@ -110,7 +110,7 @@ impl ReplicaDriver {
                 if leader.needs_fetch_from(from.node) {
                     // The follower may have restarted, and then no longer has the offsets that were
                     // sent to it.
-                    self.told.borrow_mut().remove(&from.node);
+                    self.sent_marks.borrow_mut().remove(&from.node);
                 }
                 let relation = leader.fetched(from, &fetch, known, now);
                 relation.ok().map(|relation| (relation, leader.marks()))
@@ -129,15 +129,15 @@ impl ReplicaDriver {
                 }
             }
             Some((relation, leader)) => {
-                self.answer_now(&fetch, Some(&FetchResponse { relation, leader }), mailbox);
+                self.respond_now(&fetch, Some(&FetchResponse { relation, leader }), mailbox);
             }
-            None => self.answer_now(&fetch, None, mailbox),
+            None => self.respond_now(&fetch, None, mailbox),
         }
         self.drive();
     }
 
-    fn answer_now(&self, fetch: &Fetch, answer: Option<&FetchResponse>, mailbox: &Mailbox) {
-        let message = answer_message(self.id(), fetch, answer);
+    fn respond_now(&self, fetch: &Fetch, response: Option<&FetchResponse>, mailbox: &Mailbox) {
+        let message = response_message(self.id(), fetch, response);
         mailbox.push(Ready::FetchResponse(message, Vec::new()));
     }
 
@@ -150,7 +150,7 @@ impl ReplicaDriver {
 
     /// Reads records for a follower's parked fetch and builds the response. Returns `None` if no
     /// fetch is parked.
-    pub(in super::super) async fn answer(
+    pub(in super::super) async fn complete_fetch(
         &self,
         node: NodeId,
         size_max: ByteCount,
@@ -166,7 +166,7 @@ impl ReplicaDriver {
         // Tombstones were removed during the read. The records may predate the removal, but the
         // follower would assume that they do not.
         if self.log().tombstones_removed() != removed_to {
-            return Some((answer_message(self.id(), &fetch, None), Vec::new()));
+            return Some((response_message(self.id(), &fetch, None), Vec::new()));
         }
         let leader = match &*self.machine.borrow() {
             // The state machine learns of a compaction only when it is next driven, which may be
@@ -175,33 +175,33 @@ impl ReplicaDriver {
                 tombstones_removed_to: removed_to,
                 ..leader.marks()
             },
-            _ => return Some((answer_message(self.id(), &fetch, None), Vec::new())),
+            _ => return Some((response_message(self.id(), &fetch, None), Vec::new())),
         };
-        let Ok(read) = read.inspect_err(|error| self.cannot_serve(node, error)) else {
-            return Some((answer_message(self.id(), &fetch, None), Vec::new()));
+        let Ok(read) = read.inspect_err(|error| self.on_read_error(node, error)) else {
+            return Some((response_message(self.id(), &fetch, None), Vec::new()));
         };
         let now = runtime::now();
-        self.told.borrow_mut().insert(node, (leader, now));
+        self.sent_marks.borrow_mut().insert(node, (leader, now));
         let relation = Relation::Matches;
-        let answer = FetchResponse { relation, leader };
-        let mut message = answer_message(self.id(), &fetch, Some(&answer));
+        let response = FetchResponse { relation, leader };
+        let mut message = response_message(self.id(), &fetch, Some(&response));
         message.size = i32::try_from(read.size.0).ok()?;
         Some((message, read.chunks))
     }
 
     /// Records a stall if corruption blocks an eligible follower, which may then have to take over
     /// as the leader.
-    fn cannot_serve(&self, follower: NodeId, error: &ReadError) {
+    fn on_read_error(&self, follower: NodeId, error: &ReadError) {
         let is_eligible = self
             .state_of(follower)
             .is_some_and(|(_, it)| is_eligible(it));
         if is_eligible && matches!(error, ReadError::Corrupt { .. }) {
-            self.partition.note_stall(Stall::Leader { follower });
+            self.partition.record_stall(Stall::Leader { follower });
         }
     }
 
     /// Drops the parked fetches of a closed follower connection.
-    pub(in super::super) fn hung_up(&self, mailbox: &Rc<Mailbox>) {
+    pub(in super::super) fn on_disconnect(&self, mailbox: &Rc<Mailbox>) {
         let mut parked = self.parked.borrow_mut();
         parked.retain(|_, parked| !Rc::ptr_eq(&parked.mailbox, mailbox));
     }
