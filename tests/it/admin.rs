@@ -1,4 +1,4 @@
-//! The admin port: metrics that Prometheus reads, health, readiness.
+//! Tests of the admin port: metrics, health and readiness.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -25,7 +25,7 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> (u16, String) {
     (status, body)
 }
 
-/// The value of the one sample whose line starts so.
+/// Returns the value of the first sample whose line begins with `start`.
 pub(crate) fn sample(page: &str, start: &str) -> f64 {
     let line = page.lines().find(|line| line.starts_with(start));
     let line = line.unwrap_or_else(|| panic!("no sample {start} in:\n{page}"));
@@ -57,7 +57,7 @@ fn metrics_tell_what_happened() {
         &page,
         "riverrun_topic_received_bytes_total{topic=\"counted\"}",
     );
-    // Each of the records has five bytes, and each batch a header of 61.
+    // Each record has a 5-byte value, and each batch has a 61-byte header.
     assert!((561.0..100.0 * 80.0).contains(&received), "{received}");
     assert_eq!(
         sample(&page, "riverrun_controller_active").to_bits(),
@@ -73,7 +73,7 @@ fn metrics_tell_what_happened() {
     assert_eq!(status, 200);
     let offset = "kafka_topic_partition_current_offset{topic=\"counted\",partition=\"0\"}";
     assert_eq!(sample(&of_kafka, offset).to_bits(), 100_f64.to_bits());
-    // Every sample belongs to a family that says its type.
+    // Every sample belongs to a family with a TYPE line.
     for line in page.lines().filter(|line| !line.starts_with('#')) {
         let name = line.split(['{', ' ']).next().unwrap();
         let base = name
@@ -90,7 +90,7 @@ fn health_and_readiness_are_told() {
     let scratch = Scratch::new("health");
     let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
     assert_eq!(get(broker.admin(), "/healthz"), (200, "ok\n".to_owned()));
-    // Asking for metadata waits until the node is ready; then it says so.
+    // The producer's Metadata request waits until the node is ready.
     let producer = Producer::new(&broker.bootstrap(), &[]);
     producer.send("x", 0, 0, b"x");
     producer.flush();
@@ -98,7 +98,7 @@ fn health_and_readiness_are_told() {
     assert_eq!(get(broker.admin(), "/nothing").0, 404);
 }
 
-/// Sends bytes and returns all that comes back.
+/// Sends a raw request and returns the whole response.
 fn sent(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).expect("the admin port accepts");
     stream.write_all(request).unwrap();
@@ -118,7 +118,7 @@ fn other_methods_and_odd_clients_get_a_whole_answer() {
     let head = sent(admin, b"HEAD /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(whole, format!("{head}ok\n"));
     assert!(head.contains("content-length: 3\r\n"), "{head}");
-    // The body is not read; its sender gets the answer all the same.
+    // The server does not read the body, but the client must still get the response.
     let body = "x".repeat(100_000);
     let post = format!("POST /metrics HTTP/1.1\r\ncontent-length: 100000\r\n\r\n{body}");
     let refused = sent(admin, post.as_bytes());
@@ -126,7 +126,7 @@ fn other_methods_and_odd_clients_get_a_whole_answer() {
     assert!(refused.contains("allow: GET, HEAD\r\n"), "{refused}");
     let cookies = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(20_000));
     assert!(sent(admin, cookies.as_bytes()).starts_with("HTTP/1.1 431 "));
-    // A Kafka client at the wrong port.
+    // A Kafka client that connects to the wrong port.
     let refused = sent(admin, b"\0\0\0\x0a\0\x12\0\0\0\0\0\0\xff\xff");
     assert!(refused.starts_with("HTTP/1.1 400 "), "{refused}");
 }

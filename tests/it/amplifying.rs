@@ -1,4 +1,4 @@
-//! Small requests that ask for large answers: what comes back, and what it takes, is bounded.
+//! Small requests cannot cause unbounded responses or unbounded work.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord, Producer};
@@ -15,10 +15,11 @@ use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "asked-for";
 
-/// Far more often than any client names something, and far less than it is asked for here.
+/// The accepted number of repeated entries in a response: more than a real client requests, and far
+/// fewer than these tests do.
 const FEW: std::ops::Range<usize> = 1..100;
 
-/// As many texts as are never in one answer.
+/// More entries than a response may have error messages.
 const MANY: usize = 5_000;
 
 fn start(name: &str) -> (Scratch, Broker, Caller) {
@@ -50,7 +51,7 @@ fn offsets_named_too_often_are_not_told_each_time() {
     let committed = caller.call(&commit, 7);
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
 
-    // More than a frame could hold.
+    // A complete response would not fit in a frame.
     let fetch = offset_fetch::Request {
         group_id: "noted".to_owned(),
         topics: Some(vec![offset_fetch::Topic {
@@ -158,7 +159,8 @@ fn batches_for_one_partition_are_few_in_a_request() {
     let looked_at = MANY - results.iter().filter(refused).count();
     assert!(FEW.contains(&looked_at), "{looked_at}");
 
-    // More partitions than a cluster has: the connection ends, and the broker does not.
+    // A request with more partitions than a cluster can have closes the connection, and the broker
+    // keeps running.
     let element = produce::PartitionData {
         index: 0,
         records: None,
@@ -204,7 +206,7 @@ fn producers_that_a_client_makes_up_displace_each_other() {
     assert_eq!(send("quiet", &mut [(0, 1)].into_iter()), first, "a repeat");
 }
 
-/// The first batch of an idempotent producer.
+/// Returns the first batch of an idempotent producer.
 fn first_batch(id: i64) -> Bytes {
     let producer = Producer {
         id: ProducerId(id),

@@ -1,4 +1,5 @@
-//! Several nodes: what they promise when one dies, how they come together, and what does not fit.
+//! Cluster tests: failover, quorum changes, repair of corrupt replicas, and rejection of
+//! misconfigured nodes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -95,7 +96,8 @@ fn a_vote_is_taken_and_given_back_whatever_the_configuration_lists() {
     nodes.printed("cluster quorum --remove 3", b"");
     let two = [(1, "voter"), (2, "voter")];
     nodes.await_roles(&two);
-    // A decision, not a state: it comes back as one that follows, also under another leader.
+    // The removal is persistent: the node returns as an observer, and remains one after another
+    // node restarts.
     nodes.spawn(3, &[]);
     let follows = [(1, "voter"), (2, "voter"), (3, "observer")];
     nodes.await_roles(&follows);
@@ -208,7 +210,7 @@ fn a_lone_node_becomes_the_first_of_three_with_all_that_it_has() {
 
     nodes.start_all();
     nodes.printed("topic reassign t --replication 3", b"");
-    // Not before the controller has replicated the offsets.
+    // The cluster is not healthy until the controller has replicated the offsets topic.
     nodes.await_health();
     nodes.kill(1);
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
@@ -248,9 +250,9 @@ fn the_configured_minimum_holds_for_topics_that_have_none() {
 fn the_last_topic_is_there_after_a_power_failure_of_all() {
     let mut nodes = Nodes::start("cluster-blackout", 3);
     nodes.await_health();
-    // Nothing is decided after it: no log says yet that its creation is committed.
+    // This is the last metadata record, so no log records yet that it is committed.
     nodes.printed("topic create t -p 3", b"");
-    // An idempotent one would need a producer ID, which is a decision too.
+    // An idempotent producer would allocate a producer ID, which writes another metadata record.
     let producer = Producer::new(&nodes.bootstrap(), &[("enable.idempotence", "false")]);
     for partition in 0..3 {
         producer.send("t", partition, 0, b"value");
@@ -290,7 +292,7 @@ fn a_damaged_replica_is_made_whole_by_the_others() {
     flip_a_byte(&nodes.data(damaged).join("logs"), 500_000);
     nodes.spawn(damaged, &[]);
     nodes.await_health();
-    // The first replica in sync is next, and it was the first of all.
+    // The first replica in the ISR is elected next. That is the original leader.
     nodes.kill(node(&nodes.partition("t")["leader"]).unwrap());
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
     nodes.run("consume t --offset beginning --exit", b"");
@@ -311,7 +313,7 @@ fn a_leader_that_cannot_repair_steps_aside_and_the_rest_is_served() {
     let [first, second] = [0, 1].map(|at| node(&replicas[at]).unwrap());
     for id in [second, first] {
         nodes.stop(id);
-        // Behind the header of the first batch.
+        // Just after the header of the first batch.
         flip_a_byte(&nodes.data(id).join("logs"), 65);
         nodes.spawn(id, &[]);
         nodes.await_health();
@@ -349,7 +351,7 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
 }
 
-/// Stops both replicas of a partition; the first one returned has a record more.
+/// Stops both replicas of a partition. The first one returned has one more record than the other.
 fn stopped_with_a_record_on_one(
     name: &str,
     min_isr: usize,
@@ -371,7 +373,8 @@ fn stopped_with_a_record_on_one(
     (nodes, [longer, other])
 }
 
-/// Checks that the damaged replica gets in sync, and keeps a copy of the record that only it had.
+/// Asserts that the corrupt replica rejoins the ISR and keeps a copy of the record that only it
+/// had.
 fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
     nodes.await_health();
     let copies = files_below(&nodes.data(damaged).join("removed"));
@@ -379,7 +382,7 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
     assert!(copies.into_iter().any(has_record));
     nodes.printed("produce t", b"after\n");
     nodes.kill(other);
-    // Without a second replica, the new leader may not learn what is committed.
+    // Without a second replica, the new leader may not be able to advance its high watermark.
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
     nodes.await_health();
@@ -391,13 +394,14 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
 fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-damaged-end", 2, Nodes::stop);
-    // The length of the first batch: where the second begins, and the logs diverge, cannot be told.
+    // Corrupting the length of the first batch hides the start of the second, where the logs
+    // diverge.
     flip_a_byte(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
 
     nodes.spawn(damaged, &[]);
-    // It is eligible at first.
+    // The replica is still eligible for election, so it cannot truncate yet.
     nodes.await_log(damaged, "a replica cannot follow its leader");
     assert_heals(nodes, [damaged, other]);
 }
@@ -406,7 +410,7 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
 fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-damaged-leader", 2, Nodes::kill);
-    // The first batch has 75 bytes; this is in the checksum of the second.
+    // The first batch is 75 bytes long, so this hits the checksum of the second.
     flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
@@ -454,7 +458,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     files.map(|it| it.unwrap().path()).collect()
 }
 
-/// Changes a byte of the largest segment.
+/// Flips one bit in the largest segment.
 fn flip_a_byte(logs: &Path, position: usize) {
     let segments = files_below(logs)
         .into_iter()
@@ -489,7 +493,7 @@ fn a_partition_whose_in_sync_replicas_are_lost_is_recovered_by_order_alone() {
     let read = "consume t --offset beginning --exit";
     assert_eq!(nodes.printed(read, b""), "on both\n");
     nodes.printed("produce t", b"after\n");
-    // Its own last record is none of the partition any more, and kept beside it.
+    // The old leader truncates its last record and keeps a copy in `removed`.
     nodes.spawn(leader, &[]);
     nodes.await_health();
     let removed = nodes.data(leader).join("removed");
@@ -506,7 +510,7 @@ fn a_partition_whose_in_sync_replicas_are_lost_is_recovered_by_order_alone() {
 #[test]
 fn a_cluster_goes_on_with_the_last_disk_that_is_left() {
     let mut nodes = Nodes::start("cluster-last-disk", 3);
-    // A broker that does not vote, and runs all the time.
+    // A non-voting broker that stays up throughout.
     let port = Port::reserve();
     nodes.spawn(4, &[format!("cluster.listen={}", port.address())]);
     nodes.await_log(4, " ready");
@@ -530,7 +534,7 @@ fn a_cluster_goes_on_with_the_last_disk_that_is_left() {
     nodes.spawn(3, &[]);
     nodes.await_health();
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 3);
-    // The others have what it had, and vote.
+    // The other nodes have caught up and are voters again, so node 2 can fail.
     nodes.kill(2);
     let read = nodes.printed("consume t --offset beginning --exit", b"");
     assert_eq!(read, "on all\n");

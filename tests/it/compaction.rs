@@ -1,4 +1,4 @@
-//! Compacted topics as their users know them: the last value of each key stays, also for real clients.
+//! Compaction keeps the last value of each key, as seen by librdkafka.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -24,7 +24,7 @@ const SETTINGS: [&str; 4] = [
     "127.0.0.1:0",
 ];
 
-/// Makes a topic that is compacted as often as can be.
+/// Creates a topic that is compacted as often as possible.
 fn create_compacted(caller: &mut Caller) {
     let configs = [
         ("cleanup.policy", "compact"),
@@ -54,7 +54,7 @@ fn create(caller: &mut Caller, configs: &[(&str, &str)]) {
     assert_eq!(created.topics[0].error_code, 0);
 }
 
-/// Sends a batch of records, each with a key and perhaps a value.
+/// Produces one batch of keyed records. A value of `None` is a tombstone.
 fn send(caller: &mut Caller, records: &[(String, Option<String>)], compression: Compression) {
     let mut batch = BatchBuilder::new(compression);
     let now = std::time::SystemTime::now();
@@ -74,7 +74,7 @@ fn send(caller: &mut Caller, records: &[(String, Option<String>)], compression: 
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
 }
 
-/// Reads the topic until it holds what is wanted.
+/// Rereads the topic until its records satisfy the predicate.
 fn read_until(broker: &Broker, is_wanted: impl Fn(&[Consumed]) -> bool) -> Vec<Consumed> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -90,7 +90,8 @@ fn read_until(broker: &Broker, is_wanted: impl Fn(&[Consumed]) -> bool) -> Vec<C
     }
 }
 
-/// Sends many values of few keys in every codec; returns the last of each with its offset, in order.
+/// Produces many values for a few keys, using every codec. Returns the last offset and value of
+/// each key, in offset order.
 fn fill(caller: &mut Caller) -> Vec<(usize, Vec<u8>)> {
     let mut last = BTreeMap::new();
     for first in (0..RECORDS).step_by(50) {
@@ -152,7 +153,7 @@ fn a_deleted_key_is_gone_from_a_compacted_topic_and_stays_so() {
         let offsets = [i64::try_from(deleted).unwrap(), tombstone];
         found.iter().any(|it| offsets.contains(&it.offset))
     };
-    // The tombstone goes too, once something follows it.
+    // The tombstone is removed too, once a later record follows it.
     let deadline = Instant::now() + PATIENCE;
     for number in 0.. {
         assert!(Instant::now() < deadline, "the deleted key stays");

@@ -1,4 +1,5 @@
-//! Admin requests in a cluster whose controller stalls, whose nodes are down, or whose nodes differ.
+//! Admin requests in a cluster with a stalled controller, with nodes down, or with nodes that are
+//! configured differently.
 
 use std::time::{Duration, Instant};
 
@@ -83,7 +84,7 @@ fn a_request_to_a_stalled_controller_is_executed_by_the_next_one_as_it_was_sent(
         validate_only: true,
         ..creation("dry-run", &[])
     };
-    // Both nodes have a connection to the controller afterwards.
+    // These requests make both nodes connect to the controller.
     first.call(&dry_run, 7);
     second.call(&dry_run, 7);
     nodes.signal(controller, "-STOP");

@@ -1,4 +1,4 @@
-//! Several data directories: where partitions go, and what becomes of them when one is gone.
+//! Tests with several data directories: partition placement and directory failures.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,7 @@ use crate::support::librdkafka::{Consumed, PATIENCE, Producer, read_partition};
 use crate::support::requests::produce_request;
 use crate::support::{Broker, Caller, Scratch};
 
-/// Puts something where the second directory was.
+/// Creates a replacement at the path of the second directory.
 type Replace = fn(&Path);
 
 const PARTITIONS: i32 = 4;
@@ -28,7 +28,7 @@ const OFFLINE: i16 = 56;
 /// `LEADER_NOT_AVAILABLE`.
 const LEADERLESS: i16 = 5;
 
-/// A node with two directories.
+/// A node with two data directories.
 struct Node {
     first: PathBuf,
     second: PathBuf,
@@ -57,7 +57,7 @@ impl Node {
         Broker::start_by(command, &self.first, &[&both, arguments].concat())
     }
 
-    /// Starts a node whose log goes to a file.
+    /// Starts the node with its log redirected to a file.
     fn start_logged(&self, arguments: &[&str]) -> Broker {
         let mut command = Command::new("sh");
         command.env("LOG", self.log());
@@ -70,8 +70,8 @@ impl Node {
         self.scratch.path().join("log")
     }
 
-    /// Looks whether a logged node that has stopped wrote so many errors: first that the second directory is
-    /// offline, and last how many partitions are, at least these.
+    /// Asserts that the stopped node logged `count` errors. The first must name the second
+    /// directory, and the last must count at least as many offline partitions as `partitions` has.
     fn assert_logged(&self, count: usize, partitions: &[i32]) {
         let log = fs::read_to_string(self.log()).unwrap();
         let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
@@ -88,13 +88,13 @@ impl Node {
         self.scratch.path().join("away")
     }
 
-    /// Puts something else where the second directory was.
+    /// Moves the second directory away and creates a replacement.
     fn replace_second(&self, replace: Replace) {
         fs::rename(&self.second, self.away()).unwrap();
         replace(&self.second);
     }
 
-    /// Looks whether the admin port names the second directory as the one that is out of service.
+    /// Asserts that the admin port reports the second directory as offline.
     fn assert_told(&self, broker: &Broker) {
         let (status, page) = get(broker.admin(), "/healthz");
         assert_eq!(status, 503);
@@ -109,7 +109,7 @@ impl Node {
         }
     }
 
-    /// Puts the second directory back, over whatever is there.
+    /// Moves the second directory back, and removes its replacement.
     fn restore_second(&self) {
         let _is_a_file = fs::remove_dir_all(&self.second);
         let _was_a_directory = fs::remove_file(&self.second);
@@ -151,7 +151,7 @@ fn read(broker: &Broker, topic: &str) -> Vec<Vec<Consumed>> {
     (0..PARTITIONS).map(read).collect()
 }
 
-/// The code and the partitions of one topic in each directory, by path.
+/// Returns the path, the error code and the topic's partitions for each directory.
 fn described(broker: &Broker, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
     let response = ask_newest(broker, &describe_log_dirs::Request::default());
     let told = response.results.into_iter().map(|dir| {
@@ -178,7 +178,7 @@ fn move_to(broker: &Broker, path: &Path, partition: i32) -> i16 {
     ask_newest(broker, &request).results[0].partitions[0].error_code
 }
 
-/// The code of a fetch from an offset.
+/// Returns the error code of a fetch at offset `from`.
 fn fetch_code(broker: &Broker, topic: TopicId, partition: i32, from: i64) -> i16 {
     let request = fetch::Request {
         max_bytes: 1_000_000,
@@ -197,7 +197,7 @@ fn fetch_code(broker: &Broker, topic: TopicId, partition: i32, from: i64) -> i16
     ask_newest(broker, &request).responses[0].partitions[0].error_code
 }
 
-/// The code of a question for an end of the log.
+/// Returns the error code of a ListOffsets request.
 fn ends_code(broker: &Broker, partition: i32, which: i64) -> i16 {
     let request = list_offsets::Request {
         replica_id: -1,
@@ -214,10 +214,10 @@ fn ends_code(broker: &Broker, partition: i32, which: i64) -> i16 {
     ask_newest(broker, &request).topics[0].partitions[0].error_code
 }
 
-/// The code, the leader and the replicas out of service of one partition.
+/// The error code, leader and offline replicas of a partition.
 type Leader = (i16, i32, Vec<i32>);
 
-/// What Metadata tells of each partition of a topic.
+/// Returns the state of each partition according to Metadata.
 fn leaders(broker: &Broker, topic: &str) -> Vec<Leader> {
     let asked = metadata::RequestTopic {
         name: Some(topic.to_owned()),
@@ -233,7 +233,7 @@ fn leaders(broker: &Broker, topic: &str) -> Vec<Leader> {
         .collect()
 }
 
-/// What DescribeTopicPartitions tells of them.
+/// Returns the state of each partition according to DescribeTopicPartitions.
 fn leaders_by_page(broker: &Broker, topic: &str) -> Vec<Leader> {
     let asked = describe_topic_partitions::Topic {
         name: topic.to_owned(),
@@ -249,7 +249,7 @@ fn leaders_by_page(broker: &Broker, topic: &str) -> Vec<Leader> {
         .collect()
 }
 
-/// Waits until these partitions of `t` have no leader and the others have one.
+/// Waits until exactly these partitions of `t` have no leader.
 fn assert_leaderless(broker: &Broker, partitions: &[i32]) {
     let leader = |partition| {
         if partitions.contains(&partition) {
@@ -267,7 +267,7 @@ fn assert_leaderless(broker: &Broker, partitions: &[i32]) {
     assert_eq!(leaders_by_page(broker, "t"), wanted);
 }
 
-/// Runs a command against a broker; returns whether it succeeded, and what it printed to either side.
+/// Runs a command. Returns whether it succeeded, and its combined standard output and error.
 fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
     command.args(arguments).args(["-b", &broker.bootstrap()]);
@@ -276,7 +276,7 @@ fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8(printed).unwrap())
 }
 
-/// Our own commands name the partitions without a leader, and serve the others.
+/// Asserts that the CLI reports the leaderless partitions and can still read the others.
 fn assert_told_by_cli(broker: &Broker, lost: &[i32]) {
     let (is_healthy, told) = cli(broker, &["cluster", "health"]);
     assert!(!is_healthy);
@@ -294,8 +294,8 @@ fn assert_told_by_cli(broker: &Broker, lost: &[i32]) {
     }
 }
 
-/// Everything that is asked of a partition out of service has one answer, whatever the offset: a
-/// consumer that is told anything else begins anew.
+/// Asserts that Fetch and ListOffsets return `KAFKA_STORAGE_ERROR` at every offset. Any other
+/// result could make a consumer reset its position.
 fn assert_out_of_service(broker: &Broker, topic: TopicId, partitions: &[i32]) {
     for &partition in partitions {
         for from in [0, 5, 1_000_000] {
@@ -312,7 +312,8 @@ fn assert_out_of_service(broker: &Broker, topic: TopicId, partitions: &[i32]) {
 fn partitions_are_shared_out_and_stay_where_they_are() {
     let node = Node::new("directories-share");
     let (first, second) = (node.first.clone(), node.second.clone());
-    // A shard shares its own out; several begin with different directories.
+    // Each shard balances its own partitions, starting at a different directory, so use one shard
+    // for an even split.
     let broker = node.start(&["--cores", "1"]);
     create(&broker, "t");
     let before = described(&broker, "t");
@@ -331,7 +332,7 @@ fn partitions_are_shared_out_and_stay_where_they_are() {
     assert_eq!(move_to(&broker, Path::new("/nowhere"), PARTITIONS), 57);
     produce(&broker, "t", 20);
     let written = read(&broker, "t");
-    // Killed, and with another number of shards: every partition is found where it is.
+    // Every partition is found again after a kill and a change in the number of shards.
     broker.kill();
     let broker = node.start(&[]);
     assert_eq!(read(&broker, "t"), written);
@@ -375,7 +376,7 @@ fn a_directory_that_cannot_be_used_takes_its_partitions_and_gives_them_back_whol
         }
         assert_leaderless(&broker, &in_b);
         assert_told_by_cli(&broker, &in_b);
-        // Where nothing was written to it is known too.
+        // The directory of a partition is known even if it was never written to.
         for (partitions, code) in idle_in.iter().zip([0, OFFLINE]) {
             for &partition in partitions {
                 assert_eq!(fetch_code(&broker, idle, partition, 0), code, "{trouble}");
@@ -387,7 +388,7 @@ fn a_directory_that_cannot_be_used_takes_its_partitions_and_gives_them_back_whol
         assert_eq!(move_to(&broker, &node.second, in_a[0]), OFFLINE);
         assert_eq!(move_to(&broker, &node.first, in_b[0]), OFFLINE);
         node.assert_told(&broker);
-        // What is new goes where it can, and stays there.
+        // New partitions go to the working directory, and stay there.
         let name = format!("new-{index}");
         create(&broker, &name);
         produce(&broker, &name, 5);
@@ -428,11 +429,12 @@ fn the_log_names_a_directory_that_cannot_be_used_and_counts_its_partitions() {
     assert_leaderless(&broker, &in_b);
     node.assert_told(&broker);
     assert!(broker.terminate().0.success());
-    // Nobody can know that the partitions are in that directory.
+    // There are two errors, because the node cannot know that the missing partitions are in that
+    // directory.
     node.assert_logged(2, &in_b);
 }
 
-/// The code of a produce request to one partition of `t`.
+/// Returns the error code of a produce request to one partition of `t`.
 fn produce_code(caller: &mut Caller, partition: i32, value: &[u8]) -> i16 {
     let mut request = produce_request("t", value);
     request.topic_data[0].partition_data[0].index = partition;
@@ -443,14 +445,14 @@ fn produce_code(caller: &mut Caller, partition: i32, value: &[u8]) -> i16 {
 #[test]
 fn a_directory_that_fails_while_the_node_runs_takes_its_partitions_alone() {
     let node = Node::new("directories-fail");
-    // One shard: the directory fails as a whole.
+    // With one shard, the whole directory fails at once.
     let broker = node.start_logged(&["--cores", "1"]);
     let topic = create(&broker, "t");
     produce(&broker, "t", 10);
     let before = described(&broker, "t");
     let (in_a, in_b) = (before[0].2.clone(), before[1].2.clone());
     let written = read(&broker, "t");
-    // No log of it has files yet: the first one that is to be made cannot be.
+    // The logs in this directory have no files yet, so creating the first file fails.
     node.replace_second(|path| fs::write(path, "x").unwrap());
     let producer = Producer::new(&broker.bootstrap(), &[]);
     let large = vec![b'.'; 100_000];
@@ -461,7 +463,8 @@ fn a_directory_that_fails_while_the_node_runs_takes_its_partitions_alone() {
     }
     let reports = producer.flush();
     assert!(reports.iter().all(|report| report.place.is_some()));
-    // What is in the journal is acknowledged: the first write to a file shows that it cannot be.
+    // Records are acknowledged from the journal, so the failure only shows at the first write to a
+    // segment.
     let mut caller = Caller::new(broker.address(), "client");
     let deadline = Instant::now() + PATIENCE;
     while produce_code(&mut caller, in_b[0], &large) != OFFLINE {
@@ -522,7 +525,7 @@ fn partitions_of_a_directory_that_is_not_named_or_named_twice_are_out_of_service
     assert_eq!(read(&broker, "t"), written);
 }
 
-/// The code, and the topics that a group has offsets of.
+/// Returns the error code and the topics for which the group has committed offsets.
 fn committed(caller: &mut Caller, group: &str) -> (i16, Vec<String>) {
     let request = offset_fetch::Request {
         group_id: group.to_owned(),
@@ -534,7 +537,7 @@ fn committed(caller: &mut Caller, group: &str) -> (i16, Vec<String>) {
     (answer.error_code, topics.collect())
 }
 
-/// Some groups have no coordinator; a list is of all others.
+/// Asserts that some groups have no coordinator, and that ListGroups returns all the others.
 fn assert_lost_alone(caller: &mut Caller, groups: &[String]) {
     let list = list_groups::Request::default();
     let deadline = Instant::now() + PATIENCE;
@@ -593,7 +596,7 @@ fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
     for deleted in caller.call(&delete, 5).responses {
         assert_eq!(deleted.error_code, 0);
     }
-    // One is made again: a reader that went on where the old one was left would miss records.
+    // Recreate one topic. A consumer that resumed from its old offset would skip records.
     create(&broker, "t");
     assert_lost_alone(&mut caller, &groups);
     broker.kill();

@@ -1,4 +1,4 @@
-//! kill -9 under load: nothing that was acknowledged is lost, order is kept, nothing comes twice.
+//! After `kill -9` under load, no acknowledged record is lost, reordered or duplicated.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use crate::support::{Broker, Port, Scratch};
 
 const PARTITIONS: usize = 4;
 
-/// How often the broker is killed; the release checks ask for more.
+/// The number of times to kill the broker. The release checks set a higher one.
 fn kills() -> usize {
     std::env::var("RIVERRUN_KILLS")
         .ok()
@@ -16,7 +16,7 @@ fn kills() -> usize {
         .unwrap_or(4)
 }
 
-/// A value that says its number and is of a length of its own.
+/// Returns a value that starts with its number and has a length that depends on it.
 fn value(number: usize) -> Vec<u8> {
     let mut value = format!("{number} ").into_bytes();
     value.resize(16 + number * 7919 % 3_000, b'.');
@@ -49,7 +49,7 @@ fn acknowledged_records_survive_kill_9() {
     let mut reports: Vec<Delivered> = Vec::new();
     let mut sent = 0;
     for kill in 0..kills() {
-        // At another moment of the journal's life each time.
+        // Vary the delay, so that each kill finds the journal in a different state.
         let until =
             Instant::now() + Duration::from_millis(150 + 97 * u64::try_from(kill % 7).unwrap());
         let wanted = reports.len() + 500;
@@ -71,14 +71,15 @@ fn acknowledged_records_survive_kill_9() {
     check(&broker, &reports);
 }
 
-/// Holds what is in the log against what was acknowledged.
+/// Compares the logs with the delivery reports.
 fn check(broker: &Broker, reports: &[Delivered]) {
     let mut acknowledged: BTreeMap<(i32, i64), usize> = BTreeMap::new();
     for report in reports {
         let place = report
             .place
             .expect("idempotent records are never given up in this time");
-        // With idempotence a retried batch may report no offset; its number is checked below.
+        // A retried idempotent batch may be reported without an offset. Its number is still checked
+        // below.
         if place.1 >= 0 {
             assert_eq!(
                 acknowledged.insert(place, report.number),
@@ -102,7 +103,7 @@ fn check(broker: &Broker, reports: &[Delivered]) {
                 record.offset
             );
         }
-        // Numbers rise without a gap or a repetition: order, no loss, no duplicate.
+        // Consecutive numbers prove that nothing was lost, reordered or duplicated.
         let want: Vec<usize> = (0..numbers.len())
             .map(|n| n * PARTITIONS + partition)
             .collect();

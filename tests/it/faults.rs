@@ -1,4 +1,4 @@
-//! A partition that cannot be used: everybody is told which file and why, and the others are served.
+//! Errors for an unusable partition name the file and the cause, and other partitions keep working.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::admin::get;
 use crate::support::{Broker, Scratch};
 
-/// Runs the built binary without the rights that root has over files of others.
+/// Returns a command that runs the binary without root's ability to bypass file permissions.
 fn unprivileged() -> Command {
     let binary = env!("CARGO_BIN_EXE_riverrun");
     if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
@@ -32,7 +32,8 @@ fn told(output: &Output) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
-/// Makes a data directory with a partition of each topic, in order, and returns where they are.
+/// Creates a data directory with one partition per topic, and returns their paths in the same
+/// order.
 fn partitions(data: &Path, topics: &[&str]) -> Vec<PathBuf> {
     let broker = Broker::start(data);
     for topic in topics {
@@ -42,7 +43,7 @@ fn partitions(data: &Path, topics: &[&str]) -> Vec<PathBuf> {
     assert!(broker.terminate().0.success());
     let logs = std::fs::read_dir(data.join("logs")).unwrap();
     let mut logs: Vec<PathBuf> = logs.map(|entry| entry.unwrap().path()).collect();
-    // The last part of a name counts up.
+    // The last part of a directory name increases with each new log.
     let number = |path: &PathBuf| {
         let name = path.to_str().unwrap();
         name.rsplit('-').next().unwrap().parse::<u64>().unwrap()
@@ -56,7 +57,7 @@ fn set_mode(path: &Path, mode: u32) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// Asks for the health until something is wrong.
+/// Polls `/healthz` until it fails, and returns the response body.
 fn problems(broker: &Broker) -> String {
     let started = Instant::now();
     loop {
@@ -123,7 +124,7 @@ fn damage_ends_a_consumer_with_the_file_and_the_place() {
     let logs = partitions(scratch.path(), &["t"]);
     let segment = logs[0].join("00000000000000000000.log");
     let mut bytes = std::fs::read(&segment).unwrap();
-    // Behind the header of the first batch (docs/formats/record_batch.md).
+    // Just after the header of the first batch (docs/formats/record_batch.md).
     bytes[65] ^= 0xff;
     std::fs::write(&segment, bytes).unwrap();
 

@@ -1,5 +1,5 @@
-//! Consumer groups through the socket: what a coordinator has acknowledged survives kill -9, also in
-//! the middle of a rebalance; what it refuses it refuses with Kafka's codes.
+//! Consumer group tests. Acknowledged commits survive `kill -9`, even during a rebalance, and
+//! invalid requests get Kafka's error codes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "read-by-groups";
 
-/// How many pairs of members work at a time, each pair in a group of its own.
+/// The number of concurrent groups, each with two members.
 const GROUPS: usize = 6;
 
 const NO_DELAY: &[&str] = &["--set", "group.initial.rebalance.delay.ms=0"];
 
-/// How often the broker is killed; the release checks ask for more.
+/// The number of times to kill the broker. The release checks set a higher one.
 fn kills() -> usize {
     std::env::var("RIVERRUN_KILLS")
         .ok()
@@ -36,7 +36,7 @@ fn kills() -> usize {
         .unwrap_or(5)
 }
 
-/// A broker with the topic.
+/// Starts a broker and creates the topic.
 fn start(port: &Port, scratch: &Scratch) -> Broker {
     let broker = Broker::start_at(port, scratch.path(), NO_DELAY);
     let mut admin = Caller::new(broker.address(), "admin");
@@ -58,18 +58,18 @@ fn start(port: &Port, scratch: &Scratch) -> Broker {
     broker
 }
 
-/// Two members of a group that join, share out, commit and leave, over and over.
+/// Two members of a group that repeatedly join, sync, commit and leave.
 struct Pair {
     group: String,
     /// The last offset that was sent in a commit.
     sent: i64,
     /// The last offset whose commit was acknowledged.
     acknowledged: i64,
-    /// How many pairs have a commit that was acknowledged.
+    /// The number of pairs with at least one acknowledged commit.
     begun: Arc<AtomicUsize>,
 }
 
-/// One member: its connection and what it knows.
+/// A group member and its connection.
 struct Member {
     caller: Caller,
     id: String,
@@ -78,7 +78,7 @@ struct Member {
 }
 
 impl Member {
-    /// Connects; `None` if the broker does not accept.
+    /// Returns `None` if the connection fails.
     fn new(address: SocketAddr) -> Option<Self> {
         Some(Self {
             caller: Caller::try_new(address, "member")?,
@@ -103,7 +103,7 @@ impl Member {
         }
     }
 
-    /// Has the coordinator give an id, with which others then wait for its join.
+    /// Obtains a member ID, which makes the next rebalance wait for this member.
     fn named(&mut self, group: &str) -> Option<()> {
         let request = self.join_request(group);
         self.id = self.caller.try_call(&request, 5)?.member_id;
@@ -115,7 +115,8 @@ impl Member {
         self.caller.send(&request, 5);
     }
 
-    /// Reads the answer to a join; asks again while the coordinator is not ready, or gives an id.
+    /// Reads the JoinGroup response. Retries while the coordinator is loading or requires a new
+    /// member ID.
     fn joined(&mut self, group: &str) -> Option<i16> {
         loop {
             let joined = self.caller.answered::<join_group::Request>(5)?;
@@ -128,7 +129,7 @@ impl Member {
                     self.is_leader = joined.leader == joined.member_id;
                     return Some(0);
                 }
-                // A member of before the crash that the log does not have.
+                // The member joined before the crash and was never persisted.
                 Some(ErrorCode::UnknownMemberId) => self.id.clear(),
                 _ => return Some(joined.error_code),
             }
@@ -212,11 +213,11 @@ fn fetch_request(group: &str) -> offset_fetch::Request {
 }
 
 impl Pair {
-    /// Works until told to stop or the broker is gone; `None` is the latter.
+    /// Runs until `stop` is set. Returns `None` if the broker dies first.
     fn work(&mut self, address: SocketAddr, stop: &AtomicBool) -> Option<()> {
         while !stop.load(Ordering::Relaxed) {
             let (mut one, mut two) = (Member::new(address)?, Member::new(address)?);
-            // The first may be alone, or find what a crash has left of the group.
+            // The first member may be alone, or may find members left over from before a crash.
             one.send_join(&self.group);
             if one.joined(&self.group)? != 0 {
                 continue;
@@ -261,7 +262,7 @@ impl Pair {
         Some(())
     }
 
-    /// Asks what the group has committed.
+    /// Fetches the group's committed offset.
     fn committed(&self, caller: &mut Caller) -> i64 {
         let fetched = caller.call(&fetch_request(&self.group), 7);
         assert_eq!(fetched.error_code, 0);
@@ -301,7 +302,8 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
                 })
             })
             .collect();
-        // A group that is killed before it has begun waits for its dead member longer than all kills take.
+        // Wait for every group to commit. A group that is killed earlier would wait for its dead
+        // member for longer than the test runs.
         let deadline = Instant::now() + PATIENCE;
         while begun.load(Ordering::Relaxed) < GROUPS {
             assert!(Instant::now() < deadline, "a group commits nothing");
@@ -326,7 +328,7 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
                 "kill {kill}: {} is at {found}, acknowledged {least}, sent {most}",
                 pair.group
             );
-            // What was on its way may have arrived; from here on it counts.
+            // An unacknowledged commit may have been written. Once seen, it must not be lost.
             pair.acknowledged = found;
         }
     }
@@ -445,7 +447,7 @@ fn offsets_go_with_their_topic_and_clients_do_not_write_them() {
     assert_eq!(code, ErrorCode::InvalidTopic.code());
 }
 
-/// The first offset of a topic's first partition.
+/// Returns the log start offset of partition 0.
 fn log_start(caller: &mut Caller, topic: &str) -> i64 {
     let list = list_offsets::Request {
         topics: vec![list_offsets::Topic {
@@ -460,7 +462,7 @@ fn log_start(caller: &mut Caller, topic: &str) -> i64 {
     caller.call(&list, 5).topics[0].partitions[0].offset
 }
 
-/// Has a topic keep as little as a topic can.
+/// Sets the topic's retention to the minimum.
 fn keep_nothing(caller: &mut Caller, topic: &str) {
     let configs = [
         ("cleanup.policy", "delete"),
@@ -486,7 +488,7 @@ fn keep_nothing(caller: &mut Caller, topic: &str) {
 #[test]
 fn retention_does_not_reach_the_log_of_the_groups() {
     let scratch = Scratch::new("group-retention");
-    // One shard: a round of retention goes over both topics.
+    // With one shard, each retention pass covers both topics.
     let arguments = &[
         "--cores",
         "1",
@@ -504,7 +506,7 @@ fn retention_does_not_reach_the_log_of_the_groups() {
     for topic in ["__consumer_offsets", TOPIC] {
         keep_nothing(&mut caller, topic);
     }
-    // A whole round lies between the second deletion and the first.
+    // A full retention pass lies between the two deletions.
     for offset in 0..2 {
         let produced = caller.call(&produce_request(TOPIC, b"old"), 9);
         let produced = &produced.responses[0].partition_responses[0];

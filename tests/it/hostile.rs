@@ -1,13 +1,12 @@
-//! Hostile bytes from a connection that nobody knows: the process lives, its memory is bounded,
-//! others are served.
+//! Malformed input does not crash the broker, exhaust its memory or starve other clients.
 
 use std::process::Command;
 
 use crate::support::raw::{Raw, api_versions, request};
 use crate::support::{Broker, Scratch};
 
-/// Memory that a process holds by itself, in KiB. Pages of its binary come and go with the machine's load, so they do
-/// not count.
+/// Returns the anonymous resident memory of a process, in KiB. File-backed pages are excluded
+/// because they vary with the machine's load.
 fn memory_kib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it is running");
     let line = status
@@ -20,7 +19,7 @@ fn memory_kib(pid: u32) -> u64 {
         .expect("a number of KiB")
 }
 
-/// A client that came before and wants to be served while others misbehave.
+/// Asserts that a well-behaved client still gets a response.
 fn still_served(broker: &mut Broker) {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(7));
@@ -29,7 +28,7 @@ fn still_served(broker: &mut Broker) {
     assert!(broker.is_alive());
 }
 
-/// Every key that is advertised, with its lowest and highest version.
+/// Returns every advertised API key with its lowest and highest version.
 fn advertised(broker: &Broker) -> Vec<(i16, i16, i16)> {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(1));
@@ -61,7 +60,7 @@ fn counts_without_content_are_refused_in_every_message() {
                     let mut client = Raw::connect(broker.address());
                     client.send_frame(&request(key, version, 1, &body));
                     client.finish();
-                    // Refused, or answered with an error: both will do.
+                    // The broker may either close the connection or return an error.
                     let _refused_or_answered = client.frame();
                 }
             }
@@ -103,7 +102,7 @@ fn lengths_that_cannot_be_are_refused_before_memory_is_taken() {
         client.send(&i32::to_be_bytes(length));
         assert!(client.is_closed(), "length {length}");
     }
-    // Announced and never sent: what is announced is not what is taken.
+    // The broker must not allocate the announced length before the bytes arrive.
     for _ in 0..200 {
         let mut client = Raw::connect(broker.address());
         client.send(&i32::to_be_bytes(100 * 1024 * 1024));
@@ -135,7 +134,7 @@ fn unknown_keys_and_versions_end_the_connection() {
         client.send_frame(&request(key, version, 1, &[0; 16]));
         assert!(client.is_closed(), "key {key} version {version}");
     }
-    // ApiVersions of a version to come is answered in version 0 with what is served.
+    // A future version of ApiVersions gets a version 0 response that lists the supported versions.
     let mut client = Raw::connect(broker.address());
     client.send_frame(&request(18, 99, 5, &[]));
     let answer = client.frame().expect("an answer");
@@ -143,7 +142,7 @@ fn unknown_keys_and_versions_end_the_connection() {
     still_served(&mut broker);
 }
 
-/// Returns the first line of a log that has all these words, once it is there.
+/// Waits for a log line that contains all of `words`, and returns it.
 fn logged(log: &std::path::Path, words: &[&str]) -> String {
     let give_up = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while std::time::Instant::now() < give_up {
@@ -172,7 +171,7 @@ fn a_warning_says_why_a_connection_was_closed() {
         bytes.extend(body);
         bytes
     };
-    // Behind a header of 16 bytes, a count that nothing follows.
+    // The first frame has a 16-byte header, followed by an array length without any elements.
     for (frame, words) in [
         (
             named(3, 1, &[0x7f, 0xff, 0xff, 0xff]),
@@ -192,7 +191,7 @@ fn a_warning_says_why_a_connection_was_closed() {
     client.send(b"GET / HTTP/1.1\r\n\r\n");
     assert!(client.is_closed());
     logged(&log, &["WARN", "limit of 100 MiB", "HTTP"]);
-    // A port scanner does not fill the log.
+    // A port scanner must not flood the log.
     for _ in 0..500 {
         let mut client = Raw::connect(broker.address());
         client.send(&[0xff; 4]);
@@ -216,9 +215,10 @@ fn a_storm_of_connections_passes() {
 
 #[test]
 fn idle_connections_cost_little() {
-    // This process has the ends of them all, and may have no more than 1,024 files with those of other tests.
+    // This process holds the client sockets, and shares a limit of 1,024 descriptors with the other
+    // tests.
     const CONNECTIONS: u64 = 500;
-    // The first ones find pools that are still empty.
+    // The first connections fill the broker's pools, so they are not measured.
     const WARM_UP: u64 = 50;
     let scratch = Scratch::new("idle");
     let mut broker = Broker::start(scratch.path());

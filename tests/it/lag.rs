@@ -1,4 +1,4 @@
-//! The lag of groups as metrics: in records, and in seconds by the timestamps that producers gave.
+//! Tests of the consumer lag metrics, in records and in seconds by record timestamp.
 
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "left-to-read";
 
-/// How many records there are; the first is as many hours old, the last one hour.
+/// The number of records. The first is this many hours old, and the last is one hour old.
 const RECORDS: i64 = 10;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -24,7 +24,7 @@ const HOUR_MS: i64 = 3_600_000;
 const RECORDS_FAMILY: &str = "riverrun_group_lag_records";
 const SECONDS_FAMILY: &str = "riverrun_group_lag_seconds";
 
-/// A broker with records in the second of two partitions, in two batches.
+/// Starts a broker with two batches in the second of two partitions.
 fn start(scratch: &Scratch) -> (Broker, Caller) {
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
@@ -88,7 +88,8 @@ fn all_of_many_offsets_are_told_of() {
     const PARTITIONS: i32 = 250;
     let scratch = Scratch::new("group-lag-many");
     let (broker, mut client) = start(&scratch);
-    // More than are looked at in one step, and in one group; others before and behind it.
+    // The group `many` has more offsets than one scan step covers, and other groups sort before and
+    // after it.
     let groups = [("first", 1), ("many", 5), ("next", 4), ("z", 2)];
     for topic in TOPICS {
         create_topic(&mut client, topic, PARTITIONS);
@@ -145,7 +146,7 @@ fn metrics(broker: &Broker) -> String {
     page
 }
 
-/// The lag of one group in records, and in seconds.
+/// Returns a group's lag in records and in seconds.
 fn lag(page: &str, group: &str) -> [f64; 2] {
     [RECORDS_FAMILY, SECONDS_FAMILY].map(|family| {
         let labels = format!("{{group=\"{group}\",topic=\"{TOPIC}\",partition=\"1\"}} ");
@@ -153,12 +154,12 @@ fn lag(page: &str, group: &str) -> [f64; 2] {
     })
 }
 
-/// Asserts a lag of so many records, of which the first is as many hours old.
+/// Asserts a lag of `records` records, the oldest of which is that many hours old.
 fn assert_lag(page: &str, group: &str, records: i32) {
     let [told, seconds] = lag(page, group);
     assert!((told - f64::from(records)).abs() < 0.5, "{group}: {told}");
     let least = f64::from(records) * 3600.0;
-    // The next record is an hour younger, and a test does not take an hour.
+    // The next record is an hour newer, and the test takes less than an hour.
     let most = if records == 0 { 0.0 } else { least + 3599.0 };
     assert!((least..=most).contains(&seconds), "{group}: {seconds}");
 }
@@ -175,7 +176,7 @@ fn each_group_has_its_lag_in_records_and_in_seconds() {
         commit(&mut client, group, offset);
     }
     commit(&mut client, quoted, 9);
-    // What is kept from one page to the next says the same.
+    // The second scrape uses cached values, and must give the same result.
     for _ in 0..2 {
         let page = metrics(&broker);
         for (group, records) in [("new", 10), ("within", 7), ("behind", 3), ("done", 0)] {
@@ -189,7 +190,7 @@ fn each_group_has_its_lag_in_records_and_in_seconds() {
     assert_lag(&page, "within", 4);
     assert_lag(&page, "new", 10);
 
-    // One goes forward and one back, beyond what was looked at last.
+    // Move one group forward and one back, away from the cached offsets.
     commit(&mut client, "new", 8);
     commit(&mut client, "behind", 5);
     let page = metrics(&broker);
@@ -203,7 +204,7 @@ fn lag_follows_the_log_and_ends_with_the_group() {
     let (broker, mut client) = start(&scratch);
     commit(&mut client, "late", 2);
     commit(&mut client, "gone", 2);
-    // A client may commit anything.
+    // A client may commit any offset.
     commit(&mut client, "odd", -5);
     commit(&mut client, "far", 99);
     assert_lag(&metrics(&broker), "late", 8);
@@ -250,7 +251,7 @@ fn lag_is_told_of_partitions_that_only_other_nodes_have() {
     for id in 1..=3 {
         nodes.await_log(id, " ready");
     }
-    // Each node has one of them, and one coordinates the group.
+    // Each node has one of the partitions, and one node coordinates the group.
     nodes.printed("topic create spread -p 3 -r 1", b"");
     for partition in 0..3 {
         nodes.printed(&format!("produce spread -p {partition}"), b"a\nb\n");
@@ -288,7 +289,7 @@ fn lag_is_told_of_partitions_that_only_other_nodes_have() {
             .eq(partitions),
         "{seconds:?}"
     );
-    // They were stamped a moment ago.
+    // The records were produced a moment ago.
     let are_new = seconds.iter().all(|(_, age)| (0.0..600.0).contains(age));
     assert!(are_new, "{seconds:?}");
 }

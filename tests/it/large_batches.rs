@@ -1,4 +1,4 @@
-//! Batches that are small on the wire and take long to look through hold up nobody else of their shard.
+//! A small batch that takes long to decompress does not block other clients of its shard.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Batches, Compression, Header, NewRecord, Producer};
@@ -8,10 +8,9 @@ use wire::messages::{create_topics, init_producer_id, list_offsets, produce};
 use crate::support::requests::{fetch_request, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
-/// The version in which ListOffsets is asked.
 const LIST_VERSION: i16 = 7;
 
-/// How many requests are answered while one batch is looked through, at least.
+/// The minimum number of other requests that complete while the batch is being processed.
 const ANSWERS_MIN: usize = 10;
 
 const RECORDS: i32 = 16;
@@ -98,7 +97,7 @@ fn offset_of(answer: &list_offsets::Response) -> i64 {
     answer.topics[0].partitions[0].offset
 }
 
-/// Has another client's requests answered while the first client waits for its answer.
+/// Asserts that requests from `other` complete while `waiting` has no response yet.
 fn others_are_answered_before(waiting: &Caller, other: &mut Caller) {
     for answers in 0..ANSWERS_MIN {
         other.call(&list(list_offsets::EARLIEST), LIST_VERSION);
@@ -132,7 +131,7 @@ fn others_are_answered_while_a_large_batch_is_recompressed() {
     let mut caller = Caller::new(broker.address(), "producing");
     let mut other = Caller::new(broker.address(), "other");
     create_topic(&mut caller, "gzip");
-    // Read when the batch has its place; it need not be durable for that.
+    // With acks=0, the next request is read once the batch is appended, without waiting for a sync.
     caller.send(&produce_of(eight_mib(None), 0), 9);
     caller.send(&list(list_offsets::EARLIEST), LIST_VERSION);
     others_are_answered_before(&caller, &mut other);

@@ -1,4 +1,4 @@
-//! A node that may open few files: more partitions and more clients than there are descriptors.
+//! Tests with more partitions and more clients than the node has file descriptors.
 
 use std::net::TcpStream;
 
@@ -11,16 +11,16 @@ use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "wide";
 
-/// What the process may have.
+/// The node's limit on open files.
 const OPEN_FILES: u64 = 1_024;
 
-/// More segment files than that.
+/// More than `OPEN_FILES`.
 const PARTITIONS: i32 = 1_100;
 
-/// More clients than that.
+/// More than `OPEN_FILES`.
 const CLIENTS: usize = 1_100;
 
-/// Large enough for the tails of all partitions to be more than the shard keeps in memory.
+/// Large enough that the tails of all partitions exceed the shard's tail memory.
 const VALUE: [u8; 16 * 1024] = [7; 16 * 1024];
 
 const ARGUMENTS: &[&str] = &[
@@ -34,7 +34,7 @@ const ARGUMENTS: &[&str] = &[
     "journal.max.bytes=16777216",
 ];
 
-/// Writes a record to each partition, in requests of a hundred.
+/// Writes a record to each partition, 100 partitions per request.
 fn write_all(client: &mut Caller) {
     let one = produce_request(TOPIC, &VALUE);
     let records = one.topic_data[0].partition_data[0].records.clone();
@@ -54,7 +54,7 @@ fn write_all(client: &mut Caller) {
     }
 }
 
-/// Reads the partitions from an offset, a hundred in a request; returns how many had records.
+/// Fetches from every partition, 100 per request, and returns the number that had records.
 fn read_all(client: &mut Caller, fetch_offset: i64) -> usize {
     let one = fetch_request(TOPIC, 64 * 1024);
     let indexes: Vec<i32> = (0..PARTITIONS).collect();
@@ -107,7 +107,7 @@ fn partitions_and_clients_beyond_the_limit_take_nothing_offline() {
 
     drop(clients);
     let mut late = loop {
-        // Until the broker has seen that they left.
+        // Retry until the broker has noticed the closed connections.
         let mut client = Raw::connect(broker.address());
         client.send_frame(&api_versions(1));
         if client.frame().is_some() {

@@ -1,4 +1,4 @@
-//! Several listeners: each client is told the address that it can reach.
+//! With several listeners, each client gets the advertised address of the listener that it used.
 
 use wire::messages::metadata;
 

@@ -1,4 +1,4 @@
-//! The log of a running node: who reads it, or does not, cannot stop the node.
+//! A slow or missing reader of the log cannot stop a node.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::admin::{get, sample};
 use crate::support::{Port, Scratch};
 
-/// A node by `riverrun serve`, whose standard error is ours.
+/// A `riverrun serve` process whose standard error is controlled by the test.
 struct Served {
     child: Child,
     client: Port,
@@ -53,7 +53,7 @@ impl Served {
         }
     }
 
-    /// Writes a record and reads it again.
+    /// Produces a record and consumes it.
     fn use_it(&self) {
         let address = self.client.address().to_string();
         let topic = format!("t{}", std::process::id());
@@ -109,7 +109,7 @@ fn a_node_outlives_the_reader_of_its_log_and_tells_the_next_what_is_missing() {
             .unwrap()
             .success()
     );
-    // Whoever opens a pipe for both waits for nobody.
+    // Opening a FIFO for both reading and writing does not block.
     let reader = File::options().read(true).write(true).open(&pipe).unwrap();
     let writer = File::options().write(true).open(&pipe).unwrap();
     let served = Served::start(&scratch, writer.into());
@@ -126,9 +126,9 @@ fn a_node_outlives_the_reader_of_its_log_and_tells_the_next_what_is_missing() {
     let mut lines = BufReader::new(File::open(&pipe).unwrap()).lines();
     served.signal("-HUP");
     let mut next = || lines.next().unwrap().unwrap();
-    // The pipe has kept what nobody read.
+    // Skip the unread lines that are still in the pipe.
     while !next().contains("SIGHUP") {}
-    // A busy machine makes the node say more than what is asked for here.
+    // On a busy machine, the node may log other lines first.
     let told = loop {
         let line = next();
         if line.contains("log lines were lost") {

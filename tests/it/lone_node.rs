@@ -1,6 +1,6 @@
-//! What a lone node without security answers to those who administer clusters.
+//! Responses of a single node without security to cluster administration requests.
 //!
-//! The codes and texts are those of a Kafka 4.3 broker that was asked the same.
+//! The expected codes and messages are those of a Kafka 4.3 broker for the same requests.
 
 use rdkafka::error::KafkaError;
 use types::ErrorCode;
@@ -21,7 +21,7 @@ use crate::support::ask::{ask, ask_each, ask_newest};
 use crate::support::librdkafka::{Producer, init_transactions};
 use crate::support::{Broker, Scratch};
 
-/// A broker with one topic, `known`, of two partitions.
+/// Starts a broker with one topic, `known`, of two partitions.
 fn broker(name: &str) -> (Scratch, Broker) {
     let scratch = Scratch::new(name);
     let broker = Broker::start(scratch.path());
@@ -39,7 +39,7 @@ fn broker(name: &str) -> (Scratch, Broker) {
     (scratch, broker)
 }
 
-/// A code and a text, as most answers have them.
+/// An error code and its message.
 type Told = (i16, Option<String>);
 
 fn told(code: ErrorCode, text: &str) -> Told {
@@ -175,7 +175,7 @@ fn partitions_stay_where_they_are() {
     assert_eq!((answer.error_code, answer.topics), (0, Vec::new()));
 }
 
-/// A request for features, levels and kinds of change.
+/// Builds a request from tuples of feature name, level and upgrade type.
 fn feature_updates(updates: &[(&str, i16, i8)]) -> update_features::Request {
     let update = |&(feature, level, upgrade_type): &(&str, i16, i8)| update_features::Update {
         feature: feature.to_owned(),
@@ -204,7 +204,7 @@ fn features_stand_at_the_levels_that_are_kept() {
             panic!("{answer:?}");
         };
         assert_eq!(supported.name, "metadata.version");
-        // Clients below version 4 refuse the whole answer for a lowest level of 0 (KAFKA-17492).
+        // Below version 4, clients reject the whole response if a minimum level is 0 (KAFKA-17492).
         assert!(supported.min_version > 0);
         let [finalized] = answer.finalized_features.as_slice() else {
             panic!("{answer:?}");
@@ -381,7 +381,7 @@ fn there_are_no_transactions() {
 #[test]
 fn a_transactional_producer_is_refused_for_good() {
     let (_scratch, broker) = broker("transactional-producer");
-    // An error that is not fatal is one that librdkafka has retried until its patience was gone.
+    // librdkafka retries a non-fatal error until it times out.
     match init_transactions(&broker.bootstrap()) {
         Err(KafkaError::Transaction(error)) => assert!(error.is_fatal(), "{error}"),
         other => panic!("{other:?}"),

@@ -1,4 +1,4 @@
-//! Promises to users, through the socket: the built binary, real clients, no internals.
+//! Black-box tests that run the built binary and talk to it over sockets.
 
 #![expect(
     clippy::unwrap_used,

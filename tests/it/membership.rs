@@ -1,4 +1,4 @@
-//! Changes of a cluster's members and their addresses, damaged metadata logs, and readiness.
+//! Tests of membership and address changes, lost metadata logs, and readiness.
 
 use std::path::Path;
 use std::process::Command;
@@ -28,7 +28,7 @@ fn controller(nodes: &Nodes) -> usize {
     usize::try_from(quorum["controller"].as_u64().unwrap()).unwrap()
 }
 
-/// Starts a broker without a vote, and returns the ports for its clients and for other nodes.
+/// Starts a non-voting broker, and returns its client port and its cluster port.
 fn start_broker(nodes: &mut Nodes, id: usize) -> (Port, Port) {
     let ports = (Port::reserve(), Port::reserve());
     let settings = [
@@ -83,7 +83,7 @@ fn a_member_that_is_started_alone_exits_with_the_reason() {
             "listen=127.0.0.1:0".to_owned(),
             "cores=1".to_owned(),
         ];
-        // A node that waits instead is killed, and has another exit code.
+        // If the node hangs instead, `timeout` kills it and the exit code differs.
         let mut serve = Command::new("timeout");
         serve.args(["-sKILL", "60", env!("CARGO_BIN_EXE_riverrun"), "serve"]);
         serve.args(settings.iter().flat_map(|it| ["--set", it]));
@@ -221,7 +221,7 @@ fn a_recovery_from_an_outdated_voter_keeps_the_records_of_the_other_brokers() {
     nodes.spawn(1, &[]);
     nodes.await_log(1, " ready");
     nodes.printed("topic create new -p 8 -r 1", b"");
-    // Broker 4 has run all the time, and broker 5 starts now.
+    // Broker 4 has been running throughout, and broker 5 starts now.
     nodes.await_log(4, " ready");
     let _five = start_broker(&mut nodes, 5);
     for id in [4, 5] {

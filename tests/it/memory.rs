@@ -1,4 +1,4 @@
-//! The memory budget: requests wait or shrink within it, and the metrics state it.
+//! Requests wait or shrink to stay within the memory budget, and the metrics report the budget.
 
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
@@ -9,7 +9,7 @@ use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "events";
 
-/// Starts a node of one shard with the smallest request memory, and a topic with one record.
+/// Starts a one-shard node with the minimum request memory, and creates a topic with one record.
 fn start(name: &str) -> (Scratch, Broker, Caller) {
     let scratch = Scratch::new(name);
     let arguments = [
@@ -30,7 +30,7 @@ fn produce(caller: &mut Caller, value: &[u8]) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
-/// Fetches from this many partitions, of which only the first exists.
+/// Returns a fetch request for this many partitions, of which only the first exists.
 fn wide_fetch(partitions: i32, fetch_offset: i64) -> fetch::Request {
     let mut request = fetch_request(TOPIC, i32::MAX);
     let partition = |partition| fetch::Partition {
@@ -85,7 +85,8 @@ fn fetches_that_wait_for_data_make_room_for_others() {
     };
     let mut first = Caller::new(broker.address(), "first");
     let mut second = Caller::new(broker.address(), "second");
-    // Each takes all the memory for large requests, so one of them has to return without records.
+    // Each fetch needs all the memory for large requests, so one of them must return without
+    // records.
     first.send(&waiting, 4);
     second.send(&waiting, 4);
     assert!(record_bytes(&caller.call(&wide_fetch(1, 0), 4)) > 0);

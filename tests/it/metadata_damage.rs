@@ -1,5 +1,5 @@
-//! A damaged bit in the last unit of the metadata log looks like a write that a crash cut short. It may cost
-//! the partitions that the unit was about, never a record.
+//! A flipped bit in the last unit of the metadata log looks like a torn write. The partitions that
+//! the unit describes may disappear, but their records must be kept.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn assert_holds(broker: &Broker, topic: &str, records: usize) {
     assert!(values.eq(want), "{topic} has {} records", found.len());
 }
 
-/// Changes a bit in the last unit of the metadata log.
+/// Flips a bit in the last unit of the metadata log.
 fn damage(data: &Path) {
     let listed = fs::read_dir(data.join("metadata")).unwrap();
     let logs = listed.map(|entry| entry.unwrap().path());
@@ -66,7 +66,7 @@ fn logs_that_the_metadata_lost_are_kept_and_their_places_are_not_given_out_again
         page.contains(lost.parent().unwrap().to_str().unwrap()),
         "{page}"
     );
-    // Whatever comes next is another log, also after a crash.
+    // A new topic must get a new log, even after a crash.
     produce(&broker, "next", 100);
     broker.kill();
     for _ in 0..2 {
@@ -85,7 +85,7 @@ fn logs_that_the_metadata_lost_are_kept_and_their_places_are_not_given_out_again
     assert!(told.contains("1 logs of partitions missing"), "{told}");
 }
 
-/// Its files are gone, and that is all that is: the node serves everybody else.
+/// The deleted topic's files are gone, but the node still serves all other topics.
 #[test]
 fn a_deletion_that_the_metadata_lost_costs_no_other_topic() {
     for ends_in_order in [true, false] {

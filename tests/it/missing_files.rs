@@ -1,4 +1,4 @@
-//! An operator deletes files of a partition: the steps of docs/operating.md.
+//! Recovery from deleted segment files, following the steps in docs/operating.md.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;

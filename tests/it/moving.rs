@@ -1,4 +1,4 @@
-//! Connections move to the shard that does their work: two cores, one partition, many requests.
+//! A connection moves to the shard that handles its requests.
 
 use std::time::Instant;
 
@@ -10,10 +10,11 @@ use crate::support::librdkafka::{PATIENCE, Producer, read_partition};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
-/// Connections that write to one partition: they are dealt out to both shards, so half must move.
+/// The number of connections that write to one partition. They are spread over both shards, so half
+/// of them must move.
 const PRODUCERS: usize = 4;
 
-/// Requests of each: more than a move takes.
+/// Requests per connection, more than are needed to trigger a move.
 const REQUESTS: usize = 200;
 
 fn moved(broker: &Broker) -> f64 {
@@ -31,14 +32,14 @@ fn connections_move_to_their_partition_and_lose_nothing() {
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
     let bootstrap = broker.bootstrap();
-    // A request for each record, five under way at a time.
+    // One request per record, with five in flight.
     let settings = [("enable.idempotence", "true"), ("batch.num.messages", "1")];
     let producers: Vec<_> = (0..PRODUCERS)
         .map(|_| Producer::new(&bootstrap, &settings))
         .collect();
     let mut sent = 0;
     let deadline = Instant::now() + PATIENCE;
-    // A shard that is busy takes no connection: once more then, until it has time.
+    // A busy shard declines connections, so repeat until one has moved.
     while sent < REQUESTS || moved(&broker) < 1.0 {
         assert!(Instant::now() < deadline, "no connection moved");
         for request in sent..sent + REQUESTS {
@@ -57,7 +58,7 @@ fn connections_move_to_their_partition_and_lose_nothing() {
         .into_iter()
         .map(|record| String::from_utf8(record.value).unwrap())
         .collect();
-    // An idempotent producer's records stand in its order, each once.
+    // Each idempotent producer's records appear in order and exactly once.
     for index in 0..PRODUCERS {
         let of_one: Vec<usize> = values
             .iter()
@@ -71,7 +72,7 @@ fn connections_move_to_their_partition_and_lose_nothing() {
     assert_eq!(status.code(), Some(0));
 }
 
-/// Joins a group of its own, which is stable then; returns a heartbeat of the member.
+/// Joins and syncs a new group as its only member, and returns a heartbeat request for it.
 fn join(caller: &mut Caller, group: String) -> heartbeat::Request {
     let join = join_group::Request {
         group_id: group.clone(),
@@ -84,7 +85,7 @@ fn join(caller: &mut Caller, group: String) -> heartbeat::Request {
         }],
         ..join_group::Request::default()
     };
-    // Before version 4 nobody is sent away for an id.
+    // Versions below 4 do not need a second request to obtain a member ID.
     let joined = caller.call(&join, 3);
     assert_eq!(joined.error_code, 0);
     let sync = sync_group::Request {
@@ -112,7 +113,7 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
     await_coordinators(&mut Caller::new(broker.address(), "boss"));
     let deadline = Instant::now() + PATIENCE;
     let mut round = 0;
-    // A busy shard takes none: then all begin anew.
+    // A busy shard declines connections, so repeat with new members until one has moved.
     while moved(&broker) < 1.0 {
         assert!(Instant::now() < deadline, "no member moved");
         round += 1;
@@ -124,7 +125,7 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
             })
             .collect();
         assert!(moved(&broker) < 1.0, "one that has only joined has moved");
-        // Two of each: 32 in a row would move everybody.
+        // Send only two heartbeats each, because 32 consecutive requests would move any connection.
         for (caller, beat) in &mut members {
             for _ in 0..2 {
                 assert_eq!(caller.call(beat, 3).error_code, 0);
@@ -139,7 +140,7 @@ fn a_connection_that_fetches_stays_where_its_session_is() {
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
     create_topic(&mut Caller::new(broker.address(), "boss"), "t", 1);
-    // One on each shard, so that one of them is not where the partition is.
+    // The connections land on different shards, so one of them is remote from the partition.
     let mut callers = ["a", "b"].map(|name| Caller::new(broker.address(), name));
     let (produce, fetch) = (produce_request("t", b"value"), fetch_request("t", 1));
     for _ in 0..REQUESTS {

@@ -1,5 +1,5 @@
-//! `__consumer_offsets` as a topic: what clients may do to it, what it keeps, and what it says to whoever
-//! reads it from its beginning.
+//! Tests of `__consumer_offsets` as a topic: protection from clients, compaction, and the records
+//! that tools read from it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "read";
 
-/// Partition 0 is the only one.
+/// Settings for an offsets topic with a single partition.
 const ONE_PARTITION: [&str; 4] = [
     "--set",
     "offsets.topic.num.partitions=1",
@@ -28,7 +28,7 @@ const ONE_PARTITION: [&str; 4] = [
     "log.cleaner.backoff.ms=50",
 ];
 
-/// The offset that a group has committed, and what it noted beside it.
+/// Returns a group's committed offset and its metadata.
 fn fetch(caller: &mut Caller, group: &str, topic: &str, partition: i32) -> (i64, String) {
     let request = offset_fetch::Request {
         group_id: group.to_owned(),
@@ -44,7 +44,7 @@ fn fetch(caller: &mut Caller, group: &str, topic: &str, partition: i32) -> (i64,
     (found.committed_offset, found.metadata.unwrap_or_default())
 }
 
-/// Reads the topic as a tool does, and adds up what its records say: the offsets by group, topic and
+/// Replays the offsets topic as an external tool would, and returns the offsets by group, topic and
 /// partition.
 fn told(broker: &Broker) -> BTreeMap<(String, String, i32), i64> {
     let mut offsets = BTreeMap::new();
@@ -133,7 +133,7 @@ fn nothing_that_a_client_may_do_to_the_topic_of_the_groups_costs_them_their_offs
     }
 }
 
-/// How many bytes the topic takes.
+/// Returns the size of the offsets topic in bytes.
 fn size(broker: &Broker) -> i64 {
     let described = ask_newest(broker, &describe_log_dirs::Request::default());
     let topics = described.results.into_iter().flat_map(|it| it.topics);
@@ -150,7 +150,7 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
-    // Notes as long as they may be fill some segments; one group commits only once.
+    // Metadata of the maximum length fills several segments. One group commits only once.
     let note = "n".repeat(4_096);
     let mut commit = |group: &str, offset| {
         let request = offset_commit::Request {
@@ -174,7 +174,7 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
     for offset in 0..2_500 {
         commit("busy", offset);
     }
-    // The last segment, of 4 MiB, is left alone.
+    // The active segment, of up to 4 MiB, is not compacted.
     let deadline = Instant::now() + PATIENCE;
     while size(&broker) > 5_000_000 {
         assert!(
@@ -216,7 +216,8 @@ fn the_snapshot_of_release_0_1_0_moves_into_the_log() {
     create_topic(&mut caller, "t", 3);
     create_topic(&mut caller, "u", 6);
     await_coordinators(&mut caller);
-    // The snapshot holds the state up to offset 17; then both of its groups without members go on.
+    // The snapshot covers the log up to offset 17. Both of its memberless groups commit again after
+    // that.
     for offset in 0..20 {
         coordinators::commit(&mut caller, "later", "t", 0, offset);
     }

@@ -1,4 +1,4 @@
-//! What operators do with a cluster: they take a broker out of service, and look whether nodes find each other.
+//! Tests of operator commands: `cluster drain`, `doctor`, `debug bundle` and `top`.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
-/// Creates a topic and counts the partitions that node 3 has of it.
+/// Creates a topic and counts its replicas on node 3.
 fn placed_on_node_3(nodes: &Nodes, topic: &str) -> usize {
     nodes.printed(&format!("topic create {topic} -p 6 -r 2"), b"");
     on_node_3(nodes, topic)

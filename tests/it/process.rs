@@ -1,4 +1,4 @@
-//! The process as its operator meets it: messages, exit codes, signals, locks.
+//! Tests of the process: error messages, exit codes, signals and locks.
 
 use std::process::{Command, Output};
 
@@ -49,7 +49,7 @@ fn sigterm_ends_with_zero_and_a_clean_marker() {
     let broker = Broker::start(scratch.path());
     let (status, _) = broker.terminate();
     assert_eq!(status.code(), Some(0));
-    // The next start finds everything closed, and ends as well.
+    // The next start also succeeds and exits cleanly.
     let (status, _) = Broker::start(scratch.path()).terminate();
     assert_eq!(status.code(), Some(0));
 }
@@ -202,7 +202,7 @@ fn what_cannot_be_listened_on_is_named_by_its_option() {
         assert_eq!(output.status.code(), Some(1));
         let told = stderr(&output);
         assert!(told.contains(want), "{want} in {told}");
-        // Of the second directory of the file the log warns.
+        // Only the config file has a second, unusable directory, which causes a warning.
         assert_eq!(
             command == ["serve"],
             told.contains("cannot be used"),
@@ -220,7 +220,7 @@ fn data_of_a_newer_release_is_refused_and_left_alone() {
     let meta = scratch.path().join("meta");
     let mut bytes = std::fs::read(&meta).unwrap();
     let before = bytes.clone();
-    // The version follows the magic of eight bytes (docs/formats/data_directory.md).
+    // The version follows the 8-byte magic (docs/formats/data_directory.md).
     bytes[8] = 0xff;
     std::fs::write(&meta, &bytes).unwrap();
     let data = scratch.path().to_str().unwrap();

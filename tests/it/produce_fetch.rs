@@ -1,5 +1,5 @@
-//! What librdkafka writes comes back byte for byte, in order, with every codec; what many partitions
-//! hold comes back in one answer.
+//! Produce and fetch tests: round trips through librdkafka with every codec, and fetches from many
+//! partitions.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
@@ -10,7 +10,7 @@ use crate::support::librdkafka::{Producer, read_partition};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
-/// Lines of real text: this repository's own licence, numbered so that no two are the same.
+/// Returns lines of the repository's licence, numbered to make them unique.
 fn lines(count: usize) -> Vec<Vec<u8>> {
     let text = include_str!("../../LICENSE-APACHE");
     let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).collect();
@@ -108,7 +108,7 @@ fn records_survive_a_clean_restart_and_another_core_count() {
     assert!(got.iter().map(|record| &record.value).eq(&lines));
 }
 
-/// Reads these many partitions of a topic from their beginning; returns what each answered.
+/// Fetches the first `count` partitions from offset 0, and returns the records of each.
 fn fetch_all(caller: &mut Caller, topic: &str, count: i32, sizes: (i32, i32)) -> Vec<Bytes> {
     let (partition_max_bytes, max_bytes) = sizes;
     let partitions = (0..count).map(|partition| fetch::Partition {
@@ -144,7 +144,7 @@ fn fetch_all(caller: &mut Caller, topic: &str, count: i32, sizes: (i32, i32)) ->
 fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     const PARTITIONS: usize = 50;
     const FITTING: usize = 20;
-    /// The broker sets what stands before: base offset, length, leader epoch.
+    /// The broker rewrites the first bytes of a batch: base offset, length and leader epoch.
     const PLACED: usize = 16;
     let scratch = Scratch::new("many-cold");
     let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
@@ -167,7 +167,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     assert!(batches.iter().all(|batch| batch.len() == batches[0].len()));
     broker.kill();
 
-    // Nothing is in memory any more.
+    // After the restart, all reads come from disk.
     let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
     let mut caller = Caller::new(broker.address(), "many-cold");
     let is_like = |read: &Bytes, written: &Bytes| read.get(PLACED..) == written.get(PLACED..);
@@ -175,12 +175,12 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     assert_eq!(read.len(), PARTITIONS);
     assert!(read.iter().zip(&batches).all(|(r, w)| is_like(r, w)));
 
-    // A consumer gets on, however little it asks for of each.
+    // A consumer makes progress even with a partition limit of zero.
     let read = fetch_all(&mut caller, "many", count, (0, i32::MAX));
     assert!(read.iter().zip(&batches).all(|(r, w)| is_like(r, w)));
 
     let max_bytes = size * i32::try_from(FITTING).unwrap() + size / 2;
-    // Several fit at a time; one may take all that is left.
+    // The response limit holds whether the partition limit is one batch or the whole response.
     for partition_max_bytes in [size, max_bytes] {
         let read = fetch_all(&mut caller, "many", count, (partition_max_bytes, max_bytes));
         let (full, empty) = read.split_at(FITTING);
@@ -189,7 +189,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     }
 }
 
-/// The processor time that a process has used, in milliseconds.
+/// Returns the CPU time of a process in milliseconds.
 fn processor_ms(pid: u32) -> u64 {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it is running");
     let used = tasks.map(|task| {
@@ -211,7 +211,7 @@ fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
     let broker = Broker::start_with(scratch.path(), &["--cores", "2"]);
     let mut caller = Caller::new(broker.address(), "waiting");
     create_topic(&mut caller, "little", 8);
-    // Something for each shard, and partitions without anything.
+    // Give each shard some data, and leave some partitions empty.
     for index in 0..4 {
         let mut request = produce_request("little", b"a little");
         request.topic_data[0].partition_data[0].index = index;
@@ -243,7 +243,7 @@ fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
         "{used} ms of processor time to wait {wait} ms"
     );
 
-    // What is enough ends the wait.
+    // Reaching `min_bytes` ends the wait.
     request.max_wait_ms = i32::MAX;
     caller.send(&request, 11);
     let mut other = Caller::new(broker.address(), "writing");
@@ -276,7 +276,7 @@ fn a_batch_that_is_large_once_it_is_decompressed_comes_back() {
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     let read = fetch_all(&mut caller, "large", 1, (1_000_000, 1_000_000));
     assert_eq!(read[0].get(16..), written.get(16..));
-    // One that is not sound is found out there, too.
+    // A corrupt batch of this kind is rejected too.
     let mut garbled = written.to_vec();
     let last = garbled.len() - 1;
     garbled[last] ^= 1;

@@ -1,8 +1,8 @@
-//! Quotas: a client beyond its own is answered at once, told how long to keep still, and not read
-//! until then.
+//! A client that exceeds its quota gets an immediate response with a throttle time, and its
+//! connection is muted for that time.
 //!
-//! A test waits for answers and for nothing else. Times are compared from one side only: an answer
-//! may come late, and must not come while its connection is mute.
+//! The tests only wait for responses, and only check lower bounds on time: a response may be late,
+//! but must not arrive while the connection is muted.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "limited";
 
-/// What one batch holds, and so a little less than what a request is charged.
+/// The size of a batch's value. A request is charged slightly more.
 const BATCH_SIZE: usize = 700 * 1024;
 
-/// What a client does here, and how long the broker then wants silence.
+/// The requests that these tests send.
 trait Limited {
     fn produce(&mut self) -> (usize, Duration);
     fn fetch(&mut self) -> (usize, Duration);
@@ -27,7 +27,7 @@ trait Limited {
 }
 
 impl Limited for Caller {
-    /// Produces a batch; returns the bytes sent, and how long the broker wants silence.
+    /// Produces a batch, and returns the bytes sent and the throttle time.
     fn produce(&mut self) -> (usize, Duration) {
         let sent = self.send(&produce_request(TOPIC, &vec![7; BATCH_SIZE]), 9);
         let answer = self.answer::<produce::Request>(9);
@@ -35,7 +35,7 @@ impl Limited for Caller {
         (sent, wait(answer.throttle_time_ms))
     }
 
-    /// Fetches a batch; returns the bytes found, and how long the broker wants silence.
+    /// Fetches a batch, and returns the bytes received and the throttle time.
     fn fetch(&mut self) -> (usize, Duration) {
         let request = fetch_request(TOPIC, 1 << 20);
         let answer = self.call(&request, 11);
@@ -43,12 +43,12 @@ impl Limited for Caller {
         (records.unwrap().len(), wait(answer.throttle_time_ms))
     }
 
-    /// Asks for what any request may ask at any time.
+    /// Sends ApiVersions, which is valid at any time.
     fn greet(&mut self) {
         self.call(&api_versions::Request::default(), 0);
     }
 
-    /// Changes one quota of a client id, or of all.
+    /// Sets or removes a quota for a client ID, or the default quota if `client_id` is `None`.
     fn set(&mut self, client_id: Option<&str>, quota: &str, value: Option<f64>) {
         let request = alter_client_quotas::Request {
             entries: vec![alter_client_quotas::Entry {
@@ -73,7 +73,7 @@ fn wait(throttle_time_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(throttle_time_ms).unwrap())
 }
 
-/// A broker with the topic, and whoever sets quotas.
+/// Starts a broker with the topic, and returns it with an admin connection.
 fn start(scratch: &Scratch) -> (Broker, Caller) {
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
@@ -82,8 +82,8 @@ fn start(scratch: &Scratch) -> (Broker, Caller) {
     (broker, boss)
 }
 
-/// Asserts that a wait is what the bucket owes: the bytes beyond ten seconds of the rate, less what
-/// ran out since `begun`.
+/// Asserts that `wait` matches the token bucket's debt: the bytes beyond ten seconds of the rate,
+/// minus the refill since `begun`.
 fn assert_owed(wait: Duration, used: usize, rate: u32, begun: Instant) {
     let used = f64::from(u32::try_from(used).unwrap());
     let rate = f64::from(rate);
@@ -119,14 +119,15 @@ fn a_producer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
     assert!(used > free, "ten seconds of the rate are free");
     assert_owed(wait, used, RATE, begun);
 
-    // The answer came at once, the next request is left alone; another client's is not.
+    // The response was immediate. This client's next request is delayed, but other clients'
+    // requests are not.
     let mut other = Caller::new(broker.address(), "other");
     other.greet();
     assert_eq!(other.produce().1, Duration::ZERO);
     eager.greet();
     assert!(last.elapsed() >= wait, "it was mute");
 
-    // The rate is the client's, over all its connections and shards.
+    // The quota applies to the client across all of its connections and shards.
     for _ in 0..4 {
         let (sent, wait) = Caller::new(broker.address(), "eager").produce();
         used += sent;
@@ -190,7 +191,7 @@ fn the_default_holds_each_client_id_by_itself_until_it_has_a_quota_of_its_own() 
         Duration::ZERO
     );
     boss.set(Some("first"), "producer_byte_rate", None);
-    // At that rate everything has run out since.
+    // The high rate has refilled the bucket in the meantime.
     Caller::new(broker.address(), "first").produce();
     assert!(Caller::new(broker.address(), "first").produce().1 > Duration::ZERO);
 }
@@ -199,7 +200,7 @@ fn the_default_holds_each_client_id_by_itself_until_it_has_a_quota_of_its_own() 
 fn the_time_of_the_broker_has_a_quota_too() {
     let scratch = Scratch::new("quota-time");
     let (broker, mut boss) = start(&scratch);
-    // A ten millionth of a core: what any request takes is beyond ten seconds of it.
+    // At a ten-millionth of a core, any request exceeds ten seconds of the quota.
     boss.set(Some("busy"), "request_percentage", Some(1e-5));
     let (_, wait) = Caller::new(broker.address(), "busy").produce();
     assert!(wait > Duration::ZERO);
@@ -291,7 +292,8 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
     let request = alter_client_quotas::Request {
         entries: vec![
             entry(vec![part("a")], -1.0),
-            // Of two parts of one kind the later counts; an entity is answered once.
+            // The later of two parts of the same type wins, and an entity appears once in the
+            // response.
             entry(vec![part("x"), part("b")], 1.0),
             entry(vec![part("b")], 2.0),
         ],

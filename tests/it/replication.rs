@@ -1,4 +1,4 @@
-//! What clients see of replicas: when records count, where they are read, and who leads.
+//! Replication as clients see it: acknowledgements, reads from followers, and leadership.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::support::librdkafka::PATIENCE;
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
 
-/// Starts three nodes, each in a rack of its own, and a topic `t` with these replicas.
+/// Starts three nodes in separate racks, and creates topic `t` with these replicas.
 pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
     let mut nodes = Nodes::reserve(name, 3);
     (1..=3).for_each(|id| nodes.spawn(id, &[format!("rack=rack-{id}"), setting.to_owned()]));
@@ -25,7 +25,7 @@ pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
     nodes
 }
 
-/// Creates a topic of one partition, with one record.
+/// Creates a topic with one partition and one record.
 fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
     create_partitions(nodes, topic, &[replicas]);
     nodes.printed(&format!("produce {topic}"), b"first\n");
@@ -95,7 +95,7 @@ fn read(nodes: &Nodes, id: usize, rack: &str) -> fetch::PartitionResponse {
     response.responses.remove(0).partitions.remove(0)
 }
 
-/// Starts a move, or calls it off.
+/// Starts a reassignment, or cancels it if `replicas` is `None`.
 fn reassign(nodes: &Nodes, replicas: Option<&[i32]>) {
     let request = reassign::Request {
         topics: vec![reassign::Topic {
@@ -137,7 +137,7 @@ fn a_producer_is_told_whether_replicas_were_missing_before_or_after_the_append()
     nodes.signal(2, "-STOP");
     let (mut waiting, mut other) = (caller(&nodes, 1), caller(&nodes, 1));
     waiting.send(&record(-1, 30_000), 9);
-    // It is in the log once another record has had to skip an offset.
+    // The waiting record has been appended once the other producer's offsets skip one.
     let mut next =
         || other.call(&record(1, 30_000), 9).responses[0].partition_responses[0].base_offset;
     assert!((1..10_000).any(|offset| next() > offset));
@@ -159,7 +159,7 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
     let refused = Some(ErrorCode::NotEnoughReplicas);
     assert!((0..300).any(|_| send(record(-1, 100)) == refused));
     assert_eq!(send(numbered(-1, 1)), refused);
-    // With acks=1 the reason is gone, as if the follower had just returned.
+    // With acks=1 the original error no longer applies, as if the follower had just returned.
     assert_eq!(send(numbered(1, 2)), refused);
     assert_eq!(send(numbered(1, 1)), None);
     let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
@@ -180,14 +180,14 @@ fn the_second_batch_of_a_producer_is_not_stored_before_its_refused_first() {
     assert_eq!(send(early(0)), Some(ErrorCode::UnknownTopicOrPartition));
     create(&nodes, "new", &[1]);
     assert_eq!(send(early(1)), Some(ErrorCode::OutOfOrderSequenceNumber));
-    // Where no first batch was seen, the log may have forgotten the producer.
+    // This connection sent no first batch, so the log may simply have expired the producer.
     assert_eq!(code(&other.call(&early(7), 9)), None);
 
     nodes.kill(2);
     let refused = Some(ErrorCode::NotEnoughReplicas);
     assert!((0..300).any(|_| send(record(-1, 100)) == refused));
     assert_eq!(send(numbered(-1, 0)), refused);
-    // With acks=1 the reason is gone, as if the follower had just returned.
+    // With acks=1 the original error no longer applies, as if the follower had just returned.
     assert_eq!(send(numbered(1, 1)), refused);
     assert_eq!(send(numbered(1, 2)), refused);
     assert_eq!(send(numbered(1, 0)), None);
@@ -203,7 +203,7 @@ fn a_consumer_is_sent_to_the_replica_in_its_rack_while_that_is_in_sync() {
     assert_eq!(read(&nodes, 1, "rack-2").preferred_read_replica, 2);
     assert_eq!(read(&nodes, 2, "rack-2"), at_leader);
     nodes.kill(2);
-    // Acknowledged once the leader knows that it is alone.
+    // This is acknowledged once the ISR has shrunk to the leader.
     assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 30_000), 9)), None);
     assert_eq!(read(&nodes, 1, "rack-2").preferred_read_replica, -1);
 }
@@ -237,7 +237,8 @@ fn a_throttled_move_takes_its_time_and_can_be_called_off() {
     let began = Instant::now();
     reassign(&nodes, Some(&[3]));
     nodes.await_partition("t", |it| it["replicas"] == json!([3]));
-    // Of 8 MB, the first read does not wait, and the end of the log is in memory.
+    // Moving 8 MB takes less than 8 s, because the first read and the in-memory end of the log are
+    // not throttled.
     assert!(began.elapsed() > Duration::from_secs(4));
     let read = nodes.printed("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
@@ -287,7 +288,7 @@ fn a_follower_leaves_it_to_the_leader_whether_an_offset_is_out_of_range() {
     assert_eq!(code(1), ErrorCode::OffsetOutOfRange.code());
 }
 
-/// Returns the error code and the offset that ListOffsets has for a timestamp.
+/// Returns the error code and the offset from ListOffsets for a timestamp.
 pub(crate) fn list_offset(nodes: &Nodes, id: usize, timestamp: i64, version: i16) -> (i16, i64) {
     let request = list_offsets::Request {
         replica_id: -1,
@@ -352,7 +353,7 @@ fn a_node_that_stops_responds_to_requests_that_are_still_waiting() {
         ..fetch_request("t", 1_000)
     };
     waiting.topics[0].partitions[0].fetch_offset = 1;
-    // The second request is read with the first, which has a response at once.
+    // The broker reads the second request together with the first, which completes immediately.
     consumer.send(&fetch_request("t", 1_000), 12);
     consumer.send(&waiting, 12);
     consumer.answer::<fetch::Request>(12);

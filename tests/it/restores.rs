@@ -1,4 +1,4 @@
-//! A node whose data directory is replaced by an older copy.
+//! Tests in which a node's data directory is replaced by an older copy.
 
 use std::process::Command;
 
@@ -8,8 +8,8 @@ use wire::messages::list_offsets;
 use crate::replication::{await_condition, caller, code, list_offset, record, start};
 use crate::support::nodes::Nodes;
 
-/// Has node 1 acknowledge a second record, which a copy of node 2 lacks. Then all nodes are killed, node 2 gets the
-/// copy, and node 1 is the last to return.
+/// Copies node 2's data, and then has node 1 acknowledge a second record. Kills all nodes, restores
+/// the copy on node 2, and restarts node 1 last.
 fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)) {
     let mut nodes = start(name, &[1, 2], "min.insync.replicas=2");
     let (data, copy) = (nodes.data(2), nodes.data(2).with_extension("copy"));
@@ -65,7 +65,7 @@ fn a_copy_of_a_stopped_node_costs_no_record() {
 #[test]
 fn after_a_crash_of_all_nodes_any_two_of_three_elect_a_leader() {
     let mut nodes = start("restores-two", &[1, 2, 3], "min.insync.replicas=1");
-    // Stopped first, so that none is fenced while others still run.
+    // Pause all nodes first, so that none is fenced while the others still run.
     (1..=3).for_each(|id| nodes.signal(id, "-STOP"));
     (1..=3).for_each(|id| nodes.kill(id));
     (2..=3).for_each(|id| nodes.spawn(id, &[]));

@@ -1,4 +1,4 @@
-//! The node as a service: what it tells the service manager that started it.
+//! Tests of the readiness and watchdog notifications to systemd.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::support::Scratch;
 
-/// Ten times as long as the node may be silent.
+/// Ten times the watchdog timeout.
 const SILENCE: Duration = Duration::from_secs(2);
 const WATCHDOG_USEC: &str = "200000";
 
-/// A node and the socket of its service manager; dropping it kills the node.
+/// A node and its notification socket. The node is killed on drop.
 struct Service {
     node: Child,
     manager: UnixDatagram,
@@ -40,7 +40,7 @@ impl Service {
         Self { node, manager }
     }
 
-    /// Returns what the node says next, if it says anything in that time.
+    /// Returns the next notification, or `None` after a timeout.
     fn hear(&self, within: Duration) -> Option<String> {
         self.manager.set_read_timeout(Some(within)).unwrap();
         let mut buffer = [0; 64];
@@ -73,7 +73,7 @@ fn the_watchdog_hears_from_a_node_that_turns_and_from_no_other() {
     }
 
     service.send("-STOP");
-    // It may have said something that was not taken yet.
+    // A few notifications may still be queued in the socket.
     let late = (0..5).take_while(|_| service.hear(SILENCE).is_some());
     assert!(late.count() < 5, "a stopped process cannot be alive");
     service.send("-CONT");

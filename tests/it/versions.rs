@@ -1,4 +1,4 @@
-//! Every version that is advertised is answered, in a form that its reader understands.
+//! Every advertised version of every API gets a response that can be decoded.
 
 use wire::api::ApiKey;
 use wire::messages::{
@@ -31,7 +31,7 @@ fn every_advertised_version_is_answered() {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
     });
-    // Every topic: an empty list in version 0, null from version 1 on.
+    // To request all topics, version 0 sends an empty list and later versions send null.
     let every = |version| metadata::Request {
         topics: (version == 0).then(Vec::new),
         ..metadata::Request::default()
@@ -170,7 +170,7 @@ fn the_rest(broker: &Broker) {
     );
 }
 
-/// Of a group without a name, which has no members to wait for.
+/// Uses an empty group ID, so that no request waits for other members.
 fn what_a_coordinator_answers(broker: &Broker) {
     for (version, found) in ask(broker, |_| find_coordinator::Request::default()) {
         assert_eq!(found.error_code, 0, "{version}");

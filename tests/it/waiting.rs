@@ -1,4 +1,4 @@
-//! What ends the wait of a fetch, and what does not.
+//! Tests of when a fetch waits for data and when it returns.
 
 use std::net::SocketAddr;
 
@@ -8,13 +8,13 @@ use wire::messages::{create_topics, fetch};
 use crate::support::requests::{create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
-/// Far beyond the patience of a test: an answer that waits for it is missing.
+/// Longer than any test timeout, so a fetch that waits this long fails the test.
 const FOR_EVER_MS: i32 = 600_000;
 
-/// Without topic ids, with sessions.
+/// A Fetch version that has sessions but no topic IDs.
 const VERSION: i16 = 9;
 
-/// Asks for at least a byte of some partitions, each from an offset on.
+/// Returns a fetch that waits for at least one byte from these topics, partitions and offsets.
 fn patient(partitions: &[(&str, i32, i64)]) -> fetch::Request {
     let topic = |&(topic, partition, fetch_offset): &(&str, i32, i64)| fetch::Topic {
         topic: topic.to_owned(),
@@ -34,7 +34,7 @@ fn patient(partitions: &[(&str, i32, i64)]) -> fetch::Request {
     }
 }
 
-/// Returns the code of each partition and whether it has records, in the order of the answer.
+/// Returns each partition's error code and whether it has records, in response order.
 fn told(answer: &fetch::Response) -> Vec<(i16, bool)> {
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     let has_records =
@@ -60,7 +60,8 @@ fn a_fetch_that_has_nothing_to_wait_for_is_answered_at_once() {
     let answer = caller.call(&patient(&[("nowhere", 0, 0)]), VERSION);
     assert_eq!(told(&answer), [(unknown, false)]);
 
-    // As a consumer that closes: the session's last fetch names nothing, and has waited for nothing.
+    // A closing consumer ends its session with a fetch that has no partitions. That fetch must not
+    // wait.
     let open = fetch::Request {
         max_wait_ms: 0,
         session_epoch: 0,
@@ -75,7 +76,7 @@ fn a_fetch_that_has_nothing_to_wait_for_is_answered_at_once() {
     };
     assert_eq!(told(&caller.call(&close, VERSION)), []);
 
-    // A session whose last partition is forgotten is over.
+    // Forgetting the last partition ends a session.
     let session_id = caller.call(&open, VERSION).session_id;
     let forget = fetch::Request {
         session_id,
@@ -142,7 +143,7 @@ fn a_partition_that_is_named_twice_is_answered_once() {
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "twice", 1);
     produce(broker.address(), "twice");
-    // The last one counts.
+    // The last entry wins.
     let answer = caller.call(&patient(&[("twice", 0, 1), ("twice", 0, 0)]), VERSION);
     assert_eq!(told(&answer), [(0, true)]);
 }
@@ -181,7 +182,7 @@ fn behind_the_high_watermark_there_is_nothing_yet() {
         ..create_topics::Request::default()
     };
     assert_eq!(caller.call(&created, 5).topics[0].error_code, 0);
-    // Acknowledged before it is synced, and read by nobody until then.
+    // Each record is acknowledged before it is synced, and is not readable until then.
     for end in 1..=200 {
         let produced = caller.call(&produce_request("fast", b"value"), 9);
         assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);

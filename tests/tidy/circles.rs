@@ -1,17 +1,17 @@
-//! Whether files of a package import each other in a circle.
+//! Finds import cycles between the files of a package.
 //!
-//! `use` lines and paths count, followed through re-exports to the file that has the item. Tests and the
-//! arguments of macros do not count.
+//! Both `use` items and qualified paths count, and re-exports are followed to the defining file.
+//! Tests and macro arguments are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use syn::visit::{self, Visit};
 use syn::{Attribute, File, ItemMod, ItemUse, Meta, Path, UseTree, Visibility};
 
-/// A module, or an item in one, from the root of its crate.
+/// The path of a module or item, relative to the crate root.
 type Place = Vec<String>;
 
-/// What one file names, as written.
+/// The paths in one file, as written.
 #[derive(Default)]
 struct Names {
     imports: Vec<Place>,
@@ -21,7 +21,8 @@ struct Names {
 /// For each module, the other modules that it imports from.
 pub(crate) type Imports = BTreeMap<Place, BTreeSet<Place>>;
 
-/// Returns the imports between the files of a package, given their paths below `src` and their text.
+/// Returns the imports between the files of a package, given each file's path below `src` and its
+/// text.
 pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
     let mut modules = BTreeMap::new();
     for (path, text) in files {
@@ -84,7 +85,7 @@ fn module(path: &str) -> Place {
     module
 }
 
-/// Returns what a path within `module` names; `None` for something of another crate.
+/// Resolves a path used in `module`. Returns `None` if it refers to another crate.
 fn absolute(modules: &BTreeMap<Place, Names>, module: &Place, path: &Place) -> Option<Place> {
     let (first, rest) = path.split_first()?;
     let child = [module.as_slice(), std::slice::from_ref(first)].concat();
@@ -101,7 +102,7 @@ fn absolute(modules: &BTreeMap<Place, Names>, module: &Place, path: &Place) -> O
     }
 }
 
-/// Returns the module whose file has an item.
+/// Returns the module whose file defines an item.
 fn owner(modules: &BTreeMap<Place, Names>, place: &[String], depth: usize) -> Place {
     let length = (0..=place.len())
         .rev()
@@ -119,7 +120,7 @@ fn owner(modules: &BTreeMap<Place, Names>, place: &[String], depth: usize) -> Pl
     }
 }
 
-/// Returns every module that one uses, directly or not.
+/// Returns every module that `module` imports, directly or indirectly.
 fn reached<'a>(uses: &'a Imports, module: &'a Place) -> BTreeSet<&'a Place> {
     let mut reached = BTreeSet::new();
     let mut open = vec![module];
@@ -180,7 +181,7 @@ impl Visit<'_> for Names {
             .iter()
             .map(|segment| segment.ident.to_string())
             .collect();
-        // A single name was imported, or stands in this file.
+        // A single-segment path is either imported by a `use` or defined in this file.
         if names.len() > 1 {
             self.imports.push(names);
         }

@@ -1,7 +1,8 @@
-//! The rules of the repository that no compiler checks: who may depend on whom, where `unsafe` may
-//! stand, how long a file may be, what every file begins with.
+//! Repository rules that the compiler does not check: allowed dependencies, the location of
+//! `unsafe`, file length and module docs.
 //!
-//! The tables of dependencies and layers are those in ARCHITECTURE.md: a reader and this test see the same.
+//! The tables of dependencies and layers are read from ARCHITECTURE.md, so that the document cannot
+//! go stale.
 
 mod circles;
 
@@ -12,13 +13,13 @@ use std::sync::LazyLock;
 
 use circles::{Imports, circles, imports, top_level};
 
-/// A file longer than this becomes a directory.
+/// A longer file must be split.
 const FILE_LINES_MAX: usize = 800;
 
-/// The only places where `unsafe` may stand.
+/// The only directories that may contain `unsafe`.
 const UNSAFE_ALLOWED: &[&str] = &["engine/runtime/src/uring/"];
 
-/// Marks of unfinished work; spelt so that this file does not contain them.
+/// Markers of unfinished work, escaped so that this file does not match them.
 const UNFINISHED: &[&str] = &[
     "TO\u{44}O",
     "FIX\u{4d}E",
@@ -31,7 +32,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Lists the files under the repository that git would track, with their paths from the root.
+/// Returns the relative path and the text of each source file with this extension.
 fn files(extension: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut folders = vec![root().to_path_buf()];
@@ -70,7 +71,7 @@ fn report(rule: &str, offences: &[String]) {
     assert!(offences.is_empty(), "{rule}:\n  {}", offences.join("\n  "));
 }
 
-/// The crate's name, which is the package's without `riverrun-`, and the keys under one kind of dependencies.
+/// Returns the package name without `riverrun-`, and the keys in one section of a manifest.
 fn manifest(text: &str, section: &str) -> (Option<String>, BTreeSet<String>) {
     let (mut name, mut keys, mut here) = (None, BTreeSet::new(), String::new());
     for line in text.lines().map(str::trim) {
@@ -111,7 +112,7 @@ fn names(cell: &str) -> impl Iterator<Item = String> {
     names.filter(|&name| name != "nothing").map(str::to_owned)
 }
 
-/// The rows of ARCHITECTURE.md's dependency table: package to the packages it may use.
+/// Returns the allowed dependencies of each package, from the table in ARCHITECTURE.md.
 fn allowed_arrows() -> BTreeMap<String, BTreeSet<String>> {
     let row = |cells: &Vec<String>| (names(&cells[0]).collect(), names(&cells[1]).collect());
     table("dependencies").iter().map(row).collect()

@@ -1,4 +1,4 @@
-//! A broker, and commands typed at it.
+//! Helpers that run CLI commands against a broker.
 
 use std::io::Write as _;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::librdkafka::PATIENCE;
 use crate::support::{Broker, Port, Scratch};
 
-/// A broker, and the commands that are typed at it.
+/// A broker to run commands against.
 pub(super) struct Bench {
     pub(super) scratch: Scratch,
     pub(super) broker: Broker,
@@ -28,7 +28,7 @@ impl Bench {
         Self { scratch, broker }
     }
 
-    /// Words, cut at blanks, followed by the broker's address.
+    /// Splits `args` at whitespace and appends the broker's address.
     pub(super) fn command(&self, typed: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
         command
@@ -44,7 +44,7 @@ impl Bench {
         self.command(typed).output().expect("the built binary runs")
     }
 
-    /// Runs a command that must succeed, and returns what it printed.
+    /// Runs a command that must succeed, and returns its standard output.
     pub(super) fn printed(&self, typed: &str) -> String {
         let output = self.run(typed);
         assert!(output.status.success(), "{typed}: {}", stderr(&output));
@@ -55,16 +55,16 @@ impl Bench {
         serde_json::from_str(&self.printed(typed)).expect("one document")
     }
 
-    /// Runs a command that must fail with one line, and returns the line.
+    /// Runs a command that must fail with a one-line error, and returns that line.
     pub(super) fn refused(&self, typed: &str) -> String {
         refusal(&self.run(typed))
     }
 
-    /// Runs a command with these bytes as its input.
+    /// Runs a command with `input` on its standard input.
     pub(super) fn fed(&self, typed: &str, input: &[u8]) -> Output {
         let mut child = self.command(typed).stdin(Stdio::piped()).spawn().unwrap();
         let mut stdin = child.stdin.take().expect("stdin is piped");
-        // A command that has failed reads no further.
+        // A command that fails may exit without reading all of its input.
         let _closed_early = stdin.write_all(input);
         drop(stdin);
         child.wait_with_output().unwrap()
@@ -75,14 +75,14 @@ impl Bench {
         assert!(output.status.success(), "{typed}: {}", stderr(&output));
     }
 
-    /// What there is in a topic now.
+    /// Returns the current contents of a topic.
     pub(super) fn consumed(&self, typed: &str) -> Vec<u8> {
         let output = self.run(&format!("consume --exit {typed}"));
         assert!(output.status.success(), "{typed}: {}", stderr(&output));
         output.stdout
     }
 
-    /// The same as JSON.
+    /// Returns the current contents of a topic as JSON records.
     pub(super) fn records(&self, typed: &str) -> Vec<Value> {
         let text = String::from_utf8(self.consumed(&format!("{typed} -f json"))).unwrap();
         let records = text.lines().map(serde_json::from_str);
@@ -107,7 +107,7 @@ pub(super) fn signal(child: &Child, name: &str) {
     assert!(sent.success(), "{name} to {pid}");
 }
 
-/// Waits for a process, and fails the test if it does not end.
+/// Waits for a process to exit, and fails the test after a timeout.
 pub(super) fn ended(mut child: Child) -> ExitStatus {
     let (sender, receiver) = mpsc::channel();
     let pid = child.id().to_string();

@@ -1,4 +1,4 @@
-//! The cluster, described and checked.
+//! Tests of `cluster describe` and `cluster health`.
 
 use serde_json::json;
 
@@ -32,7 +32,7 @@ fn a_cluster_is_healthy_if_every_partition_takes_writes() {
     assert!(text.starts_with("healthy: 1 broker, "), "{text}");
     assert_eq!(bench.json("cluster health -o json")["healthy"], true);
 
-    // No more replicas can be in sync than there are: it takes writes.
+    // The effective minimum is capped at the replication factor, so the partition stays writable.
     bench.printed("config set --topic t min.insync.replicas=2");
     assert_eq!(bench.json("cluster health -o json")["healthy"], true);
 }

@@ -1,4 +1,4 @@
-//! Configurations of a topic and of brokers, read and changed.
+//! Tests of the `config` commands, for topics and brokers.
 
 use serde_json::json;
 

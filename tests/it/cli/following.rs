@@ -1,4 +1,4 @@
-//! A `consume` that waits for more.
+//! Runs `consume` in the background.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Child;
@@ -7,13 +7,13 @@ use std::sync::mpsc;
 use super::bench::{Bench, ended, signal};
 use crate::support::librdkafka::PATIENCE;
 
-/// A `consume` that waits for more.
+/// A running `consume` command that waits for new records.
 pub(super) struct Following {
     pub(super) child: Child,
     lines: mpsc::Receiver<String>,
 }
 
-/// Starts to follow a topic, which must be there.
+/// Starts consuming a topic, which must exist.
 pub(super) fn following(bench: &Bench, typed: &str) -> Following {
     let mut child = bench.command(&format!("consume {typed}")).spawn().unwrap();
     let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -33,7 +33,7 @@ impl Following {
         self.lines.recv_timeout(PATIENCE).expect("a line comes")
     }
 
-    /// Ctrl-C: ends cleanly, with nothing left to print.
+    /// Sends SIGINT, and asserts that the command exits cleanly without further output.
     pub(super) fn interrupt(self) {
         signal(&self.child, "-INT");
         assert_eq!(ended(self.child).code(), Some(0));

@@ -1,11 +1,11 @@
-//! Groups: consumers that share a topic, and what is asked and done about them.
+//! Tests of `consume --group` and the `group` commands.
 
 use serde_json::{Value, json};
 
 use super::bench::Bench;
 use super::following::following;
 
-/// Ten records in each of two partitions.
+/// Creates a topic with two partitions of ten records each.
 fn two_partitions(name: &str) -> Bench {
     let bench = Bench::new(name);
     bench.printed("topic create t -p 2");
@@ -87,7 +87,7 @@ fn an_active_group_names_its_members_and_is_left_alone() {
 #[test]
 fn lag_is_told_in_records_and_in_seconds() {
     let bench = Bench::new("cli-group-lag");
-    // From the year 2026 on, one a second.
+    // One record per second, starting on 2026-01-01.
     let stamped = |number: i64| {
         let time = 1_767_225_600_000 + number * 1000;
         format!("{{\"value\":\"{number}\",\"timestamp\":{time}}}\n")
@@ -102,7 +102,8 @@ fn lag_is_told_in_records_and_in_seconds() {
         .expect("there is something to read");
     bench.printed("group reset g --topic t --to-offset 7 --execute");
     let later = bench.json("group lag g -o json")["lag_seconds"].as_f64();
-    // The fourth record is three seconds older than the seventh, and a test does not take an hour.
+    // Offset 4 is three seconds older than offset 7. The test's own run time, assumed to be under
+    // an hour, reduces the difference.
     let difference = waits - later.expect("there is something to read");
     assert!(difference > -3600.0 && difference <= 3.0, "{difference}");
 

@@ -1,4 +1,4 @@
-//! Without a command, without a broker, and with more signals than one.
+//! Tests of how commands exit: without arguments, with an unreachable broker, and on signals.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
@@ -61,7 +61,8 @@ fn a_second_signal_ends_a_node_at_once() {
         line.clear();
         assert!(stdout.read_line(&mut line).unwrap() > 0, "it ended early");
     }
-    // Both are there when it runs again: the second before it can have stopped.
+    // Both signals are pending when the process resumes, so the second arrives before the shutdown
+    // can finish.
     signal(&child, "-STOP");
     signal(&child, "-TERM");
     signal(&child, "-INT");
@@ -71,7 +72,7 @@ fn a_second_signal_ends_a_node_at_once() {
     let mut message = String::new();
     stderr.read_to_string(&mut message).unwrap();
     assert!(message.contains("stopped at once"), "{message}");
-    // What it left behind is replayed, and stopped well.
+    // The next start recovers, and then shuts down cleanly.
     let (status, _) = Broker::start(scratch.path()).terminate();
     assert_eq!(status.code(), Some(0));
 }
@@ -92,7 +93,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     assert_eq!(bench.printed("consume t -n 1"), "one\n");
     let address = bench.broker.bootstrap();
     bench.broker.kill();
-    // More than the buffer takes, since each record has the header.
+    // With the header on every record, this overflows the producer's buffer.
     typing.write_all(&b"\n".repeat(60_000)).unwrap();
     let mut stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
     let mut told = String::new();
@@ -103,7 +104,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     assert_eq!(ended(child).code(), Some(130));
     let mut told = String::new();
     stderr.read_to_string(&mut told).unwrap();
-    // Whether the first was acknowledged before the broker was gone, nobody can say.
+    // The first record may or may not have been acknowledged before the broker died.
     let written = ["0 records", "1 record"];
     let is_told = |count: &str| told.contains(&format!("interrupted; {count} written, "));
     assert!(
@@ -138,7 +139,7 @@ fn an_advertised_address_that_nobody_reaches_is_named() {
 
 #[test]
 fn a_signal_ends_what_waits_for_a_broker_that_hangs() {
-    // It takes connections and never answers.
+    // This listener accepts connections but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     for typed in [
@@ -154,7 +155,7 @@ fn a_signal_ends_what_waits_for_a_broker_that_hangs() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        // Somebody is served: signals are listened to by now.
+        // The command installs its signal handlers before it connects.
         let (_connection, _) = silent.accept().unwrap();
         let started = std::time::Instant::now();
         signal(&child, "-TERM");

@@ -1,5 +1,5 @@
-//! The commands that a person or a script types: `topic`, `produce`, `consume`,
-//! `config`, `cluster`, `group`, `quota`.
+//! Tests of the client commands: `topic`, `produce`, `consume`, `config`, `cluster`, `group` and
+//! `quota`.
 
 mod bench;
 mod clusters;

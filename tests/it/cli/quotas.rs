@@ -1,4 +1,4 @@
-//! The life of a quota.
+//! Tests of the `quota` commands.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Where reading begins, what it waits for, and how it ends.
+//! Tests of where `consume` starts, when it waits and how it exits.
 
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;

@@ -1,11 +1,12 @@
-//! What goes in comes out: bytes, keys, headers, and a word about what cannot go in.
+//! Round trips of values, keys and headers through `produce` and `consume`, and errors for invalid
+//! input.
 
 use std::io::Write as _;
 
 use super::bench::{Bench, refusal};
 use crate::support::librdkafka::Producer;
 
-/// Text with every kind of line: empty, long, not UTF-8, with carriage returns and zeros.
+/// Returns text with empty lines, long lines, invalid UTF-8, carriage returns and NUL bytes.
 fn awkward_text() -> Vec<u8> {
     let mut text = b"\n\nfirst\r\n\0\n\xff\xfe\n".to_vec();
     for number in 0..20_000_u32 {
@@ -93,7 +94,7 @@ fn json_carries_keys_headers_nulls_and_bytes() {
     assert!(records[2]["key"].is_null() && records[2]["value"].is_null());
     assert_eq!(records[3]["headers"], serde_json::json!([added]));
 
-    // What was printed can be produced again, and is the same but for where it lies.
+    // The output can be produced again, and gives the same records apart from the topic name.
     let printed = bench.consumed("t -f json");
     bench.produce("copy -f json", &printed);
     let mut copies = bench.records("copy");
@@ -118,7 +119,8 @@ fn a_line_that_cannot_be_a_record_is_named() {
     ] {
         assert!(told.contains(want), "{want} in {told}");
     }
-    // How small compression makes it only the broker finds out: bytes that zstd cannot shrink.
+    // Only the broker checks the size after compression, so send bytes that zstd cannot shrink
+    // enough.
     let mut state = 1_u32;
     let mut noise = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -190,7 +192,7 @@ fn a_file_is_checked_before_anything_of_it_is_sent() {
         assert!(told.contains(want), "{want} in {told}");
     }
     assert_eq!(bench.consumed("t"), b"");
-    // What is typed cannot be looked at before.
+    // Standard input cannot be validated in advance.
     let told = refusal(&bench.fed("produce t -f json", b"\n{}\n\n{\"timestamp\":1}\n"));
     assert!(
         told.contains("line 4: ") && told.contains("1 record written"),

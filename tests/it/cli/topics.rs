@@ -1,4 +1,4 @@
-//! The life of a topic.
+//! Tests of the `topic` commands.
 
 use serde_json::Value;
 

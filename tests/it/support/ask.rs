@@ -1,15 +1,15 @@
-//! One request in one version, and its answer read to the last byte.
+//! Helpers that send requests and decode the responses.
 
 use wire::Call;
 
 use super::{Broker, Caller};
 
-/// Asks in one version, on a connection of its own.
+/// Sends a request in the given version on a new connection.
 pub(crate) fn ask<C: Call>(broker: &Broker, version: i16, request: &C) -> C::Response {
     Caller::new(broker.address(), "asker").call(request, version)
 }
 
-/// Asks in every served version.
+/// Sends a request in every supported version.
 pub(crate) fn ask_each<C: Call>(
     broker: &Broker,
     request: impl Fn(i16) -> C,
@@ -20,7 +20,7 @@ pub(crate) fn ask_each<C: Call>(
         .collect()
 }
 
-/// Asks in the newest version.
+/// Sends a request in the latest supported version.
 pub(crate) fn ask_newest<C: Call>(broker: &Broker, request: &C) -> C::Response {
     ask(broker, C::KEY.api().served.max, request)
 }

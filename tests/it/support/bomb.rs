@@ -1,13 +1,13 @@
-//! Batches that are small on the wire and endless when decompressed.
+//! Decompression bombs: small batches that expand to a huge size.
 
 use std::io::Write as _;
 
 use super::librdkafka::Producer;
 use super::raw::{Raw, request};
 
-/// Sends one bomb per codec; each must be refused, none may take memory.
+/// Sends one bomb per codec, and asserts that each is rejected.
 pub(crate) fn send_each_codec(bootstrap: &str) {
-    // The topic is made by a client that behaves.
+    // A well-behaved client creates the topic.
     let producer = Producer::new(bootstrap, &[]);
     producer.send("bombed", 0, 0, b"x");
     producer.flush();
@@ -17,7 +17,8 @@ pub(crate) fn send_each_codec(bootstrap: &str) {
         let mut client = Raw::connect(address);
         client.send_frame(&produce("bombed", &batch(codec, &body)));
         let answer = client.frame().expect("an answer, not a crash");
-        // correlation 4, one topic 4, name 2 + 6, one partition 4, index 4, then the code.
+        // The error code follows the correlation ID (4 bytes), topic count (4), name (2 + 6),
+        // partition count (4) and index (4).
         let code = i16::from_be_bytes([answer[24], answer[25]]);
         assert!(
             code == 87 || code == 2 || code == 10,
@@ -56,14 +57,14 @@ fn zstd() -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// A raw block that claims four gigabytes: the length is a varint at its start.
+/// Returns a raw block whose leading varint declares a length of 4 GiB.
 fn snappy() -> Vec<u8> {
     let mut body = vec![0xff, 0xff, 0xff, 0xff, 0x0f];
     body.extend([0xfe, 0x01, 0x00].repeat(1000));
     body
 }
 
-/// A batch of one record whose body is `body` under `codec`.
+/// Returns a batch that declares one record and has `body` as its compressed records.
 fn batch(codec: u8, body: &[u8]) -> Vec<u8> {
     let mut tail = Vec::new();
     tail.extend(i16::from(codec).to_be_bytes()); // attributes
@@ -85,7 +86,7 @@ fn batch(codec: u8, body: &[u8]) -> Vec<u8> {
     batch
 }
 
-/// A Produce request of version 7, the first that may carry zstd, for partition 0 of a topic.
+/// Returns a Produce request for partition 0. Version 7 is the first that allows zstd.
 fn produce(topic: &str, records: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend((-1_i16).to_be_bytes()); // no transactional id

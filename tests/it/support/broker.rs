@@ -1,19 +1,19 @@
-//! A broker of the built binary, in a folder of its own, on a port of its own.
+//! Runs the built binary as a broker with its own directory and port.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 
-/// A folder that is removed with its value.
+/// A temporary directory that is removed on drop.
 pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Makes an empty folder below the build folder, on a real filesystem.
+    /// Creates an empty directory under the build directory, which is on a real file system.
     pub(crate) fn new(name: &str) -> Self {
         let folder =
             Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
-        // Left over from a run that was killed under the same process id.
+        // A killed run with the same process ID may have left the directory behind.
         let _absent = std::fs::remove_dir_all(&folder);
         std::fs::create_dir_all(&folder).expect("the build folder is writable");
         Self(folder)
@@ -30,10 +30,11 @@ impl Drop for Scratch {
     }
 }
 
-/// A port that brokers are started at one after the other; no other test gets it in between.
+/// A port that stays reserved while brokers on it are stopped and started.
 pub(crate) struct Port {
     address: SocketAddr,
-    /// A connection of it: the system gives its port only to listeners that ask for this one.
+    /// An open connection on the port. It keeps the kernel from assigning the port to a listener
+    /// that binds to port 0.
     _ends: [TcpStream; 2],
 }
 
@@ -49,13 +50,12 @@ impl Port {
         }
     }
 
-    /// Where clients connect to, whenever a broker is there.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// A running broker; dropping it kills it.
+/// A running broker, which is killed on drop.
 pub(crate) struct Broker {
     child: Child,
     stdout: BufReader<ChildStdout>,
@@ -64,32 +64,32 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// Starts `riverrun dev` on the folder and waits until it says where it listens.
+    /// Starts `riverrun dev` on `data`, and waits until it prints its address.
     pub(crate) fn start(data: &Path) -> Self {
         Self::start_with(data, &[])
     }
 
-    /// The same with more arguments.
+    /// Like [`Self::start`], with extra arguments.
     pub(crate) fn start_with(data: &Path, arguments: &[&str]) -> Self {
         Self::listen("127.0.0.1:0", data, arguments)
     }
 
-    /// Starts where another one was, or will be.
+    /// Starts a broker on a reserved port.
     pub(crate) fn start_at(port: &Port, data: &Path, arguments: &[&str]) -> Self {
         Self::listen(&port.address().to_string(), data, arguments)
     }
 
-    /// Starts by a command that runs the built binary.
+    /// Starts a broker through `command`, which must run the built binary.
     pub(crate) fn start_by(command: Command, data: &Path, arguments: &[&str]) -> Self {
         Self::listen_by(command, "127.0.0.1:0", data, arguments)
     }
 
-    /// Starts one that may never have more than so many descriptors.
+    /// Starts a broker with a limit on open files.
     pub(crate) fn start_limited(data: &Path, open_files: u64, arguments: &[&str]) -> Self {
         Self::start_by(Self::command_limited(open_files), data, arguments)
     }
 
-    /// The built binary with such a limit, to be given its arguments.
+    /// Returns a command that runs the binary with a limit on open files.
     pub(crate) fn command_limited(open_files: u64) -> Command {
         let mut command = Command::new("sh");
         let limited = format!("ulimit -n {open_files} && exec \"$0\" \"$@\"");
@@ -136,33 +136,32 @@ impl Broker {
         }
     }
 
-    /// Where clients connect to.
+    /// The address for clients.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The same as text.
+    /// The address for clients, as a string.
     pub(crate) fn bootstrap(&self) -> String {
         self.address.to_string()
     }
 
-    /// Where the metrics are, if `--admin` was given.
+    /// The admin address. Panics unless the broker was started with `--admin`.
     pub(crate) fn admin(&self) -> SocketAddr {
         self.admin.expect("started with --admin")
     }
 
-    /// The process id.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Ends the process as a power switch ends a program: no handler runs.
+    /// Kills the broker with SIGKILL.
     pub(crate) fn kill(mut self) {
         self.child.kill().expect("the broker is still running");
         self.child.wait().expect("it was our child");
     }
 
-    /// Asks the broker to stop and returns how it ended and what it still printed.
+    /// Sends SIGTERM, and returns the exit status and the rest of standard output.
     pub(crate) fn terminate(mut self) -> (ExitStatus, String) {
         let pid = self.child.id().to_string();
         let sent = Command::new("kill")
@@ -178,7 +177,6 @@ impl Broker {
         (status, rest)
     }
 
-    /// Whether the process is still there.
     pub(crate) fn is_alive(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_none()
     }

@@ -1,4 +1,4 @@
-//! A client with a name that sends our own codec's requests over a plain connection.
+//! A minimal client that sends requests with riverrun's own codec.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use super::raw::Raw;
 
 const CORRELATION_ID: i32 = 7;
 
-/// A connection of a client with a name.
+/// A connection with a client ID.
 pub(crate) struct Caller {
     raw: Raw,
     name: &'static str,
@@ -22,13 +22,13 @@ impl Caller {
         Self::try_new(address, name).expect("the broker accepts")
     }
 
-    /// The same on a broker that may be killed meanwhile.
+    /// Like [`Self::new`], but returns `None` if the connection fails.
     pub(crate) fn try_new(address: SocketAddr, name: &'static str) -> Option<Self> {
         let raw = Raw::try_connect(address)?;
         Some(Self { raw, name })
     }
 
-    /// Sends a request; returns its size.
+    /// Sends a request and returns its size.
     pub(crate) fn send<C: Call>(&mut self, request: &C, version: i16) -> usize {
         let name = Text::new(Bytes::from_static(self.name.as_bytes())).unwrap();
         let parts = wire::frame::request(request, version, CORRELATION_ID, Some(&name)).unwrap();
@@ -37,12 +37,12 @@ impl Caller {
         bytes.len()
     }
 
-    /// Whether an answer has arrived that was not read.
+    /// Whether an unread response has arrived.
     pub(crate) fn has_answer(&self) -> bool {
         self.raw.has_bytes()
     }
 
-    /// Reads the answer to the oldest request; `None` if the connection ended.
+    /// Reads the response to the oldest request. Returns `None` if the connection was closed.
     pub(crate) fn answered<C: Call>(&mut self, version: i16) -> Option<C::Response> {
         let api = C::KEY.api();
         let frame = Bytes::from(self.raw.frame()?);
@@ -52,19 +52,19 @@ impl Caller {
         Some(answer.unwrap_or_else(|error| panic!("{} {version}: {error}", api.name)))
     }
 
-    /// Reads an answer that has to come.
+    /// Reads the response to the oldest request. Panics if the connection was closed.
     pub(crate) fn answer<C: Call>(&mut self, version: i16) -> C::Response {
         let answer = self.answered::<C>(version);
         answer.unwrap_or_else(|| panic!("{} {version}: closed", C::KEY.api().name))
     }
 
-    /// Sends a request and reads its answer, which has to come.
+    /// Sends a request and reads its response. Panics if the connection was closed.
     pub(crate) fn call<C: Call>(&mut self, request: &C, version: i16) -> C::Response {
         self.send(request, version);
         self.answer::<C>(version)
     }
 
-    /// The same on a broker that may be killed meanwhile.
+    /// Like [`Self::call`], but returns `None` if the connection was closed.
     pub(crate) fn try_call<C: Call>(&mut self, request: &C, version: i16) -> Option<C::Response> {
         self.send(request, version);
         self.answered::<C>(version)

@@ -1,4 +1,4 @@
-//! Brokers whose coordinators serve.
+//! Helpers for tests that need group coordinators.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +7,9 @@ use wire::messages::{find_coordinator, list_groups, offset_commit};
 
 use super::Caller;
 
-/// Has the groups' topic made, and returns when every coordinator has read its log.
+/// Triggers the creation of the offsets topic, and waits until every coordinator has loaded.
 pub(crate) fn await_coordinators(caller: &mut Caller) {
-    // The first who looks for a coordinator has the topic made.
+    // The first FindCoordinator request creates the topic.
     let find = find_coordinator::Request {
         key: "any".to_owned(),
         ..find_coordinator::Request::default()
@@ -18,7 +18,7 @@ pub(crate) fn await_coordinators(caller: &mut Caller) {
     loop {
         let mut code = caller.call(&find, 2).error_code;
         if code == 0 {
-            // A list is of all coordinators, or there is none.
+            // ListGroups only succeeds when all coordinators have loaded.
             code = caller.call(&list_groups::Request::default(), 4).error_code;
         }
         match ErrorCode::from_wire(code) {
@@ -30,7 +30,7 @@ pub(crate) fn await_coordinators(caller: &mut Caller) {
     }
 }
 
-/// Commits an offset as a consumer without a group does.
+/// Commits an offset without joining the group.
 pub(crate) fn commit(caller: &mut Caller, group: &str, topic: &str, partition: i32, offset: i64) {
     let request = offset_commit::Request {
         group_id: group.to_owned(),

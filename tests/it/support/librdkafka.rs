@@ -1,4 +1,4 @@
-//! librdkafka, the client library behind most languages' Kafka clients, as the tests use it.
+//! Wrappers around librdkafka, on which the Kafka clients of most languages are built.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -10,19 +10,19 @@ use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-/// How long the slowest step of a test may take on a busy machine.
+/// The timeout for any step of a test. It allows for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
-/// What became of one record.
+/// The delivery report of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Delivered {
-    /// The number that the test gave it.
+    /// The number that the test assigned to the record.
     pub number: usize,
-    /// Its partition and offset, if it was acknowledged.
+    /// The partition and offset, if the record was acknowledged.
     pub place: Option<(i32, i64)>,
 }
 
-/// Reports deliveries through a channel.
+/// Sends delivery reports to a channel.
 pub(crate) struct Reports(mpsc::Sender<Delivered>);
 
 impl rdkafka::ClientContext for Reports {}
@@ -35,19 +35,18 @@ impl ProducerContext for Reports {
             .as_ref()
             .ok()
             .map(|message| (message.partition(), message.offset()));
-        // The test that no longer listens has failed already.
+        // The receiver is only gone if the test has already failed.
         let _listened_to = self.0.send(Delivered { number, place });
     }
 }
 
-/// A producer and the reports of its deliveries.
+/// A producer and its delivery reports.
 pub(crate) struct Producer {
     inner: BaseProducer<Reports>,
     reports: mpsc::Receiver<Delivered>,
 }
 
 impl Producer {
-    /// Connects with these settings besides the bootstrap address.
     pub(crate) fn new(bootstrap: &str, settings: &[(&str, &str)]) -> Self {
         let (sender, reports) = mpsc::channel();
         let mut config = ClientConfig::new();
@@ -84,13 +83,13 @@ impl Producer {
         self.inner.poll(Duration::ZERO);
     }
 
-    /// Returns the deliveries that have been reported so far.
+    /// Returns the delivery reports that have arrived so far.
     pub(crate) fn reported(&self) -> Vec<Delivered> {
         self.inner.poll(Duration::ZERO);
         self.reports.try_iter().collect()
     }
 
-    /// Waits until every record was delivered or given up, and returns the reports.
+    /// Waits until every record is delivered or has failed, and returns the reports.
     pub(crate) fn flush(&self) -> Vec<Delivered> {
         self.inner
             .flush(PATIENCE)
@@ -99,7 +98,7 @@ impl Producer {
     }
 }
 
-/// One record as a consumer read it.
+/// A consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Consumed {
     pub offset: i64,
@@ -107,11 +106,11 @@ pub(crate) struct Consumed {
     pub value: Vec<u8>,
 }
 
-/// Reads one partition from its beginning to its present end.
+/// Reads a partition from its start to its current end.
 pub(crate) fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Vec<Consumed> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
-        // librdkafka wants a name even where no group is used.
+        // librdkafka requires a group ID even with manual assignment.
         .set("group.id", "unused")
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
@@ -137,13 +136,13 @@ pub(crate) fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Ve
                 value: message.payload().unwrap_or_default().to_vec(),
             }),
             Some(Err(KafkaError::PartitionEOF(_))) => return consumed,
-            // Reconnecting: librdkafka tries again by itself, the deadline bounds it.
+            // librdkafka reconnects by itself, and the deadline bounds the retries.
             Some(Err(_)) | None => {}
         }
     }
 }
 
-/// Begins as every transactional producer does.
+/// Calls `init_transactions`, the first step of every transactional producer.
 pub(crate) fn init_transactions(bootstrap: &str) -> Result<(), KafkaError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);

@@ -1,4 +1,4 @@
-//! What the black-box tests share.
+//! Shared helpers for the black-box tests.
 
 pub(crate) mod ask;
 pub(crate) mod bomb;

@@ -1,4 +1,4 @@
-//! Nodes of one cluster, each a process of the built binary.
+//! Runs a cluster with one process of the built binary per node.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -12,25 +12,25 @@ use serde_json::Value;
 use super::librdkafka::PATIENCE;
 use super::{Port, Scratch};
 
-/// A running node, and what it says in its log.
+/// A running node and its log lines.
 struct Node {
     child: Child,
     log: Receiver<String>,
 }
 
-/// What the nodes know and nobody else.
+/// The cluster's shared secret.
 pub(crate) const SECRET: &str = "a shared secret";
 
-/// The nodes 1 to N of a cluster; those that run are killed with the value.
+/// Nodes 1 to N of a cluster. Running nodes are killed on drop.
 pub(crate) struct Nodes {
     scratch: Scratch,
-    /// Where clients reach each, and where other nodes do.
+    /// The client port and the cluster port of each node.
     ports: Vec<(Port, Port)>,
     running: BTreeMap<usize, Node>,
 }
 
 impl Nodes {
-    /// Reserves the addresses of so many nodes; none runs yet.
+    /// Reserves ports for `count` nodes without starting them.
     pub(crate) fn reserve(name: &str, count: usize) -> Self {
         let scratch = Scratch::new(name);
         std::fs::write(scratch.path().join("secret"), format!("{SECRET}\n")).unwrap();
@@ -43,7 +43,7 @@ impl Nodes {
         }
     }
 
-    /// Starts so many nodes, and waits until all serve.
+    /// Starts `count` nodes and waits until all are ready.
     pub(crate) fn start(name: &str, count: usize) -> Self {
         let mut nodes = Self::reserve(name, count);
         nodes.start_all();
@@ -59,7 +59,7 @@ impl Nodes {
         }
     }
 
-    /// The data of a node.
+    /// Returns a node's data directory.
     pub(crate) fn data(&self, id: usize) -> PathBuf {
         self.scratch.path().join(id.to_string())
     }
@@ -68,7 +68,7 @@ impl Nodes {
         &self.ports[id - 1].0
     }
 
-    /// The value of `quorum.voters` that all nodes have.
+    /// Returns the value of `quorum.voters`.
     pub(crate) fn voters(&self) -> String {
         let voter =
             |(at, (_, port)): (usize, &(Port, Port))| format!("{}@{}", at + 1, port.address());
@@ -76,7 +76,7 @@ impl Nodes {
         voters.join(",")
     }
 
-    /// Starts a node, with settings that take the place of those that it has like all others.
+    /// Starts a node. `settings` override the common ones.
     pub(crate) fn spawn(&mut self, id: usize, settings: &[String]) {
         let mut command = self.command("serve", id, settings);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
@@ -84,7 +84,7 @@ impl Nodes {
         let (told, log) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                // Seen when a test fails.
+                // The test harness shows this output if the test fails.
                 eprintln!("node {id}: {line}");
                 let _test_is_over = told.send(line);
             }
@@ -92,14 +92,14 @@ impl Nodes {
         self.running.insert(id, Node { child, log });
     }
 
-    /// A command with the configuration of a node.
+    /// Returns the subcommand `name` with a node's configuration.
     pub(crate) fn command(&self, name: &str, id: usize, settings: &[String]) -> Command {
         let data = self.data(id);
         let secret = self.scratch.path().join("secret");
         let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
         command.arg(name).arg("--config");
         command.arg(self.scratch.path().join("node.toml"));
-        // One more than were reserved finds its own.
+        // A node without a reserved port listens on any free one.
         let client = self.ports.get(id - 1).map(|(client, _)| client.address());
         let client = client.unwrap_or_else(|| ([127, 0, 0, 1], 0).into());
         let usual = [
@@ -116,7 +116,7 @@ impl Nodes {
         command
     }
 
-    /// Waits until a node has said this in its log, and returns the line.
+    /// Waits for a line that contains `text` in a node's log, and returns it.
     pub(crate) fn await_log(&self, id: usize, text: &str) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -129,28 +129,27 @@ impl Nodes {
         }
     }
 
-    /// Ends the process of a node as a power switch ends a program: no handler runs.
+    /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, id: usize) {
         let mut node = self.running.remove(&id).expect("it runs");
         node.child.kill().unwrap();
         node.child.wait().unwrap();
     }
 
-    /// Has a node stop in order, and waits for it.
+    /// Shuts a node down cleanly and waits for it to exit.
     pub(crate) fn stop(&mut self, id: usize) {
         self.signal(id, "-TERM");
         let mut node = self.running.remove(&id).expect("it runs");
         assert!(node.child.wait().unwrap().success());
     }
 
-    /// Sends a signal to the process of a node.
     pub(crate) fn signal(&self, id: usize, name: &str) {
         let pid = self.running[&id].child.id().to_string();
         let sent = Command::new("kill").args([name, &pid]).status().unwrap();
         assert!(sent.success(), "{name} to node {id}");
     }
 
-    /// Where clients find the cluster.
+    /// Returns the client addresses of all nodes, separated by commas.
     pub(crate) fn bootstrap(&self) -> String {
         let clients = self.ports.iter().map(|(client, _)| client.address());
         let addresses: Vec<String> = clients.map(|it| it.to_string()).collect();
@@ -168,27 +167,27 @@ impl Nodes {
             .spawn()
             .unwrap();
         let mut stdin = child.stdin.take().expect("it is piped");
-        // A command that has failed reads no further.
+        // A command that fails may exit without reading all of its input.
         let _closed_early = stdin.write_all(input);
         drop(stdin);
         child.wait_with_output().unwrap()
     }
 
-    /// Runs a command that must succeed, and returns what it printed.
+    /// Runs a command that must succeed, and returns its standard output.
     pub(crate) fn printed(&self, typed: &str, input: &[u8]) -> String {
         let output = self.run(typed, input);
         assert!(output.status.success(), "{typed}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// What is told of the only partition of a topic.
+    /// Returns partition 0 from the output of `topic describe`.
     pub(crate) fn partition(&self, topic: &str) -> Value {
         let told = self.printed(&format!("topic describe {topic} -o json"), b"");
         let told: Value = serde_json::from_str(&told).unwrap();
         told["partitions"][0].clone()
     }
 
-    /// Waits until what is told of the only partition of a topic is as wanted.
+    /// Waits until the description of partition 0 satisfies the predicate.
     pub(crate) fn await_partition(&self, topic: &str, is_wanted: impl Fn(&Value) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -200,7 +199,8 @@ impl Nodes {
         }
     }
 
-    /// Waits until every node has this role in the controller quorum, the leader that of a voter.
+    /// Waits until the controller quorum has exactly these nodes and roles. The leader counts as a
+    /// voter.
     pub(crate) fn await_roles(&self, wanted: &[(i64, &str)]) {
         let deadline = Instant::now() + PATIENCE;
         loop {

@@ -1,10 +1,10 @@
-//! A connection that sends whatever bytes a test wants.
+//! A connection for sending arbitrary bytes.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A plain TCP connection with a time limit on every step.
+/// A TCP connection with read and write timeouts.
 pub(crate) struct Raw(TcpStream);
 
 impl Raw {
@@ -12,7 +12,7 @@ impl Raw {
         Self::try_connect(address).expect("the broker accepts")
     }
 
-    /// The same where nobody may listen any more.
+    /// Like [`Self::connect`], but returns `None` if the connection fails.
     pub(crate) fn try_connect(address: SocketAddr) -> Option<Self> {
         let stream = TcpStream::connect(address).ok()?;
         stream
@@ -29,19 +29,19 @@ impl Raw {
         self.0.local_addr().expect("it is connected")
     }
 
-    /// Sends bytes as they are; a broker that has closed already is no error here.
+    /// Sends raw bytes. Ignores errors, because the broker may have closed the connection.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         let _closed_already = self.0.write_all(bytes);
     }
 
-    /// Sends a frame: its length, then the bytes.
+    /// Sends `bytes` with a length prefix.
     pub(crate) fn send_frame(&mut self, bytes: &[u8]) {
         let length = i32::try_from(bytes.len()).expect("a test frame is small");
         self.send(&length.to_be_bytes());
         self.send(bytes);
     }
 
-    /// Reads one frame; `None` if the broker closed the connection instead.
+    /// Reads one frame. Returns `None` if the broker closed the connection.
     pub(crate) fn frame(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.0.read_exact(&mut length).ok()?;
@@ -51,7 +51,7 @@ impl Raw {
         Some(frame)
     }
 
-    /// Whether something has arrived that was not read.
+    /// Whether unread bytes have arrived.
     pub(crate) fn has_bytes(&self) -> bool {
         self.0.set_nonblocking(true).expect("a socket");
         let peeked = self.0.peek(&mut [0; 1]);
@@ -59,23 +59,23 @@ impl Raw {
         peeked.is_ok()
     }
 
-    /// Whether the broker closes the connection without an answer.
+    /// Whether the broker closes the connection without responding.
     pub(crate) fn is_closed(&mut self) -> bool {
         matches!(self.0.read(&mut [0; 1]), Ok(0) | Err(_))
     }
 
-    /// Ends the sending side.
+    /// Shuts down the write half of the connection.
     pub(crate) fn finish(&mut self) {
         let _closed_already = self.0.shutdown(std::net::Shutdown::Write);
     }
 }
 
-/// An ApiVersions request of version 0 with a correlation id.
+/// Returns an ApiVersions request of version 0.
 pub(crate) fn api_versions(correlation: i32) -> Vec<u8> {
     request(18, 0, correlation, &[])
 }
 
-/// A request with a header of version 1 and no client id.
+/// Returns a request with a version 1 header and no client ID.
 pub(crate) fn request(key: i16, version: i16, correlation: i32, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend(key.to_be_bytes());

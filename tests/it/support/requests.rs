@@ -1,4 +1,4 @@
-//! Requests about one topic.
+//! Helpers that build and send common requests.
 
 use record::{BatchBuilder, Compression, NewRecord};
 use types::TimestampMs;
@@ -20,7 +20,7 @@ pub(crate) fn create_topic(caller: &mut Caller, topic: &str, num_partitions: i32
     assert_eq!(created.topics[0].error_code, 0);
 }
 
-/// Writes one record with this value.
+/// Returns a request that writes one record to partition 0.
 pub(crate) fn produce_request(topic: &str, value: &[u8]) -> produce::Request {
     let mut batch = BatchBuilder::new(Compression::None);
     batch
@@ -46,7 +46,8 @@ pub(crate) fn produce_request(topic: &str, value: &[u8]) -> produce::Request {
     }
 }
 
-/// Reads from the beginning: so many bytes, or one batch.
+/// Returns a request that reads partition 0 from offset 0, up to `max_bytes` but at least one
+/// batch.
 pub(crate) fn fetch_request(topic: &str, max_bytes: i32) -> fetch::Request {
     fetch::Request {
         topics: vec![fetch::Topic {
