@@ -21,12 +21,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn causes_stand_in_one_line() {
+    fn causes_are_joined_in_one_line() {
         #[derive(Debug, thiserror::Error)]
-        #[error("the house is gone")]
-        struct Gone(#[from] io::Error);
+        #[error("cannot open the log")]
+        struct OpenError(#[from] io::Error);
 
-        let gone = Gone(io::Error::other("on fire"));
-        assert_eq!(with_causes(&gone), "the house is gone: on fire");
+        let failure = OpenError(io::Error::other("disk error"));
+        assert_eq!(with_causes(&failure), "cannot open the log: disk error");
     }
 }

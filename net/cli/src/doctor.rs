@@ -25,7 +25,7 @@ use wire::cluster::calls::NodeStatus;
 
 use crate::args::OutputFormat;
 use crate::config::load;
-use crate::failure::{Failure, OutputFailed};
+use crate::failure::{Failure, OutputError};
 use crate::output::Stdout;
 
 /// Arguments of `riverrun doctor`.
@@ -51,7 +51,7 @@ pub(crate) struct Doctor {
 const SAMPLES: usize = 500;
 
 #[derive(Debug)]
-struct Measured {
+struct Measurement {
     name: &'static str,
     /// The data directory, for a disk measurement.
     directory: Option<PathBuf>,
@@ -59,7 +59,7 @@ struct Measured {
     times: Vec<Duration>,
 }
 
-impl Measured {
+impl Measurement {
     fn new(name: &'static str, directory: Option<&Path>, mut times: Vec<Duration>) -> Self {
         times.sort_unstable();
         Self {
@@ -85,7 +85,7 @@ impl Measured {
 /// At least one check failed. The details have already been printed.
 #[derive(Debug, thiserror::Error)]
 #[error("this machine cannot run a node yet")]
-struct Unfit;
+struct ChecksFailed;
 
 /// Runs the checks and measurements and prints the results, leaving the data directories unchanged.
 /// Fails if any check fails.
@@ -98,21 +98,21 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
         config
     };
     let mut checks = runtime::preflight();
-    checks.push(open_files(&config)?);
+    checks.push(check_open_files(&config)?);
     let can_start = checks.iter().all(Check::is_ok);
-    let mut visits = Vec::new();
+    let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
-        let check = match ScratchDirectory::begin(path) {
-            Ok(visit) => {
-                visits.push(visit);
+        let check = match ScratchDirectory::create(path) {
+            Ok(scratch) => {
+                scratch_dirs.push(scratch);
                 runtime::check_data_dir(path)
             }
-            Err(error) => unmade(path, &error),
+            Err(error) => create_failed(path, &error),
         };
         if check.is_ok() {
             usable.push(path.clone());
-            checks.push(owners(path));
+            checks.push(check_ownership(path));
         }
         checks.push(check);
         checks.extend(unknown_logs_notice(path).map(|detail| Check {
@@ -125,36 +125,40 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     }
     let measured = if can_start {
         measure(&usable).unwrap_or_else(|error| {
-            checks.push(unmeasured(error.as_ref()));
+            checks.push(measurement_failed(error.as_ref()));
             Vec::new()
         })
     } else {
         Vec::new()
     };
-    let fit = checks.iter().all(Check::is_ok);
+    let all_ok = checks.iter().all(Check::is_ok);
     let mut stdout = Stdout::open()?;
     match command.output {
         OutputFormat::Text => print_table(&mut stdout, &checks, &measured)?,
-        OutputFormat::Json => stdout.line(document(&checks, &measured))?,
+        OutputFormat::Json => stdout.line(to_json(&checks, &measured))?,
     }
     stdout.flush()?;
-    if fit { Ok(()) } else { Err(Unfit.into()) }
+    if all_ok {
+        Ok(())
+    } else {
+        Err(ChecksFailed.into())
+    }
 }
 
 /// Checks the open file limit for a node that uses all available cores.
-fn open_files(config: &NodeConfig) -> Result<Check, Failure> {
+fn check_open_files(config: &NodeConfig) -> Result<Check, Failure> {
     let shards = runtime::allowed_cpus()?.len();
     Ok(descriptors::check(config, shards))
 }
 
-fn unmade(path: &Path, error: &io::Error) -> Check {
+fn create_failed(path: &Path, error: &io::Error) -> Check {
     let what = format!("cannot create {}: {error}", path.display());
     let fix = "give this user write permission, or choose another data directory";
     failed("data directory", what, fix)
 }
 
 /// Looks for files that this user cannot access, usually because the node was once run as root.
-fn owners(path: &Path) -> Check {
+fn check_ownership(path: &Path) -> Check {
     const NAME: &str = "file ownership";
     let denied = match runtime::denied_below(path) {
         Ok(denied) => denied,
@@ -180,7 +184,7 @@ fn owners(path: &Path) -> Check {
     failed(NAME, what, &fix)
 }
 
-fn unmeasured(error: &dyn std::error::Error) -> Check {
+fn measurement_failed(error: &dyn std::error::Error) -> Check {
     let fix = "check dmesg for errors of the disk and the loopback interface";
     failed("measurements", with_causes(error), fix)
 }
@@ -191,24 +195,21 @@ fn failed(name: &'static str, what: String, fix: &str) -> Check {
     Check { name, outcome }
 }
 
-fn measure(directories: &[PathBuf]) -> Result<Vec<Measured>, Failure> {
+fn measure(directories: &[PathBuf]) -> Result<Vec<Measurement>, Failure> {
     let result = Arc::new(Mutex::new(None));
     let (shared, directories) = (Arc::clone(&result), directories.to_vec());
     runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
         let (shared, directories) = (Arc::clone(&shared), directories.clone());
         async move {
-            let measured = measure_here(&directories).await;
-            *shared.lock().expect("nobody panics while holding it") = Some(measured);
+            let measured = measure_on_shard(&directories).await;
+            *shared.lock().expect("the lock is not poisoned") = Some(measured);
         }
     })?;
-    let measured = result
-        .lock()
-        .expect("nobody panics while holding it")
-        .take();
-    Ok(measured.expect("the shard has ended")?)
+    let measured = result.lock().expect("the lock is not poisoned").take();
+    Ok(measured.expect("the shard stores its result before it exits")?)
 }
 
-async fn measure_here(directories: &[PathBuf]) -> io::Result<Vec<Measured>> {
+async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<Vec<Measurement>> {
     let mut measured = Vec::new();
     for directory in directories {
         let name = format!(
@@ -220,10 +221,10 @@ async fn measure_here(directories: &[PathBuf]) -> io::Result<Vec<Measured>> {
         let times = syncs(&path).await;
         runtime::remove_file(&path).await?;
         let name = "write and sync 4 KiB";
-        measured.push(Measured::new(name, Some(directory), times?));
+        measured.push(Measurement::new(name, Some(directory), times?));
     }
     let name = "loopback round trip";
-    measured.push(Measured::new(name, None, round_trips().await?));
+    measured.push(Measurement::new(name, None, round_trips().await?));
     Ok(measured)
 }
 
@@ -283,8 +284,8 @@ async fn round_trips() -> io::Result<Vec<Duration>> {
 fn print_table(
     stdout: &mut Stdout,
     checks: &[Check],
-    measured: &[Measured],
-) -> Result<(), OutputFailed> {
+    measured: &[Measurement],
+) -> Result<(), OutputError> {
     for check in checks {
         match &check.outcome {
             Outcome::Ok { detail } => {
@@ -298,16 +299,16 @@ fn print_table(
     }
     for row in measured {
         let (name, [p50, p99]) = (row.name, row.percentiles_us());
-        let place = row.directory.as_ref();
-        let place = place.map_or_else(String::new, |path| format!(" in {}", path.display()));
+        let location = row.directory.as_ref();
+        let location = location.map_or_else(String::new, |path| format!(" in {}", path.display()));
         stdout.line(format_args!(
-            "        {name:<28}p50 {p50} us, p99 {p99} us{place}"
+            "        {name:<28}p50 {p50} us, p99 {p99} us{location}"
         ))?;
     }
     Ok(())
 }
 
-fn document(checks: &[Check], measured: &[Measured]) -> serde_json::Value {
+fn to_json(checks: &[Check], measured: &[Measurement]) -> serde_json::Value {
     let checks: Vec<_> = checks
         .iter()
         .map(|check| match &check.outcome {
@@ -331,7 +332,7 @@ fn document(checks: &[Check], measured: &[Measured]) -> serde_json::Value {
 }
 
 /// The timeout for a status request to another node.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks that every other configured voter is reachable and that its clock agrees with ours.
 fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
@@ -339,20 +340,20 @@ fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
         return Ok(Vec::new());
     };
     let (settings, own) = (Arc::new(settings), config.node_id);
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let shared = Arc::clone(&heard);
+    let result = Arc::new(Mutex::new(Vec::new()));
+    let shared = Arc::clone(&result);
     runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
         let (settings, shared) = (Arc::clone(&settings), Arc::clone(&shared));
         async move {
-            let checks = ask_all(settings, own).await;
+            let checks = query_voters(settings, own).await;
             *shared.lock().unwrap_or_else(PoisonError::into_inner) = checks;
         }
     })?;
-    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(std::mem::take(&mut *heard))
+    let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(std::mem::take(&mut *result))
 }
 
-async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
+async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
     let identity = Identity {
         node: own,
         cluster: None,
@@ -361,25 +362,25 @@ async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
     let image = Rc::new(RefCell::new(Image::empty()));
     let calls = RpcClient::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));
     let others = settings.voters.iter().filter(|voter| voter.node != own);
-    let asked = others.map(async |voter| {
-        let answer = calls.call(voter.node, &own_status(), PATIENCE).await;
-        let place = format!("node {} at {}", voter.node, voter.address);
+    let queries = others.map(async |voter| {
+        let response = calls.call(voter.node, &own_status(), STATUS_TIMEOUT).await;
+        let location = format!("node {} at {}", voter.node, voter.address);
         Check {
             name: "other nodes",
-            outcome: judged(&place, answer),
+            outcome: status_outcome(&location, response),
         }
     });
-    runtime::join_all(asked.collect()).await
+    runtime::join_all(queries.collect()).await
 }
 
-fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
-    match answer {
+fn status_outcome(location: &str, response: Result<NodeStatus, CallError>) -> Outcome {
+    match response {
         Ok(NodeStatus { clock, release }) => match clock_skew(clock) {
             None => Outcome::Ok {
-                detail: format!("{place} runs release {release}, and its clock is right"),
+                detail: format!("{location} runs release {release}, and its clock is right"),
             },
             Some(difference) => Outcome::Failed {
-                what: format!("{place}: {difference}"),
+                what: format!("{location}: {difference}"),
                 fix: "synchronise the clocks of all nodes, with chrony for instance".to_owned(),
             },
         },
@@ -391,7 +392,7 @@ fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
                 _ => "compare the configurations of both nodes",
             };
             Outcome::Failed {
-                what: format!("{place}: {}", with_causes(&error)),
+                what: format!("{location}: {}", with_causes(&error)),
                 fix: fix.to_owned(),
             }
         }
@@ -402,29 +403,31 @@ fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
 #[derive(Debug)]
 struct ScratchDirectory {
     /// The directories that were created, outermost first.
-    made: Vec<PathBuf>,
+    created: Vec<PathBuf>,
 }
 
 impl ScratchDirectory {
     /// Creates the directory and any missing parents. On failure, removes those it has created.
-    pub(crate) fn begin(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path) -> io::Result<Self> {
         let named = path.ancestors().filter(|it| !it.as_os_str().is_empty());
         let missing: Vec<&Path> = named.take_while(|it| !it.exists()).collect();
-        let mut visit = Self { made: Vec::new() };
+        let mut scratch = Self {
+            created: Vec::new(),
+        };
         for path in missing.into_iter().rev() {
             match fs::create_dir(path) {
-                Ok(()) => visit.made.push(path.to_path_buf()),
+                Ok(()) => scratch.created.push(path.to_path_buf()),
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(visit)
+        Ok(scratch)
     }
 }
 
 impl Drop for ScratchDirectory {
     fn drop(&mut self) {
-        for path in self.made.iter().rev() {
+        for path in self.created.iter().rev() {
             // This fails if the directory has been used in the meantime, in which case it must
             // stay.
             let _in_use = fs::remove_dir(path);
@@ -438,18 +441,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_visit_made_is_removed() {
+    fn only_directories_that_were_created_are_removed() {
         let root = std::env::temp_dir().join(format!("riverrun-visit-{}", std::process::id()));
         fs::create_dir(&root).unwrap();
         let deep = root.join("a/b");
-        let visit = ScratchDirectory::begin(&deep).unwrap();
+        let scratch = ScratchDirectory::create(&deep).unwrap();
         assert!(deep.is_dir());
-        drop(ScratchDirectory::begin(&deep).unwrap());
-        assert!(deep.is_dir(), "it was there before");
-        drop(visit);
+        drop(ScratchDirectory::create(&deep).unwrap());
+        assert!(deep.is_dir(), "the directory already existed");
+        drop(scratch);
         assert!(root.is_dir() && !root.join("a").exists());
         fs::write(root.join("file"), "").unwrap();
-        assert!(ScratchDirectory::begin(&root.join("file/c")).is_err());
+        assert!(ScratchDirectory::create(&root.join("file/c")).is_err());
         fs::remove_dir_all(&root).unwrap();
     }
 }

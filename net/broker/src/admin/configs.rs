@@ -21,7 +21,7 @@ use wire::messages::{
 };
 
 use crate::api::{
-    HandlerResult, RequestContext, decode, error_text, outcome, respond, seldom_repeated,
+    HandlerResult, RequestContext, decode, error_text, limit_repeats, outcome, respond,
 };
 use crate::config::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
@@ -37,7 +37,7 @@ pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) 
     let shard = context.shard;
     let mut body: Body = decode(request)?;
     let named = std::mem::take(&mut body.resources);
-    let resources = seldom_repeated(named, |it| (it.resource_type, it.resource_name.clone()));
+    let resources = limit_repeats(named, |it| (it.resource_type, it.resource_name.clone()));
     let results: Vec<ResourceResult> = resources
         .iter()
         .map(|resource| describe(shard, &body, resource))
@@ -50,13 +50,13 @@ pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) 
     respond(&response, request.version, codes)
 }
 
-fn describe(shard: &Shard, body: &Body, asked: &Resource) -> ResourceResult {
+fn describe(shard: &Shard, body: &Body, requested: &Resource) -> ResourceResult {
     let mut result = ResourceResult {
-        resource_type: asked.resource_type,
-        resource_name: asked.resource_name.clone(),
+        resource_type: requested.resource_type,
+        resource_name: requested.resource_name.clone(),
         ..Default::default()
     };
-    let entries = match entries(shard, asked.resource_type, &asked.resource_name) {
+    let entries = match entries(shard, requested.resource_type, &requested.resource_name) {
         Ok(entries) => entries,
         Err((code, text)) => {
             result.error_code = code.code();
@@ -65,7 +65,7 @@ fn describe(shard: &Shard, body: &Body, asked: &Resource) -> ResourceResult {
         }
     };
     // An empty list, like null, selects all keys.
-    let keys = asked
+    let keys = requested
         .configuration_keys
         .as_deref()
         .filter(|keys| !keys.is_empty());
@@ -79,7 +79,7 @@ fn describe(shard: &Shard, body: &Body, asked: &Resource) -> ResourceResult {
     result
 }
 
-fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Refused> {
+fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, ResourceError> {
     let image = shard.image();
     let resource = match kind {
         RESOURCE_GROUP | RESOURCE_CLIENT_METRICS if name.is_empty() => {
@@ -131,7 +131,10 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
 
 /// Describes the configs of a new topic for the CreateTopics response. `set` holds those that the
 /// request specified.
-pub(super) fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topics::ConfigResult> {
+pub(super) fn describe_created_topic(
+    shard: &Shard,
+    set: &Configs,
+) -> Vec<create_topics::ConfigResult> {
     describe_topic(&shard.config, &shard.image(), set)
         .into_iter()
         .map(|entry| create_topics::ConfigResult {
@@ -196,21 +199,25 @@ pub(crate) async fn alter_configs(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: replace::Request = decode(request)?;
-    let twice = repeated(&body.resources, |asked| {
-        (asked.resource_type, &asked.resource_name)
+    let duplicates = repeated(&body.resources, |requested| {
+        (requested.resource_type, &requested.resource_name)
     });
-    let plan = |asked: &replace::Resource| {
-        once(&twice, asked.resource_type, &asked.resource_name)?;
-        distinct(asked.configs.iter().map(|config| config.name.as_str()))?;
-        let mut configs = Vec::with_capacity(asked.configs.len());
-        for config in &asked.configs {
+    let plan = |requested: &replace::Resource| {
+        check_unique(
+            &duplicates,
+            requested.resource_type,
+            &requested.resource_name,
+        )?;
+        distinct(requested.configs.iter().map(|config| config.name.as_str()))?;
+        let mut configs = Vec::with_capacity(requested.configs.len());
+        for config in &requested.configs {
             configs.push((
                 config.name.clone(),
                 value(&config.name, config.value.as_ref())?,
             ));
         }
         Ok(ConfigAlteration {
-            resource: alterable(shard, asked.resource_type, &asked.resource_name)?,
+            resource: alterable(shard, requested.resource_type, &requested.resource_name)?,
             change: ConfigChanges::Replace(configs),
         })
     };
@@ -220,13 +227,13 @@ pub(crate) async fn alter_configs(
         .resources
         .into_iter()
         .zip(results)
-        .map(|(asked, result)| {
-            let (error_code, error_message) = told(result);
+        .map(|(requested, result)| {
+            let (error_code, error_message) = code_and_message(result);
             replace::ResourceResult {
                 error_code,
                 error_message,
-                resource_type: asked.resource_type,
-                resource_name: asked.resource_name,
+                resource_type: requested.resource_type,
+                resource_name: requested.resource_name,
             }
         })
         .collect();
@@ -245,18 +252,22 @@ pub(crate) async fn incremental_alter_configs(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: edit::Request = decode(request)?;
-    let twice = repeated(&body.resources, |asked| {
-        (asked.resource_type, &asked.resource_name)
+    let duplicates = repeated(&body.resources, |requested| {
+        (requested.resource_type, &requested.resource_name)
     });
-    let plan = |asked: &edit::Resource| {
-        once(&twice, asked.resource_type, &asked.resource_name)?;
-        distinct(asked.configs.iter().map(|change| change.name.as_str()))?;
-        let mut changes = Vec::with_capacity(asked.configs.len());
-        for change in &asked.configs {
+    let plan = |requested: &edit::Resource| {
+        check_unique(
+            &duplicates,
+            requested.resource_type,
+            &requested.resource_name,
+        )?;
+        distinct(requested.configs.iter().map(|change| change.name.as_str()))?;
+        let mut changes = Vec::with_capacity(requested.configs.len());
+        for change in &requested.configs {
             changes.push((change.name.clone(), operation(change)?));
         }
         Ok(ConfigAlteration {
-            resource: alterable(shard, asked.resource_type, &asked.resource_name)?,
+            resource: alterable(shard, requested.resource_type, &requested.resource_name)?,
             change: ConfigChanges::Edit(changes),
         })
     };
@@ -266,13 +277,13 @@ pub(crate) async fn incremental_alter_configs(
         .resources
         .into_iter()
         .zip(results)
-        .map(|(asked, result)| {
-            let (error_code, error_message) = told(result);
+        .map(|(requested, result)| {
+            let (error_code, error_message) = code_and_message(result);
             edit::ResourceResult {
                 error_code,
                 error_message,
-                resource_type: asked.resource_type,
-                resource_name: asked.resource_name,
+                resource_type: requested.resource_type,
+                resource_name: requested.resource_name,
             }
         })
         .collect();
@@ -296,8 +307,8 @@ fn repeated<T>(resources: &[T], name: impl Fn(&T) -> (i8, &String)) -> Repeated<
         .collect()
 }
 
-fn once(twice: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Refused> {
-    if twice.contains(&(kind, name)) {
+fn check_unique(duplicates: &Repeated<'_>, kind: i8, name: &String) -> Result<(), ResourceError> {
+    if duplicates.contains(&(kind, name)) {
         let text = "appears more than once in the request".to_owned();
         return Err((ErrorCode::InvalidRequest, text));
     }
@@ -306,15 +317,15 @@ fn once(twice: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Refused> {
 
 /// Resolves the resource to alter. Unlike an empty broker name, an empty topic name does not select
 /// a cluster-wide default.
-fn alterable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+fn alterable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
     if kind == RESOURCE_TOPIC && name.is_empty() {
         let text = "the topic name is empty".to_owned();
         return Err((ErrorCode::InvalidRequest, text));
     }
-    changeable(shard, kind, name)
+    resolve_for_alter(shard, kind, name)
 }
 
-fn operation(change: &edit::Change) -> Result<ConfigOperation, Refused> {
+fn operation(change: &edit::Change) -> Result<ConfigOperation, ResourceError> {
     let value = || value(&change.name, change.value.as_ref());
     match change.config_operation {
         OPERATION_SET => value().map(ConfigOperation::Set),
@@ -329,7 +340,7 @@ fn operation(change: &edit::Change) -> Result<ConfigOperation, Refused> {
 }
 
 /// Fails if a config name appears twice. This is checked before the resource is resolved.
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Refused> {
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ResourceError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
@@ -340,7 +351,7 @@ fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Refused> {
     Ok(())
 }
 
-fn value(name: &str, value: Option<&String>) -> Result<String, Refused> {
+fn value(name: &str, value: Option<&String>) -> Result<String, ResourceError> {
     let missing = || {
         (
             ErrorCode::InvalidRequest,
@@ -355,9 +366,9 @@ fn value(name: &str, value: Option<&String>) -> Result<String, Refused> {
 async fn execute(
     shard: &Rc<Shard>,
     request: &Request,
-    planned: Vec<Result<ConfigAlteration, Refused>>,
+    planned: Vec<Result<ConfigAlteration, ResourceError>>,
     validate_only: bool,
-) -> Vec<Result<(), Refused>> {
+) -> Vec<Result<(), ResourceError>> {
     let resources: Vec<ConfigAlteration> = planned
         .iter()
         .filter_map(|planned| planned.as_ref().ok())
@@ -369,12 +380,12 @@ async fn execute(
         Mode::Commit
     };
     let alter = Control::AlterConfigs { resources, mode };
-    let whole = match control_until(&shard.mesh, alter, default_deadline(request)).await {
+    let reply = match control_until(&shard.mesh, alter, default_deadline(request)).await {
         Ok(Controlled::AlterConfigs(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => Err((control_code(&error), error_text(&error))),
     };
-    let mut results = whole
+    let mut results = reply
         .as_ref()
         .map(|results| results.iter())
         .map_err(Clone::clone);
@@ -406,7 +417,7 @@ fn code(resource: &ConfigResource, error: &DecideError) -> ErrorCode {
     }
 }
 
-fn told(result: Result<(), Refused>) -> (i16, Option<String>) {
+fn code_and_message(result: Result<(), ResourceError>) -> (i16, Option<String>) {
     match result {
         Ok(()) => (ErrorCode::None.code(), None),
         Err((code, text)) => (code.code(), Some(text)),
@@ -414,11 +425,11 @@ fn told(result: Result<(), Refused>) -> (i16, Option<String>) {
 }
 
 /// The error code and message for one resource.
-type Refused = (ErrorCode, String);
+type ResourceError = (ErrorCode, String);
 
 /// Resolves a resource to describe. Fails if it is a topic that does not exist.
-fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
-    let resource = named(shard, kind, name)?;
+fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+    let resource = parse_resource(shard, kind, name)?;
     if kind == RESOURCE_TOPIC && shard.image().topic_named(name).is_none() {
         let text = format!("there is no topic '{name}'");
         return Err((ErrorCode::UnknownTopicOrPartition, text));
@@ -428,17 +439,17 @@ fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> 
 
 /// Resolves a resource to alter. Any registered broker is accepted, because the controller stores
 /// the configs of all brokers.
-fn changeable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+fn resolve_for_alter(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
     let node = name.parse().map(NodeId).ok();
     let broker = node.filter(|&node| shard.image().broker(node).is_some());
     match broker {
         Some(broker) if kind == RESOURCE_BROKER => Ok(ConfigResource::Broker(broker)),
-        _ => named(shard, kind, name),
+        _ => parse_resource(shard, kind, name),
     }
 }
 
 /// Parses a resource type and name, without checking that a topic exists.
-fn named(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
     match kind {
         RESOURCE_TOPIC => {
             let topic = name.parse().map_err(|error: types::InvalidTopicName| {

@@ -12,7 +12,8 @@ use wire::messages::describe_log_dirs::{
 };
 
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, drop_repeated, execute_all, outcome, respond,
+    Budget, HandlerResult, RequestContext, decode, execute_all, limit_repeated_partitions, outcome,
+    respond,
 };
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
@@ -28,7 +29,7 @@ pub(crate) async fn describe_log_dirs(
     let mut body: Body = decode(request)?;
     let named = body.topics.iter_mut().flatten();
     let lists = named.map(|it| (it.topic.clone(), &mut it.partitions));
-    drop_repeated(lists, &mut Budget::for_repeats());
+    limit_repeated_partitions(lists, &mut Budget::for_repeats());
     let mut topics = sizes(shard, body.topics.as_deref()).await;
     let offline = offline(shard).await;
     let mut results = Vec::new();
@@ -69,14 +70,14 @@ type Topics = BTreeMap<String, Vec<PartitionResult>>;
 
 /// Returns the sizes of the requested partitions, grouped by data directory.
 async fn sizes(shard: &Rc<Shard>, topics: Option<&[Topic]>) -> BTreeMap<PathBuf, Topics> {
-    let asked = asked(shard, topics);
-    let planned = asked
+    let requested = requested(shard, topics);
+    let planned = requested
         .iter()
         .map(|(_, partition)| Ok((*partition, PartitionOp::Size)))
         .collect();
     let op_results = execute_all(shard, planned).await;
     let mut sizes: BTreeMap<PathBuf, Topics> = BTreeMap::new();
-    for ((name, partition), op_result) in asked.into_iter().zip(op_results) {
+    for ((name, partition), op_result) in requested.into_iter().zip(op_results) {
         // Skip a partition that is offline or has been deleted in the meantime.
         let Ok(PartitionOpResult::Size { directory, size }) = op_result else {
             continue;
@@ -100,16 +101,16 @@ async fn offline(shard: &Shard) -> BTreeSet<PathBuf> {
 }
 
 /// Returns the requested partitions that exist, or all partitions if `topics` is `None`.
-fn asked(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition)> {
+fn requested(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition)> {
     let image = shard.image();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     let mut add = |topic: &controller::image::Topic, partition: PartitionIndex| {
         if topic.partition(partition).is_some() {
             let id = TopicPartition {
                 topic: topic.id,
                 partition,
             };
-            asked.push((topic.name.as_str().to_owned(), id));
+            requested.push((topic.name.as_str().to_owned(), id));
         }
     };
     match topics {
@@ -136,7 +137,7 @@ fn asked(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition
             }
         }
     }
-    asked
+    requested
 }
 
 /// Returns the absolute path, by which clients identify a directory.
@@ -207,8 +208,8 @@ fn moves(
     let mut moves = BTreeMap::new();
     for dir in &body.dirs {
         // Compare as strings: Kafka treats a path with a trailing slash as a different directory.
-        let is_it = |own: &&PathBuf| absolute(own).as_os_str() == dir.path.as_str();
-        let to = match shard.config.data_dirs.iter().find(is_it) {
+        let is_target = |own: &&PathBuf| absolute(own).as_os_str() == dir.path.as_str();
+        let to = match shard.config.data_dirs.iter().find(is_target) {
             None => Err(ErrorCode::LogDirNotFound),
             Some(path) if offline.contains(path) => Err(ErrorCode::KafkaStorageError),
             Some(path) => Ok(path),

@@ -21,10 +21,10 @@ use crate::controller::{control_code, control_until, deadline, decide_code};
 use crate::shard::Shard;
 
 /// The first version in which the ElectLeaders response has a top-level error code.
-const WHOLE_CODE_VERSION: i16 = 1;
+const TOP_LEVEL_ERROR_VERSION: i16 = 1;
 
 /// The error code and message for one partition.
-type Refusal = (ErrorCode, Option<String>);
+type PartitionError = (ErrorCode, Option<String>);
 
 /// Handles ElectLeaders.
 pub(crate) async fn elect_leaders(
@@ -35,13 +35,13 @@ pub(crate) async fn elect_leaders(
     let body: elect_leaders::Request = decode(request)?;
     let elected = elect_in_cluster(shard, request, &body).await;
     let image = shard.image();
-    let is_about_none = body.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let is_empty_request = body.topic_partitions.as_ref().is_some_and(Vec::is_empty);
     let topics = match (body.topic_partitions, &elected) {
         (Some(named), _) => named,
         (None, Ok(elected)) => every_topic(&image, elected),
         (None, Err(_)) => Vec::new(),
     };
-    let mut texts = Budget::for_texts();
+    let mut texts = Budget::for_error_messages();
     let result = |topic: &str, index| {
         let known = elected.as_ref().map_err(Clone::clone)?.get(topic);
         let known = known.and_then(|partitions| partitions.get(&index)).cloned();
@@ -62,12 +62,12 @@ pub(crate) async fn elect_leaders(
         }
     });
     let results: Vec<elect_leaders::TopicResult> = results.collect();
-    let whole = match elected {
-        Err((code, _)) if !is_about_none && request.version >= WHOLE_CODE_VERSION => code,
+    let top_level_error = match elected {
+        Err((code, _)) if !is_empty_request && request.version >= TOP_LEVEL_ERROR_VERSION => code,
         _ => ErrorCode::None,
     };
     let response = elect_leaders::Response {
-        error_code: whole.code(),
+        error_code: top_level_error.code(),
         replica_election_results: results,
         ..Default::default()
     };
@@ -90,7 +90,10 @@ fn every_topic(image: &Image, elected: &Elected) -> Vec<elect_leaders::Topic> {
 fn not_elected(image: &Image, topic: &str, index: i32) -> (ErrorCode, String) {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let Some(entry) = image.topic_named(topic) else {
-        return (unknown, format!("No such topic as {}", shown(topic)));
+        return (
+            unknown,
+            format!("No such topic as {}", truncated_name(topic)),
+        );
     };
     if !has_partition(entry, index) {
         return (unknown, format!("No such partition as {topic}-{index}"));
@@ -100,7 +103,7 @@ fn not_elected(image: &Image, topic: &str, index: i32) -> (ErrorCode, String) {
 }
 
 /// Truncates a name to the maximum length of a topic name, for use in an error message.
-fn shown(topic: &str) -> &str {
+fn truncated_name(topic: &str) -> &str {
     let end = topic.floor_char_boundary(TOPIC_NAME_LENGTH_MAX);
     topic.get(..end).unwrap_or_default()
 }
@@ -120,13 +123,14 @@ pub(crate) async fn alter_partition_reassignments(
         return reassign_in_cluster(shard, request, body).await;
     }
     let image = shard.image();
-    let mut texts = Budget::for_texts();
+    let mut texts = Budget::for_error_messages();
     let responses: Vec<alter::TopicResult> = body
         .topics
         .into_iter()
         .map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {
-                let (code, error_message) = match reassigned(&image, &topic.name, partition) {
+                let (code, error_message) = match check_reassignment(&image, &topic.name, partition)
+                {
                     Ok(()) => (ErrorCode::None, None),
                     Err(refusal) => refusal,
                 };
@@ -158,11 +162,18 @@ pub(crate) async fn alter_partition_reassignments(
 
 /// Validates a reassignment on a standalone node, in the same order as Kafka's
 /// `ReplicationControlManager`.
-fn reassigned(image: &Image, topic: &str, partition: &alter::Partition) -> Result<(), Refusal> {
+fn check_reassignment(
+    image: &Image,
+    topic: &str,
+    partition: &alter::Partition,
+) -> Result<(), PartitionError> {
     let unknown = |reason| Err((ErrorCode::UnknownTopicOrPartition, Some(reason)));
     let index = partition.partition_index;
     let Some(entry) = image.topic_named(topic) else {
-        return unknown(format!("Unable to find a topic named {}.", shown(topic)));
+        return unknown(format!(
+            "Unable to find a topic named {}.",
+            truncated_name(topic)
+        ));
     };
     if !has_partition(entry, index) {
         return unknown(format!("Unable to find partition {topic}:{index}."));
@@ -221,7 +232,7 @@ fn refused(error: &DecideError) -> (ErrorCode, String) {
 fn name(topic: &str, index: i32) -> Result<PartitionName, (ErrorCode, String)> {
     let parsed = topic.parse();
     let topic = parsed.map_err(|_| {
-        let text = "there is no topic of this name".to_owned();
+        let text = "there is no topic with this name".to_owned();
         (ErrorCode::UnknownTopicOrPartition, text)
     })?;
     Ok(PartitionName { topic, index })
@@ -320,7 +331,7 @@ async fn reassign_in_cluster(
         }
     };
     let (mut results, mut planned) = (results.into_iter(), planned.into_iter());
-    let mut texts = Budget::for_texts();
+    let mut texts = Budget::for_error_messages();
     let responses = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let planned = planned.next().expect("one plan for each partition");
@@ -355,12 +366,12 @@ fn list_in_cluster(shard: &Shard, request: &Request, body: &list::Request) -> Ha
         let indexes = topic.partition_indexes.iter();
         named.extend(indexes.map(|&index| (topic.name.as_str(), index)));
     }
-    let is_asked = |topic: &Topic, index: PartitionIndex| {
+    let is_requested = |topic: &Topic, index: PartitionIndex| {
         body.topics.is_none() || named.contains(&(topic.name.as_str(), index.get()))
     };
     let mut topics: Vec<list::TopicResult> = Vec::new();
     for (topic, index, partition) in image.reassignments() {
-        if !is_asked(topic, index) {
+        if !is_requested(topic, index) {
             continue;
         }
         let name = topic.name.as_str();
@@ -370,8 +381,8 @@ fn list_in_cluster(shard: &Shard, request: &Request, body: &list::Request) -> Ha
                 ..Default::default()
             });
         }
-        let last = topics.last_mut().expect("it was pushed");
-        last.partitions.push(moving(index, partition));
+        let last = topics.last_mut().expect("a topic was just pushed");
+        last.partitions.push(ongoing_reassignment(index, partition));
     }
     let response = list::Response {
         topics,
@@ -380,7 +391,7 @@ fn list_in_cluster(shard: &Shard, request: &Request, body: &list::Request) -> Ha
     respond(&response, request.version, outcome([]))
 }
 
-fn moving(index: PartitionIndex, partition: &Partition) -> list::PartitionResult {
+fn ongoing_reassignment(index: PartitionIndex, partition: &Partition) -> list::PartitionResult {
     let reassigned = |kind| partition.reassigned(kind).map(|node| node.0).collect();
     list::PartitionResult {
         partition_index: index.get(),

@@ -14,7 +14,7 @@ use crate::shard::Shard;
 
 /// The number of consecutive requests for one other shard that triggers a connection's first move.
 /// It doubles with each move.
-const DRAWN_MIN: u32 = 32;
+const REMOTE_REQUESTS_MIN: u32 = 32;
 
 const DOUBLINGS_MAX: u32 = 16;
 
@@ -30,7 +30,7 @@ pub(crate) enum Requester {
 ///
 /// Does nothing if the connection has other requests in flight. A member may wait minutes for a
 /// rebalance, and anything that it sends meanwhile, such as LeaveGroup, must still be read.
-pub(crate) fn note_group(
+pub(crate) fn record_group_request(
     context: &RequestContext<'_>,
     request: &Request,
     requester: Requester,
@@ -43,7 +43,7 @@ pub(crate) fn note_group(
     if !request.is_only_in_flight {
         return;
     }
-    if let Some(owner) = attraction(shard.id(), session, requester, std::iter::once(owner)) {
+    if let Some(owner) = target_shard(shard.id(), session, requester, std::iter::once(owner)) {
         let admitted = match requester {
             // The owner already does most of the work for a member, so the move adds little load.
             Requester::Member => shard.mesh.has_capacity(owner),
@@ -56,8 +56,12 @@ pub(crate) fn note_group(
 }
 
 /// Records which shards serve a request, and moves the connection if that pays off.
-pub(crate) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item = ShardId>) {
-    if let Some(owner) = attraction(shard.id(), session, Requester::Other, owners)
+pub(crate) fn record_request(
+    shard: &Shard,
+    session: &Session,
+    owners: impl Iterator<Item = ShardId>,
+) {
+    if let Some(owner) = target_shard(shard.id(), session, Requester::Other, owners)
         && shard.mesh.try_admit(owner)
     {
         session.move_to(owner);
@@ -65,7 +69,7 @@ pub(crate) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item 
 }
 
 /// Returns the shard to move to, once it alone has served enough consecutive requests.
-fn attraction(
+fn target_shard(
     own: ShardId,
     session: &Session,
     requester: Requester,
@@ -76,12 +80,12 @@ fn attraction(
         session.note_local_request();
         return None;
     }
-    let enough = if requester == Requester::Member && !session.has_affinity() {
+    let threshold = if requester == Requester::Member && !session.has_affinity() {
         1
     } else {
-        DRAWN_MIN << session.moves().min(DOUBLINGS_MAX)
+        REMOTE_REQUESTS_MIN << session.moves().min(DOUBLINGS_MAX)
     };
-    (session.note_remote_request(owner) >= enough).then_some(owner)
+    (session.note_remote_request(owner) >= threshold).then_some(owner)
 }
 
 #[cfg(test)]
@@ -102,59 +106,66 @@ mod tests {
     }
 
     /// Records `times` requests for `owners`, and returns the target shard after the last one.
-    fn ask(session: &Session, times: u32, owners: &[ShardId]) -> Option<ShardId> {
-        let ask = |_| attraction(OWN, session, Requester::Other, owners.iter().copied());
-        (0..times).map(ask).last().flatten()
+    fn send(session: &Session, times: u32, owners: &[ShardId]) -> Option<ShardId> {
+        let send = |_| target_shard(OWN, session, Requester::Other, owners.iter().copied());
+        (0..times).map(send).last().flatten()
     }
 
     /// Records one request from a group member.
-    fn ask_as_member(session: &Session, owner: ShardId) -> Option<ShardId> {
-        attraction(OWN, session, Requester::Member, std::iter::once(owner))
+    fn send_as_member(session: &Session, owner: ShardId) -> Option<ShardId> {
+        target_shard(OWN, session, Requester::Member, std::iter::once(owner))
     }
 
     #[test]
-    fn one_other_shard_attracts_who_asks_it_often_enough() {
+    fn a_connection_moves_after_enough_requests_for_one_other_shard() {
         let session = session();
-        assert_eq!(ask(&session, DRAWN_MIN - 1, &[OTHER]), None);
-        assert_eq!(ask(&session, 1, &[OTHER]), Some(OTHER));
-        assert_eq!(ask(&session, 1, &[OTHER]), Some(OTHER), "until it moves");
+        assert_eq!(send(&session, REMOTE_REQUESTS_MIN - 1, &[OTHER]), None);
+        assert_eq!(send(&session, 1, &[OTHER]), Some(OTHER));
+        assert_eq!(send(&session, 1, &[OTHER]), Some(OTHER), "until it moves");
     }
 
     #[test]
-    fn the_first_shard_attracts_a_member_at_once() {
+    fn a_member_moves_on_its_first_request() {
         let session = session();
-        assert_eq!(ask(&session, 1, &[OTHER]), None);
-        assert_eq!(ask_as_member(&session, OTHER), Some(OTHER));
+        assert_eq!(send(&session, 1, &[OTHER]), None);
+        assert_eq!(send_as_member(&session, OTHER), Some(OTHER));
         assert_eq!(
-            ask_as_member(&session, OTHER),
+            send_as_member(&session, OTHER),
             Some(OTHER),
             "until it moves"
         );
     }
 
     #[test]
-    fn a_member_whose_connection_has_other_work_moves_as_everybody() {
+    fn a_member_with_other_work_needs_the_normal_threshold() {
         let (mixed, moved) = (session(), session().moved());
-        ask(&mixed, 1, &[OWN]);
-        for (session, enough) in [(mixed, DRAWN_MIN), (moved, DRAWN_MIN * 2)] {
-            let before = (1..enough).find_map(|_| ask_as_member(&session, OTHER));
+        send(&mixed, 1, &[OWN]);
+        for (session, threshold) in [
+            (mixed, REMOTE_REQUESTS_MIN),
+            (moved, REMOTE_REQUESTS_MIN * 2),
+        ] {
+            let before = (1..threshold).find_map(|_| send_as_member(&session, OTHER));
             assert_eq!(before, None);
-            assert_eq!(ask_as_member(&session, OTHER), Some(OTHER));
+            assert_eq!(send_as_member(&session, OTHER), Some(OTHER));
         }
     }
 
     #[test]
-    fn any_other_work_begins_the_count_anew() {
+    fn any_other_request_resets_the_count() {
         for between in [&[OWN][..], &[THIRD], &[OTHER, OWN], &[OTHER, THIRD]] {
             let session = session();
-            ask(&session, DRAWN_MIN - 1, &[OTHER]);
-            assert_eq!(ask(&session, 1, between), None);
-            assert_eq!(ask(&session, DRAWN_MIN - 1, &[OTHER]), None, "{between:?}");
-            assert_eq!(ask(&session, 1, &[OTHER]), Some(OTHER));
+            send(&session, REMOTE_REQUESTS_MIN - 1, &[OTHER]);
+            assert_eq!(send(&session, 1, between), None);
+            assert_eq!(
+                send(&session, REMOTE_REQUESTS_MIN - 1, &[OTHER]),
+                None,
+                "{between:?}"
+            );
+            assert_eq!(send(&session, 1, &[OTHER]), Some(OTHER));
         }
         let session = session();
-        ask(&session, DRAWN_MIN - 1, &[OTHER]);
-        assert_eq!(ask(&session, 1, &[]), None, "a request that asks nobody");
-        assert_eq!(ask(&session, 1, &[OTHER]), Some(OTHER));
+        send(&session, REMOTE_REQUESTS_MIN - 1, &[OTHER]);
+        assert_eq!(send(&session, 1, &[]), None, "a request without an owner");
+        assert_eq!(send(&session, 1, &[OTHER]), Some(OTHER));
     }
 }

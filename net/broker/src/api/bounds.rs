@@ -9,27 +9,27 @@ use types::limits::CLUSTER_PARTITIONS_MAX;
 const REPEATS_MAX: usize = 16;
 
 /// The maximum number of error messages in one response. Further errors have only a code.
-const TEXTS_MAX: usize = 1_000;
+const ERROR_MESSAGES_MAX: usize = 1_000;
 
 /// Keeps only the first item with each key.
-pub(crate) fn distinct<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+pub(crate) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
-    named.retain(|one| seen.insert(key(one)));
-    named
+    items.retain(|item| seen.insert(key(item)));
+    items
 }
 
 /// Keeps the first item with each key, and at most [`REPEATS_MAX`] repeats.
-pub(crate) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+pub(crate) fn limit_repeats<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
-    named.retain(|one| seen.insert(key(one)) || repeats.take());
-    named
+    items.retain(|item| seen.insert(key(item)) || repeats.take());
+    items
 }
 
 /// Drops repeated partitions once `repeats` is used up, even if a topic is listed more than once.
 ///
 /// Also drops partitions beyond the maximum that a cluster can have.
-pub(crate) fn drop_repeated<'a, K: Ord>(
+pub(crate) fn limit_repeated_partitions<'a, K: Ord>(
     topics: impl Iterator<Item = (K, &'a mut Vec<i32>)>,
     repeats: &mut Budget,
 ) {
@@ -55,8 +55,8 @@ impl Budget {
         Self(REPEATS_MAX)
     }
 
-    pub(crate) fn for_texts() -> Self {
-        Self(TEXTS_MAX)
+    pub(crate) fn for_error_messages() -> Self {
+        Self(ERROR_MESSAGES_MAX)
     }
 
     /// Takes one unit. Returns `false` if none is left.
@@ -73,25 +73,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_those_with_one_key_stays() {
-        let named = vec![(2, 'a'), (1, 'b'), (2, 'c'), (1, 'd'), (3, 'e')];
-        let left = distinct(named, |&(key, _)| key);
+    fn the_first_item_with_each_key_is_kept() {
+        let items = vec![(2, 'a'), (1, 'b'), (2, 'c'), (1, 'd'), (3, 'e')];
+        let left = distinct(items, |&(key, _)| key);
         assert_eq!(left, [(2, 'a'), (1, 'b'), (3, 'e')]);
     }
 
     #[test]
-    fn few_repetitions_stay() {
-        let named = vec![7; 1_000];
-        assert_eq!(seldom_repeated(named, |&key| key).len(), 1 + REPEATS_MAX);
-        let named: Vec<i32> = (0..1_000).collect();
-        assert_eq!(seldom_repeated(named.clone(), |&key| key), named);
+    fn repeated_items_are_limited() {
+        let items = vec![7; 1_000];
+        assert_eq!(limit_repeats(items, |&key| key).len(), 1 + REPEATS_MAX);
+        let items: Vec<i32> = (0..1_000).collect();
+        assert_eq!(limit_repeats(items.clone(), |&key| key), items);
     }
 
     #[test]
-    fn few_repeated_partitions_stay() {
+    fn repeated_partitions_are_limited() {
         let mut topics = [("a", vec![0; 1_000]), ("b", vec![0, 1]), ("a", vec![0, 1])];
         let lists = topics.iter_mut().map(|(topic, list)| (*topic, list));
-        drop_repeated(lists, &mut Budget::for_repeats());
+        limit_repeated_partitions(lists, &mut Budget::for_repeats());
         let [first, second, third] = topics.map(|(_, list)| list);
         assert_eq!(first.len(), 1 + REPEATS_MAX);
         assert_eq!((second, third), (vec![0, 1], vec![1]));

@@ -14,16 +14,16 @@ use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// Collects the leaders that one response refers to.
-pub(crate) struct Leaders<'a> {
+pub(crate) struct LeaderHints<'a> {
     image: &'a Image,
-    named: BTreeSet<NodeId>,
+    leaders: BTreeSet<NodeId>,
 }
 
-impl<'a> Leaders<'a> {
+impl<'a> LeaderHints<'a> {
     pub(crate) fn new(image: &'a Image) -> Self {
         Self {
             image,
-            named: BTreeSet::new(),
+            leaders: BTreeSet::new(),
         }
     }
 
@@ -37,7 +37,7 @@ impl<'a> Leaders<'a> {
         let Some((entry, leader)) = entry.and_then(|entry| Some((entry, entry.leader?))) else {
             return LeaderIdAndEpoch::default();
         };
-        self.named.insert(leader);
+        self.leaders.insert(leader);
         LeaderIdAndEpoch {
             leader_id: leader.0,
             leader_epoch: entry.leader_epoch.get(),
@@ -56,12 +56,12 @@ impl<'a> Leaders<'a> {
                 rack: broker.rack.clone(),
             })
         };
-        self.named.iter().copied().filter_map(endpoint).collect()
+        self.leaders.iter().copied().filter_map(endpoint).collect()
     }
 }
 
 /// Returns whether an error means that the client's view of the leader is out of date.
-pub(crate) fn is_elsewhere(error_code: i16) -> bool {
+pub(crate) fn is_stale_leader_error(error_code: i16) -> bool {
     let codes = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
     codes.iter().any(|code| code.code() == error_code)
 }
@@ -88,11 +88,11 @@ pub(crate) fn address(
             host: endpoint.host.clone(),
             port: endpoint.port,
         },
-        None => dialled_address(session),
+        None => local_address(session),
     }
 }
 
-fn dialled_address(session: &Session) -> Address {
+fn local_address(session: &Session) -> Address {
     Address {
         host: session.local().ip().to_canonical().to_string(),
         port: session.local().port(),
@@ -108,7 +108,7 @@ pub(crate) fn own_address(shard: &Shard, session: &Session) -> Address {
             !is_on(Mutant::OwnRegistrationExpected),
             "a broker registers before it serves"
         );
-        return dialled_address(session);
+        return local_address(session);
     };
     address(shard, session, (shard.node(), broker))
 }

@@ -8,11 +8,11 @@ use crate::causes::with_causes;
 use crate::partition::PartitionError;
 
 /// The maximum length of an error message, in characters.
-const TEXT_LENGTH_MAX: usize = 1_024;
+const MESSAGE_LENGTH_MAX: usize = 1_024;
 
 /// Returns the error code for a failed read or other partition operation.
-pub(crate) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
-    match trouble {
+pub(crate) fn partition_error_code(error: &PartitionError) -> ErrorCode {
+    match error {
         PartitionError::Gone => ErrorCode::UnknownTopicOrPartition,
         PartitionError::NotLeader => ErrorCode::NotLeaderOrFollower,
         PartitionError::TimedOut => ErrorCode::RequestTimedOut,
@@ -30,7 +30,7 @@ pub(crate) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
 /// Formats an error and its causes as one line, truncated to fit in a response.
 pub(crate) fn error_text(error: &dyn std::error::Error) -> String {
     let mut text = with_causes(error);
-    if let Some((end, _)) = text.char_indices().nth(TEXT_LENGTH_MAX) {
+    if let Some((end, _)) = text.char_indices().nth(MESSAGE_LENGTH_MAX) {
         text.truncate(end);
     }
     text

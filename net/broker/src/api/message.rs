@@ -15,7 +15,7 @@ pub(crate) fn decode<C: Call>(request: &Request) -> Result<C, Refusal> {
 /// A response that cannot be encoded in the request's version is a bug in the handler. Since the
 /// client chooses the version, this closes the connection instead of panicking.
 pub(crate) fn respond<M: Message>(message: &M, version: i16, outcome: Outcome) -> HandlerResult {
-    written(message, version, outcome).map(Reply::Now)
+    encode(message, version, outcome).map(Reply::Now)
 }
 
 /// Like [`respond`], for a deferred response.
@@ -24,13 +24,13 @@ pub(crate) fn respond_later<M: Message>(
     version: i16,
     outcome: Outcome,
 ) -> DeferredReply {
-    match written(message, version, outcome) {
+    match encode(message, version, outcome) {
         Ok(response) => DeferredReply::Response(response),
         Err(refusal) => DeferredReply::Close(refusal),
     }
 }
 
-fn written<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Response, Refusal> {
+fn encode<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Response, Refusal> {
     match message.encode_response(version) {
         Ok(body) => {
             let response = Response::from(body.into_bytes()).with_outcome(outcome);

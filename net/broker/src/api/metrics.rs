@@ -11,12 +11,11 @@ families! {
 
     /// Open client connections.
     CONNECTIONS = "riverrun_connections", Gauge, ["shard"], "";
-    /// Connections that moved from this shard to the one that serves their requests.
+    /// Connections that migrated from this shard to the shard that serves their requests.
     CONNECTIONS_MOVED = "riverrun_connections_moved_total", Counter, ["shard"], "";
-    /// Connections refused because a limit was reached: the limit of all connections or that of one
-    /// address.
+    /// Connections rejected because the total or per-address connection limit was reached.
     CONNECTIONS_REFUSED = "riverrun_connections_refused_total", Counter, ["bound"], "increases";
-    /// Connections that failed or that the broker closed.
+    /// Connections that failed or were closed by the broker.
     CONNECTIONS_BROKEN = "riverrun_connections_broken_total", Counter, ["reason"], "";
     /// Memory used by requests and responses.
     REQUEST_MEMORY = "riverrun_request_memory_bytes", Gauge, ["shard"],
@@ -24,18 +23,18 @@ families! {
 
     /// Requests received.
     REQUESTS = "riverrun_requests_total", Counter, ["api"], "";
-    /// Requests answered with an error.
+    /// Requests whose response contained an error.
     REQUEST_ERRORS = "riverrun_request_errors_total", Counter, ["api"], "";
-    /// Bytes of requests.
+    /// Bytes received in requests.
     REQUEST_BYTES = "riverrun_request_bytes_total", Counter, ["api"], "";
-    /// Bytes of responses.
+    /// Bytes sent in responses.
     RESPONSE_BYTES = "riverrun_response_bytes_total", Counter, ["api"], "";
-    /// Requests answered with an error, by the first error code of the response.
+    /// Responses that contained an error, by their first error code.
     RESPONSE_ERRORS = "riverrun_response_errors_total", Counter, ["api", "error"], "";
-    /// Time from the end of the request until its response is passed to the connection. For Fetch and
-    /// JoinGroup it includes the time that the client asked the broker to wait.
+    /// Time from receiving the last byte of a request until its response is passed to the
+    /// connection. For Fetch and JoinGroup, this includes the wait that the client requested.
     REQUEST_TIME = "riverrun_request_seconds", Histogram, ["api"], "";
-    /// Throttle times of clients that exceeded a quota.
+    /// Throttle times imposed on clients that exceeded a quota.
     QUOTA_THROTTLE = "riverrun_quota_throttle_seconds", Histogram, ["quota"], "";
 }
 

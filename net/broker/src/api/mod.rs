@@ -12,15 +12,15 @@ mod partitions;
 mod quota;
 
 pub(crate) use affinity::Requester;
-pub(crate) use bounds::{Budget, distinct, drop_repeated, seldom_repeated};
+pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repeats};
 pub(crate) use context::{HandlerResult, RequestContext};
-pub(crate) use endpoints::{Address, Leaders, address, is_elsewhere, own_address};
+pub(crate) use endpoints::{Address, LeaderHints, address, is_stale_leader_error, own_address};
 pub(crate) use error::{error_text, partition_error_code};
 pub(crate) use message::{decode, outcome, respond, respond_later};
 #[cfg(test)]
 pub(crate) use metrics::API_METRICS;
 pub(crate) use metrics::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 pub(crate) use partitions::{
-    ByOwner, Group, Planned, check_epoch, check_leader, execute_all, resolve,
+    ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, resolve,
 };
 pub(crate) use quota::{Usage, throttle_ms};

@@ -12,14 +12,14 @@ use crate::partition::{PartitionError, PartitionOp, PartitionOpResult};
 use crate::shard::{Shard, execute_each, execute_on};
 
 /// An operation to execute on a partition, or the error that prevents it.
-pub(crate) type Planned = Result<(TopicPartition, PartitionOp), ErrorCode>;
+pub(crate) type PlannedOp = Result<(TopicPartition, PartitionOp), ErrorCode>;
 
 /// Executes each operation on its owning shard, and returns the results in the same order.
 pub(crate) async fn execute_all(
     shard: &Rc<Shard>,
-    planned: Vec<Planned>,
+    planned: Vec<PlannedOp>,
 ) -> Vec<Result<PartitionOpResult, ErrorCode>> {
-    let mut sorted = ByOwner::new();
+    let mut by_owner = ByOwner::new();
     let mut op_results: Vec<Result<PartitionOpResult, ErrorCode>> =
         Vec::with_capacity(planned.len());
     for (slot, planned) in planned.into_iter().enumerate() {
@@ -27,7 +27,7 @@ pub(crate) async fn execute_all(
         op_results.push(Err(ErrorCode::NotLeaderOrFollower));
         match planned {
             Ok((partition, op)) => {
-                sorted.push(shard.router.owner(partition), slot, (partition, op));
+                by_owner.push(shard.router.owner(partition), slot, (partition, op));
             }
             Err(code) => op_results[slot] = Err(code),
         }
@@ -37,7 +37,7 @@ pub(crate) async fn execute_all(
         owner,
         slots,
         parts,
-    } in sorted.into_groups()
+    } in by_owner.into_groups()
     {
         if owner == shard.id() {
             let results = execute_each(shard, &parts).await;
@@ -82,10 +82,10 @@ pub(crate) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a 
 pub(crate) fn check_leader(
     partition: &Partition,
     node: NodeId,
-    claimed: i32,
+    requested: i32,
 ) -> Result<(), ErrorCode> {
     if partition.replica(node).is_some() {
-        check_epoch(partition.leader_epoch, claimed)?;
+        check_epoch(partition.leader_epoch, requested)?;
     }
     if partition.leader == Some(node) {
         Ok(())
@@ -96,11 +96,11 @@ pub(crate) fn check_leader(
 
 /// Checks the leader epoch that a client sent for a partition. An epoch of -1 skips the check
 /// (KIP-320).
-pub(crate) fn check_epoch(known: types::LeaderEpoch, claimed: i32) -> Result<(), ErrorCode> {
-    match claimed {
+pub(crate) fn check_epoch(current: types::LeaderEpoch, requested: i32) -> Result<(), ErrorCode> {
+    match requested {
         -1 => Ok(()),
-        claimed if claimed < known.get() => Err(ErrorCode::FencedLeaderEpoch),
-        claimed if claimed > known.get() => Err(ErrorCode::UnknownLeaderEpoch),
+        requested if requested < current.get() => Err(ErrorCode::FencedLeaderEpoch),
+        requested if requested > current.get() => Err(ErrorCode::UnknownLeaderEpoch),
         _ => Ok(()),
     }
 }
@@ -156,12 +156,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_keep_their_places_and_order() {
-        let mut sorted = ByOwner::new();
+    fn parts_keep_their_slots_and_order() {
+        let mut by_owner = ByOwner::new();
         for (slot, owner) in [1, 0, 1].into_iter().enumerate() {
-            sorted.push(ShardId(owner), slot, slot * 10);
+            by_owner.push(ShardId(owner), slot, slot * 10);
         }
-        let groups = sorted.into_groups();
+        let groups = by_owner.into_groups();
         assert_eq!(groups.len(), 2);
         assert_eq!(
             (groups[0].owner, &groups[0].slots),

@@ -98,12 +98,12 @@ impl Meter {
     /// Returns the largest fetch that the quota allows, so that a single fetch cannot cause hours
     /// of throttling. This matches Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
     pub(crate) fn fetch_size_max(&self) -> Option<ByteCount> {
-        let allowance = self.0.as_ref()?.fetched.as_ref()?;
-        let bytes = allowance.value.get() * WINDOW.as_secs_f64();
+        let quota = self.0.as_ref()?.fetched.as_ref()?;
+        let bytes = quota.value.get() * WINDOW.as_secs_f64();
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "above zero, and the largest number bounds as little as a larger one would"
+            reason = "the value is positive, and saturating at the maximum is harmless"
         )]
         let bytes = bytes as u64;
         Some(ByteCount(bytes))
@@ -127,10 +127,10 @@ impl Meter {
         };
         let mut future = pin!(future);
         poll_fn(|context| {
-            let begun = runtime::now();
+            let started = runtime::now();
             let polled: Poll<F::Output> = future.as_mut().poll(context);
-            let took = runtime::now().since(begun);
-            metered.busy.update(|busy| busy + took);
+            let elapsed = runtime::now().since(started);
+            metered.busy.update(|busy| busy + elapsed);
             polled
         })
         .await
@@ -138,20 +138,20 @@ impl Meter {
 
     /// Charges the request's remaining processing time, including that of a deferred reply. Sets
     /// the response's throttle time unless it already has one.
-    pub(crate) async fn settle(&self, reply: Reply) -> Reply {
+    pub(crate) async fn finish(&self, reply: Reply) -> Reply {
         let meter = self.clone();
         match reply {
-            Reply::Later(answer) => Reply::later(async move {
-                let answer = meter.timed(answer).await;
+            Reply::Later(deferred) => Reply::later(async move {
+                let deferred = meter.timed(deferred).await;
                 let wait = meter.time().await;
-                match answer {
+                match deferred {
                     DeferredReply::Response(response) => {
-                        DeferredReply::Response(told(response, wait))
+                        DeferredReply::Response(with_throttle_time(response, wait))
                     }
-                    answer => answer,
+                    deferred => deferred,
                 }
             }),
-            Reply::Now(response) => Reply::Now(told(response, self.time().await)),
+            Reply::Now(response) => Reply::Now(with_throttle_time(response, self.time().await)),
             reply => {
                 self.time().await;
                 reply
@@ -160,7 +160,7 @@ impl Meter {
     }
 }
 
-fn told(mut response: Response, wait: Duration) -> Response {
+fn with_throttle_time(mut response: Response, wait: Duration) -> Response {
     if wait > Duration::ZERO {
         response.set_throttle_time(throttle_ms(wait));
     }
@@ -179,14 +179,14 @@ impl Metered {
             rate: rate(quota),
             amount,
         };
-        let keeper = self.shard.router.keeper(&charge.entity);
-        let wait = if keeper == self.shard.id() {
+        let owner = self.shard.router.quota_owner(&charge.entity);
+        let wait = if owner == self.shard.id() {
             self.usage.charge(charge)
         } else {
             let reply = self
                 .shard
                 .mesh
-                .call(keeper, ShardRequest::Charge(charge))
+                .call(owner, ShardRequest::Charge(charge))
                 .await;
             match reply.await {
                 Ok(ShardResponse::Charged(wait)) => wait,

@@ -23,13 +23,13 @@ use wire::cluster::calls::{CallRejection, Introduction};
 
 use super::driver::ControllerDriver;
 use super::error::ControlError;
-use super::roster::{Roster, Wishes};
+use super::roster::{DesiredMembers, Roster};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
-use crate::rpc::{Calls, Dialer, Warnings};
+use crate::rpc::{Dialer, PeerWarnings, RpcClient};
 
 /// The interval between checks for work that no event triggers.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waking up this late means that the controller has stalled, so heartbeats may be queued.
 const STALL: Duration = Duration::from_millis(100);
@@ -38,9 +38,9 @@ const STALL: Duration = Duration::from_millis(100);
 const LONG_STALL: Duration = Duration::from_millis(250);
 
 /// The time allowed for processing queued heartbeats after a stall.
-const HEARING: Duration = Duration::from_millis(150);
+const STALL_GRACE: Duration = Duration::from_millis(150);
 
-const MIN_IN_SYNC: &str = "min.insync.replicas";
+const MIN_ISR_KEY: &str = "min.insync.replicas";
 
 /// Performs the controller's duties while this node leads the quorum.
 pub(crate) struct ActiveController {
@@ -57,9 +57,9 @@ pub(crate) struct ActiveController {
     /// The time of the last lease check.
     checked_at: Cell<Monotonic>,
     /// The value of `min.insync.replicas` in this node's configuration, if set.
-    min_in_sync: Option<String>,
+    min_isr: Option<String>,
     /// Whether the cluster-wide `min.insync.replicas` no longer needs to be committed.
-    has_min_in_sync: Cell<bool>,
+    has_min_isr: Cell<bool>,
     /// The target replication factor of the offsets topic.
     offsets_factor: usize,
     /// The reported log ends of leaderless partitions.
@@ -67,7 +67,7 @@ pub(crate) struct ActiveController {
     roster: RefCell<Roster>,
     introductions: Rc<Introductions>,
     /// Warnings about clock skew between this node and others.
-    pub(super) clocks: Warnings,
+    pub(super) clocks: PeerWarnings,
     tasks: TaskGroup,
 }
 
@@ -90,11 +90,11 @@ impl ActiveController {
                 .then_some(config.leader_balance_interval),
             balanced_at: Cell::new(runtime::now()),
             checked_at: Cell::new(runtime::now()),
-            min_in_sync: config.given(MIN_IN_SYNC).map(str::to_owned),
-            has_min_in_sync: Cell::new(false),
+            min_isr: config.given(MIN_ISR_KEY).map(str::to_owned),
+            has_min_isr: Cell::new(false),
             offsets_factor: config.offsets_replication_factor,
             log_ends: RefCell::default(),
-            clocks: Warnings::new("the clock of another node is wrong, or this one's is"),
+            clocks: PeerWarnings::new("clock skew between this node and another"),
             tasks: TaskGroup::new(),
         })
     }
@@ -113,10 +113,10 @@ impl ActiveController {
             self.checked_at.set(runtime::now());
             *self.roster.borrow_mut() = Roster::default();
             self.balanced_at.set(runtime::now());
-            self.look_for_ended();
-            self.has_min_in_sync.set(self.min_in_sync.is_none());
+            self.fence_exited_brokers();
+            self.has_min_isr.set(self.min_isr.is_none());
             while self.controller.leads() {
-                self.look().await;
+                self.run_checks().await;
             }
             *self.brokers.borrow_mut() = None;
         }
@@ -124,16 +124,16 @@ impl ActiveController {
 
     /// Commits the configured `min.insync.replicas` as the cluster-wide value, unless there already
     /// is one. Partition leaders and the controller must use the same value.
-    async fn commit_min_in_sync(&self) {
-        let Some(configured) = &self.min_in_sync else {
+    async fn commit_min_isr(&self) {
+        let Some(configured) = &self.min_isr else {
             return;
         };
-        if self.has_min_in_sync.get() {
+        if self.has_min_isr.get() {
             return;
         }
         let committed = {
             let image = self.controller.image();
-            image.all_brokers_configs().get(MIN_IN_SYNC).cloned()
+            image.all_brokers_configs().get(MIN_ISR_KEY).cloned()
         };
         if let Some(committed) = committed {
             if committed != *configured {
@@ -143,19 +143,19 @@ impl ActiveController {
                     "min.insync.replicas of the configuration file has no effect, because it was set for all brokers"
                 );
             }
-            self.has_min_in_sync.set(true);
+            self.has_min_isr.set(true);
             return;
         }
         let set = ConfigOperation::Set(configured.clone());
         let alteration = ConfigAlteration {
             resource: ConfigResource::AllBrokers,
-            change: ConfigChanges::Edit(vec![(MIN_IN_SYNC.to_owned(), set)]),
+            change: ConfigChanges::Edit(vec![(MIN_ISR_KEY.to_owned(), set)]),
         };
         let alter = Request::AlterConfigs {
             resources: vec![alteration],
             mode: Mode::Commit,
         };
-        self.do_duty(&alter).await;
+        self.execute_internal(&alter).await;
     }
 
     /// Adds the replicas that the offsets topic lacks because the cluster was smaller when it was created.
@@ -166,7 +166,8 @@ impl ActiveController {
             topic.and_then(|it| raise_replication_factor(&image, it, self.offsets_factor))
         };
         if let Some(request) = request
-            && let Some(Reply::AlterPartitionReassignments(results)) = self.do_duty(&request).await
+            && let Some(Reply::AlterPartitionReassignments(results)) =
+                self.execute_internal(&request).await
             && results.iter().any(Result::is_ok)
         {
             let replicas = self.offsets_factor;
@@ -178,36 +179,36 @@ impl ActiveController {
         }
     }
 
-    async fn look(&self) {
+    async fn run_checks(&self) {
         let now = runtime::now();
         let deadline = self.deadline();
-        let next = now.after(LOOK_INTERVAL);
+        let next = now.after(CHECK_INTERVAL);
         // A deadline that has already passed reveals a stall before this call.
         let next = deadline.map_or(next, |deadline| deadline.min(next));
         runtime::sleep_until(next.max(now)).await;
         if runtime::now() >= next.after(STALL) {
-            runtime::sleep(HEARING).await;
+            runtime::sleep(STALL_GRACE).await;
         }
-        for request in self.silent() {
-            self.do_duty(&request).await;
+        for request in self.fence_expired() {
+            self.execute_internal(&request).await;
         }
         self.update_members();
-        self.commit_min_in_sync().await;
+        self.commit_min_isr().await;
         self.replicate_offsets().await;
-        let unbalanced = runtime::now().since(self.balanced_at.get());
-        if self.balance_interval.is_some_and(|it| unbalanced >= it) {
+        let since_balanced = runtime::now().since(self.balanced_at.get());
+        if self.balance_interval.is_some_and(|it| since_balanced >= it) {
             self.balanced_at.set(runtime::now());
             while let Some(Reply::BalanceLeaders { more: true }) =
-                self.do_duty(&Request::BalanceLeaders).await
+                self.execute_internal(&Request::BalanceLeaders).await
             {}
         }
     }
 
     /// Returns the requests that fence brokers whose lease has expired, allowing for the time by
     /// which this check is late.
-    fn silent(&self) -> Vec<Request> {
+    fn fence_expired(&self) -> Vec<Request> {
         let now = runtime::now();
-        let delay = now.since(self.checked_at.replace(now).after(LOOK_INTERVAL));
+        let delay = now.since(self.checked_at.replace(now).after(CHECK_INTERVAL));
         let mut brokers = self.brokers.borrow_mut();
         let Some(brokers) = brokers.as_mut() else {
             return Vec::new();
@@ -225,7 +226,7 @@ impl ActiveController {
 
     /// Executes a request that the controller initiates itself. After a failure, the next check
     /// retries it.
-    async fn do_duty(&self, request: &Request) -> Option<Reply> {
+    async fn execute_internal(&self, request: &Request) -> Option<Reply> {
         match self.controller.execute(request).await {
             Ok(reply) => {
                 if let Request::ChangeBroker {
@@ -242,26 +243,26 @@ impl ActiveController {
             Err(ControlError::Refused(_) | ControlError::Stopping) => None,
             Err(error) => {
                 let reason = with_causes(&error);
-                tracing::debug!(reason, "the controller could not do its duty");
+                tracing::debug!(reason, "a background request of the controller failed");
                 None
             }
         }
     }
 
-    pub(super) async fn hear(
+    pub(super) async fn on_heartbeat(
         &self,
         heartbeat: &Heartbeat,
     ) -> Result<HeartbeatReply, CallRejection> {
-        let heard = {
+        let accepted = {
             let image = self.controller.image();
             let mut brokers = self.brokers.borrow_mut();
             let brokers = brokers.as_mut().ok_or(CallRejection::NotController)?;
             brokers.on_heartbeat(&image, runtime::now(), heartbeat)
         };
-        let request = heard.map_err(|error| CallRejection::Refused(error.to_string()))?;
+        let request = accepted.map_err(|error| CallRejection::Refused(error.to_string()))?;
         if let Some(request) = request {
-            let done = self.controller.execute(&request).await;
-            done.map_err(|_| CallRejection::NotController)?;
+            let result = self.controller.execute(&request).await;
+            result.map_err(|_| CallRejection::NotController)?;
         }
         let image = self.controller.image();
         let brokers = self.brokers.borrow();
@@ -273,7 +274,7 @@ impl ActiveController {
     /// [`BrokerLeases::on_restart`]).
     ///
     /// Fails if the broker must retry its registration.
-    pub(super) fn hear_restart(
+    pub(super) fn on_restart(
         &self,
         registration: &Registration,
     ) -> Result<BTreeSet<NodeId>, CallRejection> {
@@ -288,23 +289,25 @@ impl ActiveController {
 
     /// Records the log ends of leaderless partitions, and elects a leader wherever enough of them
     /// are known.
-    pub(super) async fn hear_log_ends(
+    pub(super) async fn on_log_ends(
         &self,
         ends: impl Iterator<Item = (TopicPartition, LogEnd)>,
     ) -> Result<(), CallRejection> {
         if !self.controller.leads() {
             return Err(CallRejection::NotController);
         }
-        let known = {
+        let log_ends = {
             let image = self.controller.image();
-            let mut known = self.log_ends.borrow_mut();
-            known.retain_leaderless(&image);
+            let mut log_ends = self.log_ends.borrow_mut();
+            log_ends.retain_leaderless(&image);
             for (partition, end) in ends {
-                known.report(&image, partition, end);
+                log_ends.report(&image, partition, end);
             }
-            known.clone()
+            log_ends.clone()
         };
-        let recovered = self.do_duty(&Request::RecoverPartitions(known)).await;
+        let recovered = self
+            .execute_internal(&Request::RecoverPartitions(log_ends))
+            .await;
         if let Some(Reply::RecoverPartitions(count @ 1..)) = recovered {
             tracing::warn!(
                 partitions = count,
@@ -332,7 +335,7 @@ impl ActiveController {
         if let Reply::ElectLeaders(results) = &reply {
             for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
                 let (topic, partition) = (&partition.topic, partition.index);
-                tracing::warn!(%topic, partition, "elected a replica that may lack committed records, as ordered");
+                tracing::warn!(%topic, partition, "elected a replica that may lack committed records, as requested");
             }
         }
         Ok(reply)
@@ -353,12 +356,12 @@ impl ActiveController {
                 return;
             }
         }
-        self.fence_if_ended(node).await;
+        self.fence_if_exited(node).await;
     }
 
     /// Fences brokers that exited together with the previous controller. Called on becoming the
     /// leader.
-    fn look_for_ended(self: &Rc<Self>) {
+    fn fence_exited_brokers(self: &Rc<Self>) {
         let own = self.dialer.identity().node;
         let nodes: Vec<NodeId> = {
             let image = self.controller.image();
@@ -375,12 +378,12 @@ impl ActiveController {
         for node in nodes {
             let active = Rc::clone(self);
             self.tasks.spawn(Queue::Latency, async move {
-                active.fence_if_ended(node).await;
+                active.fence_if_exited(node).await;
             });
         }
     }
 
-    async fn fence_if_ended(&self, node: NodeId) {
+    async fn fence_if_exited(&self, node: NodeId) {
         let epoch = {
             let image = self.controller.image();
             let broker = image.broker(node).filter(|broker| !broker.is_fenced);
@@ -389,16 +392,16 @@ impl ActiveController {
         let Some(epoch) = epoch.filter(|_| self.controller.leads()) else {
             return;
         };
-        if self.dialer.has_ended(node).await {
+        if self.dialer.has_exited(node).await {
             let step = BrokerStep::Fence;
-            self.do_duty(&Request::ChangeBroker { node, epoch, step })
+            self.execute_internal(&Request::ChangeBroker { node, epoch, step })
                 .await;
         }
     }
 
     /// Adds a node to the quorum as a learner, if this node leads. Returns whether it was already a
     /// member.
-    pub(super) fn take_in(&self, member: VoterId) -> bool {
+    pub(super) fn admit_member(&self, member: VoterId) -> bool {
         let status = self.controller.status();
         let mut members = status.voters.iter().chain(&status.observers);
         if members.any(|it| it.id == member) {
@@ -406,11 +409,11 @@ impl ActiveController {
         }
         if self.controller.leads() {
             // A learner with the node's previous directory ID will never come back.
-            let former = status
+            let stale = status
                 .observers
                 .iter()
                 .filter(|it| it.id.node() == member.node());
-            let mut changes: Vec<Change> = former.map(|it| Change::Remove(it.id)).collect();
+            let mut changes: Vec<Change> = stale.map(|it| Change::Remove(it.id)).collect();
             changes.push(Change::AddLearner(member));
             self.change(&changes);
         }
@@ -439,9 +442,9 @@ impl ActiveController {
     /// Proposes the next membership change of the quorum, if one is due.
     fn update_members(&self) {
         let listed = self.dialer.settings().voter_ids();
-        let wishes = Wishes::of(&self.controller.image(), &listed);
+        let desired = DesiredMembers::of(&self.controller.image(), &listed);
         let status = self.controller.status();
-        let changes = (self.roster.borrow_mut()).next_change(&status, &wishes, runtime::now());
+        let changes = (self.roster.borrow_mut()).next_change(&status, &desired, runtime::now());
         if !changes.is_empty() {
             self.change(&changes);
         }
@@ -454,10 +457,10 @@ impl ActiveController {
     }
 }
 
-const TIMEOUT: Duration = Duration::from_secs(2);
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Introductions {
-    calls: Calls,
+    calls: RpcClient,
     /// The recipient and the introduced member of each request in flight. Duplicates are not sent.
     in_flight: RefCell<BTreeSet<(NodeId, i64)>>,
     tasks: TaskGroup,
@@ -466,7 +469,7 @@ struct Introductions {
 impl Introductions {
     pub(super) fn new(dialer: Rc<Dialer>) -> Rc<Self> {
         Rc::new(Self {
-            calls: Calls::new(dialer),
+            calls: RpcClient::new(dialer),
             in_flight: RefCell::default(),
             tasks: TaskGroup::new(),
         })
@@ -481,7 +484,10 @@ impl Introductions {
         let this = Rc::clone(self);
         self.tasks.spawn(Queue::Background, async move {
             // The node introduces itself again until it receives the metadata.
-            let _failed = this.calls.ask(to, &introduction, TIMEOUT).await;
+            let _failed = this
+                .calls
+                .call(to, &introduction, INTRODUCTION_TIMEOUT)
+                .await;
             this.in_flight.borrow_mut().remove(&key);
         });
     }

@@ -34,12 +34,12 @@ pub struct ControllerDriver {
     quorum: Rc<QuorumDriver<Metadata>>,
     mesh: ShardMesh,
     /// Serializes decisions.
-    turn: Semaphore,
+    decision_lock: Semaphore,
     /// The index of the last entry that every shard has applied, or `None` once a shard has
     /// stopped.
-    told: Watch<Option<u64>>,
+    applied: Watch<Option<u64>>,
     /// The number of records that every shard has applied.
-    told_revision: Watch<u64>,
+    applied_revision: Watch<u64>,
 }
 
 impl ControllerDriver {
@@ -47,9 +47,9 @@ impl ControllerDriver {
         Self {
             quorum,
             mesh,
-            turn: Semaphore::new(1),
-            told: Watch::new(Some(0)),
-            told_revision: Watch::new(0),
+            decision_lock: Semaphore::new(1),
+            applied: Watch::new(Some(0)),
+            applied_revision: Watch::new(0),
         }
     }
 
@@ -60,7 +60,7 @@ impl ControllerDriver {
     /// Returns a copy of the image, from which all shards open their logs.
     pub(crate) fn opening_image(&self) -> Image {
         let image = self.quorum.state().opening_image();
-        self.told_revision.set(image.revision());
+        self.applied_revision.set(image.revision());
         image
     }
 
@@ -71,14 +71,14 @@ impl ControllerDriver {
     }
 
     /// Returns the number of records that every shard has applied.
-    pub(crate) fn told_revision(&self) -> u64 {
-        self.told_revision.get()
+    pub(crate) fn applied_revision(&self) -> u64 {
+        self.applied_revision.get()
     }
 
     /// Waits until every shard has applied `revision` records.
     pub(super) async fn wait_for_revision(&self, revision: u64) {
-        let is_told = |&told: &u64| told >= revision;
-        self.told_revision.wait_until(is_told).await;
+        let is_applied = |&applied: &u64| applied >= revision;
+        self.applied_revision.wait_until(is_applied).await;
     }
 
     /// Returns the active controller's node, if known.
@@ -108,8 +108,8 @@ impl ControllerDriver {
     }
 
     /// Waits until this node has lost contact with the quorum's leader.
-    pub(crate) async fn forgotten(&self) {
-        self.quorum.forgotten().await;
+    pub(crate) async fn contact_lost(&self) {
+        self.quorum.contact_lost().await;
     }
 
     pub(super) fn change_members(&self, changes: &[Change]) -> Result<(), ProposeError> {
@@ -125,12 +125,12 @@ impl ControllerDriver {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move {
             loop {
-                let news = driver.quorum.state().news().await;
-                let (index, revision) = (news.index, news.revision);
-                let is_told = driver.tell_every_shard(news).await;
-                driver.told.set(is_told.then_some(index));
-                driver.told_revision.set(revision);
-                if !is_told {
+                let changes = driver.quorum.state().take_changes().await;
+                let (index, revision) = (changes.index, changes.revision);
+                let is_applied = driver.apply_on_all_shards(changes).await;
+                driver.applied.set(is_applied.then_some(index));
+                driver.applied_revision.set(revision);
+                if !is_applied {
                     return;
                 }
             }
@@ -138,23 +138,23 @@ impl ControllerDriver {
     }
 
     /// Applies a change on every shard. Returns `false` if a shard has stopped.
-    async fn tell_every_shard(&self, news: Arc<MetadataChange>) -> bool {
+    async fn apply_on_all_shards(&self, changes: Arc<MetadataChange>) -> bool {
         let mut replies = Vec::with_capacity(usize::from(self.mesh.shards()));
         for shard in 0..self.mesh.shards() {
-            let request = ShardRequest::Apply(Arc::clone(&news));
+            let request = ShardRequest::Apply(Arc::clone(&changes));
             replies.push(self.mesh.call(ShardId(shard), request).await);
         }
-        let mut is_told = true;
+        let mut is_applied = true;
         for reply in replies {
-            is_told &= reply.await.is_ok();
+            is_applied &= reply.await.is_ok();
         }
-        is_told
+        is_applied
     }
 
     pub(crate) async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
-        let _turn = self.turn.acquire(1).await;
+        let _permit = self.decision_lock.acquire(1).await;
         let (data, reply) = loop {
-            self.quorum.settle().await?;
+            self.quorum.await_last_proposal().await?;
             let revision = self.quorum.state().revision();
             let decision = self.quorum.state().decide(request)?;
             if decision.records.is_empty() {
@@ -168,9 +168,9 @@ impl ControllerDriver {
             }
         };
         let index = self.quorum.propose(data).await?;
-        let is_told = |told: &Option<u64>| told.is_none_or(|told| told >= index);
-        let told = self.told.wait_until(is_told).await;
-        told.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
+        let is_applied = |applied: &Option<u64>| applied.is_none_or(|applied| applied >= index);
+        let applied = self.applied.wait_until(is_applied).await;
+        applied.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
     }
 }
 

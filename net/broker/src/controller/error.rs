@@ -22,7 +22,7 @@ pub enum ControlError {
     TimedOut,
     /// Another node is the active controller, and the request could not be sent to it.
     #[error("the controller is not available")]
-    Elsewhere,
+    Unavailable,
     #[error("the node is stopping")]
     Stopping,
 }
@@ -36,7 +36,7 @@ pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
             QuorumError::Refused(_) | QuorumError::Superseded => ErrorCode::NotController,
         },
         ControlError::TimedOut => ErrorCode::RequestTimedOut,
-        ControlError::Elsewhere | ControlError::Stopping => ErrorCode::NotController,
+        ControlError::Unavailable | ControlError::Stopping => ErrorCode::NotController,
     }
 }
 

@@ -20,7 +20,7 @@ use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, res
 use crate::shard::Shard;
 
 /// The first version of UpdateFeatures whose response has no per-feature results.
-const WHOLE_VERSION: i16 = 2;
+const NO_RESULTS_VERSION: i16 = 2;
 
 /// A feature and its only supported level.
 struct Feature {
@@ -86,7 +86,7 @@ pub(crate) async fn update_features(
             ..Default::default()
         },
         Ok(()) => update::Response {
-            results: each_in_force(body.feature_updates, request.version),
+            results: feature_results(body.feature_updates, request.version),
             ..Default::default()
         },
     };
@@ -103,13 +103,13 @@ async fn update_all(
 ) -> Result<(), Failure> {
     // As in Kafka, the last update wins if a feature is listed twice.
     let updates = body.feature_updates.iter();
-    let wanted: BTreeMap<&str, &update::Update> = updates
+    let by_feature: BTreeMap<&str, &update::Update> = updates
         .map(|update| (update.feature.as_str(), update))
         .collect();
-    for update in wanted.values() {
+    for update in by_feature.values() {
         check(shard, update).map_err(|reason| invalid(update, &reason))?;
     }
-    let Some(update) = wanted.get(LEVEL_FEATURE) else {
+    let Some(update) = by_feature.get(LEVEL_FEATURE) else {
         return Ok(());
     };
     check_voters(shard)
@@ -153,8 +153,8 @@ async fn check_voters(shard: &Shard) -> Result<(), String> {
     }
 }
 
-fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::FeatureResult> {
-    let told = if version < WHOLE_VERSION {
+fn feature_results(updates: Vec<update::Update>, version: i16) -> Vec<update::FeatureResult> {
+    let count = if version < NO_RESULTS_VERSION {
         usize::MAX
     } else {
         0
@@ -164,7 +164,7 @@ fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::Feat
         error_code: ErrorCode::None.code(),
         error_message: Some(ErrorCode::None.name().to_owned()),
     };
-    updates.into_iter().take(told).map(result).collect()
+    updates.into_iter().take(count).map(result).collect()
 }
 
 /// Validates an update. The checks are in the same order as in Kafka's `FeatureControlManager`.

@@ -16,12 +16,12 @@ use wire::messages::create_topics;
 use super::driver::ControllerDriver;
 use super::rpc_service::{NodeService, RpcHandler as _};
 use crate::mutants::{self, Mutant};
-use crate::rpc::{CallError, Calls};
+use crate::rpc::{CallError, RpcClient};
 
 /// The maximum number of forwarded requests in flight. Others wait in arrival order.
 const IN_FLIGHT_MAX: u64 = 64;
 
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The time to keep waiting for a response from a replaced controller, which may have committed the
 /// request.
@@ -29,7 +29,7 @@ const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
 /// Forwards requests over connections of its own, so that a burst of them cannot delay heartbeats.
 pub(super) struct Forwarder {
-    calls: Calls,
+    calls: RpcClient,
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     in_flight: Semaphore,
@@ -39,7 +39,7 @@ pub(super) struct Forwarder {
 
 impl Forwarder {
     pub(super) fn new(
-        calls: Calls,
+        calls: RpcClient,
         service: Rc<NodeService>,
         controller: Rc<ControllerDriver>,
     ) -> Self {
@@ -71,7 +71,7 @@ impl Forwarder {
                 }
                 Err(CallError::NotController | CallError::Unreachable(_)) => {}
             }
-            runtime::sleep(RETRY_AFTER).await;
+            runtime::sleep(RETRY_BACKOFF).await;
         }
         None
     }
@@ -88,7 +88,7 @@ impl Forwarder {
         match race(self.send_to(leader, request, deadline), replaced).await {
             Either::Left(response) => response,
             Either::Right(()) => {
-                self.calls.forget(leader);
+                self.calls.disconnect(leader);
                 Err(CallError::Lost)
             }
         }
@@ -104,7 +104,7 @@ impl Forwarder {
         self.calls.caller(leader).await?;
         drop(connecting);
         let timeout = deadline.since(runtime::now());
-        self.calls.ask(leader, request, timeout).await
+        self.calls.call(leader, request, timeout).await
     }
 }
 

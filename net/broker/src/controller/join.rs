@@ -12,20 +12,20 @@ use types::{NodeId, VoterId};
 use wire::cluster::calls::Welcome;
 
 use super::driver::ControllerDriver;
-use super::rpc_service::{NodeService, voters_differ};
+use super::rpc_service::{NodeService, voters_mismatch};
 use crate::causes::with_causes;
-use crate::rpc::{CallError, Calls, registered_address};
+use crate::rpc::{CallError, RpcClient, registered_address};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The maximum backoff for unreachable nodes, once this node is a member of the quorum.
-const ASK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The interval between log lines that list the nodes being waited for.
-const REMIND_AFTER: Duration = Duration::from_secs(30);
-const FIRST_REMINDER: Duration = Duration::from_secs(1);
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(30);
+const FIRST_PROGRESS_LOG: Duration = Duration::from_secs(1);
 
 /// The way in which a node without metadata enters a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,10 @@ impl LoggedReasons {
     fn log(&mut self, reasons: BTreeSet<String>) {
         for reason in reasons {
             if self.0.insert(reason.clone()) {
-                tracing::error!(reason, "this node does not fit into the cluster");
+                tracing::error!(
+                    reason,
+                    "this node's configuration does not match the cluster"
+                );
             }
         }
     }
@@ -52,52 +55,56 @@ impl LoggedReasons {
 
 /// The combined responses of the other voters to an introduction.
 #[derive(Debug, Default)]
-struct Heard {
+struct VoterResponses {
     cluster: Option<[u8; 16]>,
     is_known: bool,
     /// The nodes that did not respond.
-    silent: Vec<NodeId>,
-    refused: BTreeSet<String>,
+    unresponsive: Vec<NodeId>,
+    rejections: BTreeSet<String>,
     /// Differences between their configurations and this node's.
     differences: BTreeSet<String>,
 }
 
 /// Polls the other voters until this node can either bootstrap a cluster or join one.
-pub(crate) async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> StartMode {
+pub(crate) async fn discover_cluster(
+    calls: &RpcClient,
+    service: &NodeService,
+    member: VoterId,
+) -> StartMode {
     let own = member.node();
     let voters = calls.dialer().settings().voter_ids();
     let mut logged = LoggedReasons::default();
-    let mut remind_at = runtime::now().after(FIRST_REMINDER);
+    let mut log_at = runtime::now().after(FIRST_PROGRESS_LOG);
     loop {
-        let heard = ask_voters(calls, member, &[]).await;
-        if let Some(cluster) = heard.cluster {
+        let responses = query_voters(calls, member, &[]).await;
+        if let Some(cluster) = responses.cluster {
             return StartMode::Join(cluster);
         }
-        let is_unanimous = heard.silent.is_empty() && heard.refused.is_empty();
+        let is_unanimous = responses.unresponsive.is_empty() && responses.rejections.is_empty();
         if is_unanimous && voters.first() == Some(&own) {
-            service.found();
+            service.mark_bootstrapping();
             return StartMode::Bootstrap;
         }
-        logged.log(heard.refused);
-        if runtime::now() >= remind_at {
-            remind_at = runtime::now().after(REMIND_AFTER);
+        logged.log(responses.rejections);
+        if runtime::now() >= log_at {
+            log_at = runtime::now().after(PROGRESS_LOG_INTERVAL);
             // If all voters respond, the node is waiting for the first one to bootstrap the
             // cluster.
-            let founder = voters.first().filter(|_| heard.silent.is_empty());
-            let awaited = heard.silent.iter().chain(founder);
+            let bootstrapper = voters.first().filter(|_| responses.unresponsive.is_empty());
+            let awaited = responses.unresponsive.iter().chain(bootstrapper);
             let nodes: Vec<String> = awaited.map(NodeId::to_string).collect();
             let nodes = nodes.join(", ");
             tracing::info!(nodes, "waiting for other nodes of the cluster");
         }
-        runtime::sleep(ASK_AGAIN_AFTER).await;
+        runtime::sleep(RETRY_BACKOFF).await;
     }
 }
 
 /// Introduces this member to the quorum and logs configuration mismatches. Starts over whenever
 /// contact with the leader is lost.
-pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
+pub(crate) async fn introduce(calls: &RpcClient, member: VoterId, controller: &ControllerDriver) {
     let mut logged = LoggedReasons::default();
-    let mut pause = ASK_AGAIN_AFTER;
+    let mut backoff = RETRY_BACKOFF;
     let advertised = &calls.dialer().settings().advertised;
     let registered = registered_address(&controller.image(), member.node());
     let has_moved = registered
@@ -109,37 +116,38 @@ pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &Contr
         let is_voter = status.voters.iter().any(|it| it.id == member);
         let observers = status.observers.iter().filter(|_| has_moved && is_voter);
         let nodes = status.voters.iter().chain(observers).map(|it| it.id.node());
-        let heard = ask_voters(calls, member, &nodes.collect::<Vec<_>>()).await;
-        let is_done = heard.is_known && heard.silent.is_empty();
-        logged.log(heard.refused);
-        logged.log(heard.differences);
+        let responses = query_voters(calls, member, &nodes.collect::<Vec<_>>()).await;
+        let is_done = responses.is_known && responses.unresponsive.is_empty();
+        logged.log(responses.rejections);
+        logged.log(responses.differences);
         if is_done {
-            controller.forgotten().await;
-            pause = ASK_AGAIN_AFTER;
+            controller.contact_lost().await;
+            backoff = RETRY_BACKOFF;
             continue;
         }
-        runtime::race(runtime::sleep(pause), controller.forgotten()).await;
-        if heard.is_known {
-            pause = (pause * 2).min(ASK_AGAIN_AFTER_MAX);
+        runtime::race(runtime::sleep(backoff), controller.contact_lost()).await;
+        if responses.is_known {
+            backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
         }
     }
 }
 
 /// Introduces this node to the configured voters and to the `current` members, which an operator
 /// may have changed.
-async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard {
+async fn query_voters(calls: &RpcClient, member: VoterId, current: &[NodeId]) -> VoterResponses {
     let settings = calls.dialer().settings();
     let introduction = settings.introduction(member);
     let own = settings.voter_ids();
-    let voters: BTreeSet<NodeId> = own.iter().chain(present).copied().collect();
+    let voters: BTreeSet<NodeId> = own.iter().chain(current).copied().collect();
     let others = voters.into_iter().filter(|&node| node != member.node());
-    let asked = others.map(async |node| (node, calls.ask(node, &introduction, PATIENCE).await));
-    let mut heard = Heard::default();
-    for (node, answer) in runtime::join_all(asked.collect()).await {
-        match answer {
+    let requests =
+        others.map(async |node| (node, calls.call(node, &introduction, RPC_TIMEOUT).await));
+    let mut responses = VoterResponses::default();
+    for (node, response) in runtime::join_all(requests.collect()).await {
+        match response {
             // A response with an all-zero cluster ID does not identify a cluster.
             Ok(welcome) if !welcome.is_blank && welcome.cluster_id == [0; 16] => {
-                heard.silent.push(node);
+                responses.unresponsive.push(node);
             }
             Ok(Welcome {
                 is_blank,
@@ -147,25 +155,25 @@ async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard
                 cluster_id,
                 voters,
             }) => {
-                let difference = voters_differ(&own, member.node(), &voters, node);
-                heard.differences.extend(difference);
-                heard.is_known |= is_known;
+                let difference = voters_mismatch(&own, member.node(), &voters, node);
+                responses.differences.extend(difference);
+                responses.is_known |= is_known;
                 if !is_blank {
-                    heard.cluster = Some(cluster_id);
+                    responses.cluster = Some(cluster_id);
                 }
             }
             Err(CallError::Refused { reason }) => {
-                heard.refused.insert(reason);
+                responses.rejections.insert(reason);
             }
             // The node is reachable but has a different secret or cluster ID, so retries will not
             // help.
             Err(CallError::Unreachable(error)) if !matches!(error, peer::Error::Io(_)) => {
-                heard
-                    .refused
+                responses
+                    .rejections
                     .insert(format!("node {node}: {}", with_causes(&error)));
             }
-            Err(_) => heard.silent.push(node),
+            Err(_) => responses.unresponsive.push(node),
         }
     }
-    heard
+    responses
 }

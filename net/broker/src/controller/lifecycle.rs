@@ -23,16 +23,16 @@ use wire::cluster::calls::{
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
 use super::error::ControlError;
 use super::forwarder::Forwarder;
-use super::rpc_handlers::clocks_differ;
+use super::rpc_handlers::clock_skew;
 use super::rpc_service::{NodeService, RpcHandler};
 use crate::causes::with_causes;
 use crate::partition::PartitionOffset;
-use crate::rpc::{CallError, Calls, Warnings};
+use crate::rpc::{CallError, PeerWarnings, RpcClient};
 
 /// The timeout of one RPC. If the controller has failed, a new one is elected within this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The interval between heartbeats. It is a fifth of the minimum `broker.session.timeout.ms`,
 /// because a new controller applies its own setting until it receives this broker's.
@@ -40,11 +40,11 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of rejections after which registration fails. The first ones may be caused by stale
 /// local metadata.
-const REFUSALS_MAX: u32 = 20;
-const REFUSED_RETRY_AFTER: Duration = Duration::from_millis(250);
+const REJECTIONS_MAX: u32 = 20;
+const REJECTION_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The maximum time that a controlled shutdown waits for other brokers to take over.
-const FAREWELL: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time for which client requests still wait for the controller after a controlled shutdown.
 const STOPPING_WAIT: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ enum Stage {
 
 /// Manages this broker's registration and sends its requests to the controller. Runs on shard 0.
 pub(crate) struct BrokerLifecycle {
-    calls: Rc<Calls>,
+    calls: Rc<RpcClient>,
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
@@ -67,21 +67,21 @@ pub(crate) struct BrokerLifecycle {
     forwarder: Forwarder,
     /// Passes client requests to the controller one at a time, so that a burst cannot delay a
     /// leader election.
-    client_turn: Semaphore,
+    client_lock: Semaphore,
     stage: Watch<Stage>,
 }
 
 impl BrokerLifecycle {
     pub(crate) fn new(
-        calls: Rc<Calls>,
+        calls: Rc<RpcClient>,
         service: Rc<NodeService>,
         controller: Rc<ControllerDriver>,
         session_timeout: Duration,
     ) -> Self {
-        let own_calls = Calls::new(Rc::clone(calls.dialer()));
+        let own_calls = RpcClient::new(Rc::clone(calls.dialer()));
         Self {
             forwarder: Forwarder::new(own_calls, Rc::clone(&service), Rc::clone(&controller)),
-            client_turn: Semaphore::new(1),
+            client_lock: Semaphore::new(1),
             stage: Watch::new(Stage::Running),
             calls,
             service,
@@ -97,39 +97,42 @@ impl BrokerLifecycle {
 
     /// Sends a request to the controller. The call is abandoned when another node takes over,
     /// because the new controller starts this broker's lease immediately.
-    async fn ask<C: RpcHandler + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
+    async fn call_controller<C: RpcHandler + Clone>(
+        &self,
+        call: &C,
+    ) -> Result<C::Response, CallError> {
         let leader = self.controller.leader().ok_or(CallError::NotController)?;
         if leader == self.node() {
             return Ok(call.clone().serve(&self.service, leader).await?);
         }
-        let response = Box::pin(self.calls.ask(leader, call, PATIENCE));
+        let response = Box::pin(self.calls.call(leader, call, RPC_TIMEOUT));
         match race(response, self.controller.replaced(leader)).await {
             Either::Left(response) => response,
             Either::Right(()) => {
-                self.calls.forget(leader);
+                self.calls.disconnect(leader);
                 Err(CallError::Lost)
             }
         }
     }
 
     /// Retries a request until a controller responds or `timeout` expires.
-    async fn ask_any<C: RpcHandler + Clone>(
+    async fn call_with_retries<C: RpcHandler + Clone>(
         &self,
         call: &C,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<C::Response, CallError> {
-        let deadline = runtime::now().after(patience);
+        let deadline = runtime::now().after(timeout);
         loop {
-            match self.ask(call).await {
+            match self.call_controller(call).await {
                 Err(
                     CallError::NotController
                     | CallError::Unreachable(_)
                     | CallError::Lost
                     | CallError::TimedOut,
                 ) if runtime::now() < deadline => {
-                    runtime::sleep(ASK_AGAIN_AFTER).await;
+                    runtime::sleep(RETRY_BACKOFF).await;
                 }
-                answered => return answered,
+                response => return response,
             }
         }
     }
@@ -139,14 +142,14 @@ impl BrokerLifecycle {
     /// Fails with [`CallError::Refused`] if another process has this node ID or this release is too
     /// old.
     pub(crate) async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
-        let mut refusals = 0;
+        let mut rejections = 0;
         loop {
-            let present = {
+            let current = {
                 let image = self.controller.image();
                 image.broker(self.node()).map(|broker| broker.epoch.0)
             };
-            message.replaces = present.unwrap_or(-1);
-            match self.ask(&message).await {
+            message.replaces = current.unwrap_or(-1);
+            match self.call_controller(&message).await {
                 Ok(registered) => {
                     let revision = u64::try_from(registered.revision).unwrap_or(0);
                     self.controller.wait_for_revision(revision).await;
@@ -154,19 +157,19 @@ impl BrokerLifecycle {
                     return Ok(());
                 }
                 Err(CallError::Refused { reason }) => {
-                    refusals += 1;
-                    if refusals == REFUSALS_MAX {
+                    rejections += 1;
+                    if rejections == REJECTIONS_MAX {
                         return Err(CallError::Refused { reason });
                     }
-                    runtime::sleep(REFUSED_RETRY_AFTER).await;
+                    runtime::sleep(REJECTION_BACKOFF).await;
                 }
-                Err(_) => runtime::sleep(ASK_AGAIN_AFTER).await,
+                Err(_) => runtime::sleep(RETRY_BACKOFF).await,
             }
         }
     }
 
     fn heartbeat(&self, wants_shutdown: bool) -> Heartbeat {
-        let revision = self.controller.told_revision();
+        let revision = self.controller.applied_revision();
         Heartbeat {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             revision: i64::try_from(revision).unwrap_or(i64::MAX),
@@ -185,27 +188,27 @@ impl BrokerLifecycle {
 
     async fn send_heartbeats(&self, registration: RegisterBroker) {
         let mut was_fenced = false;
-        let clocks = Warnings::new("the clock of the controller's node is wrong, or this one's is");
+        let clocks = PeerWarnings::new("clock skew between this node and the controller");
         loop {
-            match self.ask(&self.heartbeat(false)).await {
-                Ok(answer) => {
+            match self.call_controller(&self.heartbeat(false)).await {
+                Ok(response) => {
                     if let (Some(difference), Some(leader)) =
-                        (clocks_differ(answer.clock), self.controller.leader())
+                        (clock_skew(response.clock), self.controller.leader())
                     {
-                        clocks.tell(&leader, difference);
+                        clocks.warn(&leader, difference);
                     }
-                    if answer.is_fenced != was_fenced {
-                        if answer.is_fenced {
+                    if response.is_fenced != was_fenced {
+                        if response.is_fenced {
                             tracing::warn!(
-                                "the controller had not heard from this broker: other brokers have taken over"
+                                "this broker was fenced because the controller had not heard from it: other brokers have taken over"
                             );
                         } else {
-                            tracing::info!("this broker takes part again");
+                            tracing::info!("this broker is no longer fenced");
                         }
-                        was_fenced = answer.is_fenced;
+                        was_fenced = response.is_fenced;
                     }
                     // A fenced broker usually catches up quickly, so retry sooner.
-                    let next = if answer.is_fenced {
+                    let next = if response.is_fenced {
                         HEARTBEAT_INTERVAL / 2
                     } else {
                         HEARTBEAT_INTERVAL
@@ -213,33 +216,36 @@ impl BrokerLifecycle {
                     runtime::sleep(next).await;
                 }
                 Err(CallError::Refused { reason }) => {
-                    tracing::warn!(reason, "the broker registers again");
+                    tracing::warn!(reason, "heartbeat rejected: registering the broker again");
                     if let Err(error) = self.register(registration.clone()).await {
                         let reason = with_causes(&error);
-                        tracing::error!(reason, "this broker takes part in the cluster no more");
+                        tracing::error!(
+                            reason,
+                            "this broker has left the cluster: it cannot register again"
+                        );
                         return;
                     }
                 }
-                Err(_) => runtime::sleep(ASK_AGAIN_AFTER).await,
+                Err(_) => runtime::sleep(RETRY_BACKOFF).await,
             }
         }
     }
 
     /// Asks the controller to move leadership away from this broker. Returns when that is done or
     /// has timed out.
-    pub(crate) async fn leave(&self) {
+    pub(crate) async fn controlled_shutdown(&self) {
         self.stage.set(Stage::Leaving);
         let leaving = async {
             loop {
-                match self.ask(&self.heartbeat(true)).await {
-                    Ok(answer) if answer.should_shut_down => return,
+                match self.call_controller(&self.heartbeat(true)).await {
+                    Ok(response) if response.should_shut_down => return,
                     Err(CallError::Refused { .. }) => return,
-                    Ok(_) | Err(_) => runtime::sleep(ASK_AGAIN_AFTER / 4).await,
+                    Ok(_) | Err(_) => runtime::sleep(RETRY_BACKOFF / 4).await,
                 }
             }
         };
-        if runtime::timeout(FAREWELL, leaving).await.is_err() {
-            tracing::warn!("no other broker has taken over in time");
+        if runtime::timeout(SHUTDOWN_TIMEOUT, leaving).await.is_err() {
+            tracing::warn!("controlled shutdown timed out before other brokers took over");
         }
         self.stage.set(Stage::Left);
     }
@@ -253,7 +259,7 @@ impl BrokerLifecycle {
             broker_epoch,
             proposals,
         };
-        if let Err(error) = self.ask(&call).await {
+        if let Err(error) = self.call_controller(&call).await {
             let reason = with_causes(&error);
             tracing::debug!(reason, "in-sync replicas could not be proposed");
         }
@@ -265,11 +271,11 @@ impl BrokerLifecycle {
             return;
         };
         let call = TakeOffline { broker_epoch, logs };
-        if let Err(error) = self.ask_any(&call, CONTROLLER_WAIT).await {
+        if let Err(error) = self.call_with_retries(&call, CONTROLLER_WAIT).await {
             let reason = with_causes(&error);
             tracing::warn!(
                 reason,
-                "the controller was not told of a failed data directory"
+                "could not report a failed data directory to the controller"
             );
         }
     }
@@ -291,9 +297,9 @@ impl BrokerLifecycle {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             partitions: partitions.into_iter().map(resigned).collect(),
         };
-        if let Err(error) = self.ask(&call).await {
+        if let Err(error) = self.call_controller(&call).await {
             let reason = with_causes(&error);
-            tracing::debug!(reason, "the controller was not told of a resignation");
+            tracing::debug!(reason, "could not report a resignation to the controller");
         }
     }
 
@@ -303,11 +309,11 @@ impl BrokerLifecycle {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             logs,
         };
-        if let Err(error) = self.ask(&call).await {
+        if let Err(error) = self.call_controller(&call).await {
             let reason = with_causes(&error);
             tracing::debug!(
                 reason,
-                "the controller was not told of partitions without a leader"
+                "could not report leaderless partitions to the controller"
             );
         }
     }
@@ -317,54 +323,58 @@ impl BrokerLifecycle {
     /// deadline.
     pub(crate) async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
         let forwarding = Box::pin(self.forwarder.forward(request, deadline));
-        let forwarded = self.before(deadline, forwarding).await.ok()??;
+        let forwarded = self.with_deadline(deadline, forwarding).await.ok()??;
         let revision = u64::try_from(forwarded.revision).unwrap_or(0);
         // The response is valid even if the metadata does not arrive in time.
         let applied = self.controller.wait_for_revision(revision);
-        let _late = self.before(deadline, applied).await;
+        let _late = self.with_deadline(deadline, applied).await;
         Some(forwarded.body)
     }
 
     /// Forwards a client request to the new leader of its partitions.
-    pub(crate) async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
+    pub(crate) async fn forward_to_leader(
+        &self,
+        node: NodeId,
+        request: Forward,
+    ) -> Result<Bytes, CallError> {
         let call = ForwardToLeader { request };
-        let answered = self.calls.ask(node, &call, PATIENCE).await;
-        answered.map(|answered| answered.body)
+        let response = self.calls.call(node, &call, RPC_TIMEOUT).await;
+        response.map(|response| response.body)
     }
 
     /// Confirms that this node still leads a partition by querying the other replicas. Returns
     /// `false` if another node may be the leader.
-    pub(crate) async fn still_leads(
+    pub(crate) async fn confirm_leadership(
         self: &Rc<Self>,
         partition: TopicPartition,
         leadership_check: &LeadershipCheck,
     ) -> bool {
-        let loyal = Rc::new(RefCell::new(BTreeSet::new()));
-        let answered = Rc::new(Watch::new(0));
-        let asking = TaskGroup::new();
+        let confirmed_by = Rc::new(RefCell::new(BTreeSet::new()));
+        let completed = Rc::new(Watch::new(0));
+        let queries = TaskGroup::new();
         for &node in &leadership_check.nodes {
-            let (broker, loyal) = (Rc::clone(self), Rc::clone(&loyal));
-            let (answered, epoch) = (Rc::clone(&answered), leadership_check.leader_epoch);
-            asking.spawn(Queue::Latency, async move {
-                if broker.knows_no_newer(node, partition, epoch).await {
-                    loyal.borrow_mut().insert(node);
+            let (broker, confirmed_by) = (Rc::clone(self), Rc::clone(&confirmed_by));
+            let (completed, epoch) = (Rc::clone(&completed), leadership_check.leader_epoch);
+            queries.spawn(Queue::Latency, async move {
+                if broker.confirms_epoch(node, partition, epoch).await {
+                    confirmed_by.borrow_mut().insert(node);
                 }
-                answered.update(|count| *count += 1);
+                completed.update(|count| *count += 1);
             });
         }
         loop {
-            let more = answered.changed();
-            if leadership_check.is_confirmed(&loyal.borrow()) {
+            let more = completed.changed();
+            if leadership_check.is_confirmed(&confirmed_by.borrow()) {
                 return true;
             }
-            if answered.get() == leadership_check.nodes.len() {
+            if completed.get() == leadership_check.nodes.len() {
                 return false;
             }
             more.await;
         }
     }
 
-    async fn knows_no_newer(
+    async fn confirms_epoch(
         &self,
         node: NodeId,
         partition: TopicPartition,
@@ -374,7 +384,7 @@ impl BrokerLifecycle {
             topic_id: partition.topic,
             partition: partition.partition.get(),
         };
-        match self.calls.ask(node, &call, PATIENCE).await {
+        match self.calls.call(node, &call, RPC_TIMEOUT).await {
             Ok(known) => known.leader_epoch <= epoch.get(),
             // Earlier releases do not support this call.
             Err(CallError::Refused { .. }) => true,
@@ -387,14 +397,15 @@ impl BrokerLifecycle {
     pub(crate) async fn timestamps(
         &self,
         node: NodeId,
-        places: Vec<PartitionOffset>,
+        offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<(PartitionOffset, TimestampMs)>, CallError> {
         let call = ReadTimestamps {
-            offsets: places.into_iter().map(place_message).collect(),
+            offsets: offsets.into_iter().map(offset_to_wire).collect(),
         };
-        let answered = self.calls.ask(node, &call, PATIENCE).await?;
-        let found = answered.found.iter();
-        let found = found.filter_map(|it| Some((place_of(&it.record)?, TimestampMs(it.timestamp))));
+        let response = self.calls.call(node, &call, RPC_TIMEOUT).await?;
+        let found = response.found.iter();
+        let found =
+            found.filter_map(|it| Some((offset_from_wire(&it.record)?, TimestampMs(it.timestamp))));
         Ok(found.collect())
     }
 
@@ -408,37 +419,37 @@ impl BrokerLifecycle {
         let done = async {
             match request {
                 Request::AllocateProducerIds(_) => self.allocate_producer_ids().await,
-                request => self.decide_here(request).await,
+                request => self.execute_locally(request).await,
             }
         };
-        self.before(deadline, Box::pin(done)).await?
+        self.with_deadline(deadline, Box::pin(done)).await?
     }
 
     async fn allocate_producer_ids(&self) -> Result<Reply, ControlError> {
         let broker_epoch = self.epoch.get().map_or(-1, |epoch| epoch.0);
         let call = AllocateProducerIds { broker_epoch };
-        let given = self.ask_any(&call, CONTROLLER_WAIT).await;
-        let given = given.map_err(|_| ControlError::Elsewhere)?;
+        let block = self.call_with_retries(&call, CONTROLLER_WAIT).await;
+        let block = block.map_err(|_| ControlError::Unavailable)?;
         Ok(Reply::AllocateProducerIds(ProducerIdBlock {
-            first: ProducerId(given.first),
-            count: u32::try_from(given.count).unwrap_or(0),
+            first: ProducerId(block.first),
+            count: u32::try_from(block.count).unwrap_or(0),
         }))
     }
 
     /// Waits for the end of an election, and executes a request if this node has won it.
-    async fn decide_here(&self, request: Request) -> Result<Reply, ControlError> {
-        let _turn = self.client_turn.acquire(1).await;
+    async fn execute_locally(&self, request: Request) -> Result<Reply, ControlError> {
+        let _permit = self.client_lock.acquire(1).await;
         let controller = &self.controller;
         let elected = race(controller.wait_to_lead(), controller.replaced(self.node()));
         match (elected.await, self.service.active()) {
             (Either::Left(()), Ok(active)) => active.execute(request).await,
-            _ => Err(ControlError::Elsewhere),
+            _ => Err(ControlError::Unavailable),
         }
     }
 
     /// Runs `work` for a client until the deadline, or until the node is about to close its
     /// connections.
-    async fn before<T>(
+    async fn with_deadline<T>(
         &self,
         deadline: Monotonic,
         work: impl Future<Output = T>,
@@ -459,7 +470,7 @@ impl BrokerLifecycle {
 }
 
 /// Converts a partition offset to its wire form.
-pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordOffset {
+pub(crate) fn offset_to_wire((partition, offset): PartitionOffset) -> RecordOffset {
     RecordOffset {
         topic_id: partition.topic,
         partition: partition.partition.get(),
@@ -468,7 +479,7 @@ pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordOffse
 }
 
 /// Converts a partition offset from its wire form. Returns `None` if a value is out of range.
-pub(crate) fn place_of(message: &RecordOffset) -> Option<PartitionOffset> {
+pub(crate) fn offset_from_wire(message: &RecordOffset) -> Option<PartitionOffset> {
     let partition = TopicPartition {
         topic: message.topic_id,
         partition: PartitionIndex::new(message.partition)?,

@@ -7,10 +7,10 @@ use peer::{Admitted, Connected, Error, Purpose};
 use runtime::{Accepted, Listener, Queue, Semaphore, TaskGroup};
 use types::{ByteCount, VoterId};
 
-use super::quorum::Messages;
+use super::quorum::MessageQueue;
 use super::rpc_service::NodeService;
 use crate::causes::with_causes;
-use crate::rpc::{Dialer, Warnings};
+use crate::rpc::{Dialer, PeerWarnings};
 
 /// The connection limit. Each shard of each node needs a few connections.
 const CONNECTIONS_MAX: u64 = 4_096;
@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: u64 = 4_096;
 const MESSAGE_SIZE_MAX: ByteCount = ByteCount(quorum::MESSAGE_SIZE_MAX.0 + 8);
 
 /// Distributes replication connections to shards.
-pub(crate) trait Shards {
+pub(crate) trait ReplicationSink {
     /// Hands a connection to the shard that the peer requested.
     fn adopt(&self, admitted: Admitted) -> impl Future<Output = ()>;
 }
@@ -28,17 +28,17 @@ pub(crate) trait Shards {
 pub(crate) struct NodeListener<S> {
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
-    inbox: Rc<Messages>,
+    inbox: Rc<MessageQueue>,
     shards: S,
     connections: TaskGroup,
-    refusals: Warnings,
+    rejections: PeerWarnings,
 }
 
-impl<S: Shards + 'static> NodeListener<S> {
+impl<S: ReplicationSink + 'static> NodeListener<S> {
     pub(crate) fn new(
         dialer: Rc<Dialer>,
         service: Rc<NodeService>,
-        inbox: Rc<Messages>,
+        inbox: Rc<MessageQueue>,
         shards: S,
     ) -> Rc<Self> {
         Rc::new(Self {
@@ -47,15 +47,15 @@ impl<S: Shards + 'static> NodeListener<S> {
             inbox,
             shards,
             connections: TaskGroup::new(),
-            refusals: Warnings::new("refused another node"),
+            rejections: PeerWarnings::new("refused another node"),
         })
     }
 
     /// Accepts connections until the listener fails.
     pub(crate) async fn serve(self: Rc<Self>, listener: Listener) {
-        let room = Semaphore::new(CONNECTIONS_MAX);
+        let permits = Semaphore::new(CONNECTIONS_MAX);
         loop {
-            let place = room.acquire(1).await;
+            let permit = permits.acquire(1).await;
             let accepted = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -66,15 +66,15 @@ impl<S: Shards + 'static> NodeListener<S> {
             let node = Rc::clone(&self);
             self.connections.spawn(Queue::Latency, async move {
                 let address = accepted.peer_addr();
-                if let Err(error) = node.take(accepted).await {
-                    node.refusals.tell(&address, with_causes(&error));
+                if let Err(error) = node.handle_connection(accepted).await {
+                    node.rejections.warn(&address, with_causes(&error));
                 }
-                drop(place);
+                drop(permit);
             });
         }
     }
 
-    async fn take(&self, accepted: Accepted) -> Result<(), Error> {
+    async fn handle_connection(&self, accepted: Accepted) -> Result<(), Error> {
         let (identity, secret) = (self.dialer.identity(), &self.dialer.settings().secret);
         let admitted = peer::admit(accepted, &identity, secret).await?;
         match admitted.purpose {

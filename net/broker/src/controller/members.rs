@@ -22,26 +22,27 @@ use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, res
 use crate::rpc::Dialer;
 use crate::shard::Shard;
 
-const REMOVAL_MAX: Duration = Duration::from_secs(10);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The upper limit on the timeout of AddRaftVoter.
-const ADDITION_MAX: Duration = Duration::from_mins(1);
+const ADD_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 
 /// The interval between checks for a change of the quorum.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-const NOT_YET: &str = "it is decided, but the controller quorum has not changed yet";
+const CHANGE_PENDING: &str =
+    "the change is recorded, but the controller quorum has not applied it yet";
 
 /// A directory ID that matches any directory of the node.
 const ANY_DIRECTORY: [u8; 16] = [0; 16];
 
 /// The reason why a voter was not added or removed.
-struct Refusal {
+struct VoterError {
     code: ErrorCode,
     reason: String,
 }
 
-impl Refusal {
+impl VoterError {
     fn new(code: ErrorCode, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self { code, reason }
@@ -49,7 +50,7 @@ impl Refusal {
 }
 
 /// A quorum member as identified in a request.
-struct Named {
+struct VoterKey {
     cluster: Option<String>,
     node: NodeId,
     directory: [u8; 16],
@@ -62,14 +63,14 @@ pub(crate) async fn add_raft_voter(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: add::Request = decode(request)?;
-    let patience = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
-    let deadline = runtime::now().after(patience.min(ADDITION_MAX));
-    let named = Named {
+    let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
+    let deadline = runtime::now().after(timeout.min(ADD_TIMEOUT_MAX));
+    let voter_key = VoterKey {
         cluster: body.cluster_id,
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let (error_code, error_message) = told(add_voter(shard, &named, deadline).await);
+    let (error_code, error_message) = error_fields(add_voter(shard, &voter_key, deadline).await);
     let response = add::Response {
         error_code,
         error_message,
@@ -85,12 +86,12 @@ pub(crate) async fn remove_raft_voter(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: remove::Request = decode(request)?;
-    let named = Named {
+    let voter_key = VoterKey {
         cluster: body.cluster_id,
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let (error_code, error_message) = told(remove_voter(shard, &named).await);
+    let (error_code, error_message) = error_fields(remove_voter(shard, &voter_key).await);
     let response = remove::Response {
         error_code,
         error_message,
@@ -99,27 +100,32 @@ pub(crate) async fn remove_raft_voter(
     respond(&response, request.version, outcome([error_code]))
 }
 
-fn told(done: Result<(), Refusal>) -> (i16, Option<String>) {
-    match done {
+fn error_fields(result: Result<(), VoterError>) -> (i16, Option<String>) {
+    match result {
         Ok(()) => (ErrorCode::None.code(), None),
-        Err(refusal) => (refusal.code.code(), Some(refusal.reason)),
+        Err(error) => (error.code.code(), Some(error.reason)),
     }
 }
 
-async fn add_voter(shard: &Rc<Shard>, named: &Named, deadline: Monotonic) -> Result<(), Refusal> {
-    let dialer = check_cluster(shard, named)?;
-    let node = named.node;
+async fn add_voter(
+    shard: &Rc<Shard>,
+    voter_key: &VoterKey,
+    deadline: Monotonic,
+) -> Result<(), VoterError> {
+    let dialer = check_cluster(shard, voter_key)?;
+    let node = voter_key.node;
     let status = status(shard).await?;
-    if votes(&status, node) {
+    if is_voter(&status, node) {
         let reason = format!("node {node} votes already");
-        return Err(Refusal::new(ErrorCode::DuplicateVoter, reason));
+        return Err(VoterError::new(ErrorCode::DuplicateVoter, reason));
     }
-    let is_meant = |id: VoterId| {
+    let is_match = |id: VoterId| {
         id.node() == node
-            && (named.directory == ANY_DIRECTORY || id == VoterId::new(node, named.directory))
+            && (voter_key.directory == ANY_DIRECTORY
+                || id == VoterId::new(node, voter_key.directory))
     };
-    let follows = |status: &Status| status.observers.iter().any(|it| is_meant(it.id));
-    if !follows(&status) {
+    let is_observer = |status: &Status| status.observers.iter().any(|it| is_match(it.id));
+    if !is_observer(&status) {
         let is_up = {
             let image = shard.image();
             image.broker(node).is_some_and(|it| !it.is_fenced)
@@ -127,38 +133,38 @@ async fn add_voter(shard: &Rc<Shard>, named: &Named, deadline: Monotonic) -> Res
         if !is_up {
             let reason =
                 format!("node {node} does not follow the controller quorum: start it first");
-            return Err(Refusal::new(ErrorCode::VoterNotFound, reason));
+            return Err(VoterError::new(ErrorCode::VoterNotFound, reason));
         }
         // The node has only just started, or was only just removed as a voter.
         let reason = format!("node {node} does not follow the controller quorum yet");
-        wait_for(shard, deadline, &reason, follows).await?;
+        wait_for(shard, deadline, &reason, is_observer).await?;
     }
-    decide(shard, dialer, node, true).await?;
-    let is_done = |status: &Status| votes(status, node);
-    wait_for(shard, deadline, NOT_YET, is_done).await
+    record_vote(shard, dialer, node, true).await?;
+    let is_done = |status: &Status| is_voter(status, node);
+    wait_for(shard, deadline, CHANGE_PENDING, is_done).await
 }
 
-async fn remove_voter(shard: &Rc<Shard>, named: &Named) -> Result<(), Refusal> {
-    let dialer = check_cluster(shard, named)?;
-    let node = named.node;
+async fn remove_voter(shard: &Rc<Shard>, voter_key: &VoterKey) -> Result<(), VoterError> {
+    let dialer = check_cluster(shard, voter_key)?;
+    let node = voter_key.node;
     let status = status(shard).await?;
     let voter = status.voters.iter().find(|it| it.id.node() == node);
-    let is_meant = |id| {
+    let is_match = |id| {
         let known = directory_of(shard, id);
-        known == named.directory || VoterId::new(node, named.directory) == id
+        known == voter_key.directory || VoterId::new(node, voter_key.directory) == id
     };
-    if !voter.is_some_and(|voter| is_meant(voter.id)) {
-        let reason = format!("no node {node} with this directory votes");
-        return Err(Refusal::new(ErrorCode::VoterNotFound, reason));
+    if !voter.is_some_and(|voter| is_match(voter.id)) {
+        let reason = format!("node {node} with this directory ID is not a voter");
+        return Err(VoterError::new(ErrorCode::VoterNotFound, reason));
     }
     if status.voters.len() == 1 {
-        let reason = format!("node {node} is the only one that votes");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, reason));
+        let reason = format!("node {node} is the only voter");
+        return Err(VoterError::new(ErrorCode::InvalidRequest, reason));
     }
-    decide(shard, dialer, node, false).await?;
-    let is_done = |status: &Status| !votes(status, node);
-    let deadline = runtime::now().after(REMOVAL_MAX);
-    wait_for(shard, deadline, NOT_YET, is_done).await
+    record_vote(shard, dialer, node, false).await?;
+    let is_done = |status: &Status| !is_voter(status, node);
+    let deadline = runtime::now().after(REMOVE_TIMEOUT);
+    wait_for(shard, deadline, CHANGE_PENDING, is_done).await
 }
 
 /// Returns a member's directory ID from its broker registration, or zeros if it is unknown.
@@ -170,47 +176,47 @@ pub(crate) fn directory_of(shard: &Shard, member: VoterId) -> [u8; 16] {
     own.map_or([0; 16], |it| it.0)
 }
 
-fn check_cluster<'a>(shard: &'a Shard, named: &Named) -> Result<&'a Dialer, Refusal> {
+fn check_cluster<'a>(shard: &'a Shard, voter_key: &VoterKey) -> Result<&'a Dialer, VoterError> {
     let own = shard.cluster_id();
-    if named.cluster.as_deref().is_some_and(|it| it != own) {
+    if voter_key.cluster.as_deref().is_some_and(|it| it != own) {
         let reason = format!("this is cluster {own}");
-        return Err(Refusal::new(ErrorCode::InconsistentClusterId, reason));
+        return Err(VoterError::new(ErrorCode::InconsistentClusterId, reason));
     }
     let dialer = shard.dialer().map(Rc::as_ref);
     dialer.ok_or_else(|| {
         let reason =
             "this node is a cluster of its own, which quorum.voters in its configuration changes";
-        Refusal::new(ErrorCode::InvalidRequest, reason)
+        VoterError::new(ErrorCode::InvalidRequest, reason)
     })
 }
 
-async fn status(shard: &Shard) -> Result<Status, Refusal> {
+async fn status(shard: &Shard) -> Result<Status, VoterError> {
     match quorum_status(&shard.mesh).await {
         Some(status) if status.leader.is_some() => Ok(status),
         _ => {
-            let reason = "the controller quorum has no leader now";
-            Err(Refusal::new(ErrorCode::NotController, reason))
+            let reason = "the controller quorum currently has no leader";
+            Err(VoterError::new(ErrorCode::NotController, reason))
         }
     }
 }
 
-fn votes(status: &Status, node: NodeId) -> bool {
+fn is_voter(status: &Status, node: NodeId) -> bool {
     status.voters.iter().any(|it| it.id.node() == node)
 }
 
 /// Records whether a node should vote. The setting is stored only if it differs from
 /// `quorum.voters`, so that later changes to that key still apply.
-async fn decide(
+async fn record_vote(
     shard: &Shard,
     dialer: &Dialer,
     node: NodeId,
-    is_to_vote: bool,
-) -> Result<(), Refusal> {
+    should_vote: bool,
+) -> Result<(), VoterError> {
     let is_listed = dialer.settings().voter_ids().contains(&node);
-    let operation = if is_listed == is_to_vote {
+    let operation = if is_listed == should_vote {
         ConfigOperation::Delete
     } else {
-        ConfigOperation::Set(is_to_vote.to_string())
+        ConfigOperation::Set(should_vote.to_string())
     };
     let alteration = ConfigAlteration {
         resource: ConfigResource::Broker(node),
@@ -225,30 +231,30 @@ async fn decide(
         Ok(_) => None,
         Err(error) => {
             let code = control_code(&error);
-            return Err(Refusal::new(code, error_text(&error)));
+            return Err(VoterError::new(code, error_text(&error)));
         }
     };
     refused.map_or(Ok(()), |error| {
         let code = decide_code(&error);
-        Err(Refusal::new(code, error_text(&error)))
+        Err(VoterError::new(code, error_text(&error)))
     })
 }
 
 async fn wait_for(
     shard: &Shard,
     deadline: Monotonic,
-    not_yet: &str,
+    timeout_message: &str,
     is_done: impl Fn(&Status) -> bool,
-) -> Result<(), Refusal> {
+) -> Result<(), VoterError> {
     loop {
         // The quorum may briefly have no leader, for example after the leader itself was removed.
         if status(shard).await.is_ok_and(|status| is_done(&status)) {
             return Ok(());
         }
         if runtime::now() >= deadline {
-            return Err(Refusal::new(ErrorCode::RequestTimedOut, not_yet));
+            return Err(VoterError::new(ErrorCode::RequestTimedOut, timeout_message));
         }
-        runtime::sleep(LOOK_INTERVAL).await;
+        runtime::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -261,13 +267,13 @@ pub(crate) async fn unregister_broker(
     let body: Body = decode(request)?;
     let id = body.broker_id;
     if shard.is_clustered() {
-        let done = control_until(
+        let result = control_until(
             &shard.mesh,
             controller::Request::UnregisterBroker(NodeId(id)),
             default_deadline(request),
         )
         .await;
-        let refused = done.err();
+        let refused = result.err();
         let code = refused.as_ref().map_or(ErrorCode::None, control_code);
         let response = Response {
             error_code: code.code(),

@@ -40,16 +40,16 @@ const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The time without commits from the leader after which contact counts as lost. It spans many
 /// heartbeats.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The bits of a log index from this position upwards change only when the quorum is recovered.
 pub(crate) const RECOVERY_SHIFT: u32 = 32;
 
 /// A queue of Raft messages, each with its sender or recipient.
-pub(crate) type Messages = LocalQueue<(VoterId, Vec<u8>)>;
+pub(crate) type MessageQueue = LocalQueue<(VoterId, Vec<u8>)>;
 
 /// The state machine to which committed entries are applied.
-pub(crate) trait State {
+pub(crate) trait StateMachine {
     /// The error for an entry or snapshot that cannot be decoded or applied.
     type Error: std::error::Error + 'static;
 
@@ -63,7 +63,7 @@ pub(crate) trait State {
     fn encode(&self) -> Vec<u8>;
 
     /// Records a change of leader.
-    fn follow(&self, leader: Option<NodeId>);
+    fn set_leader(&self, leader: Option<NodeId>);
 }
 
 /// The reason why an entry was not committed.
@@ -84,7 +84,7 @@ pub enum QuorumError {
 
 /// The reason why a node no longer participates in the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Departure {
+pub(crate) enum ExitReason {
     /// The metadata log or the state machine failed.
     Failed(String),
     /// The quorum was recovered from a log that may lack changes on which this node has already
@@ -96,14 +96,14 @@ pub(crate) enum Departure {
 struct Proposal {
     id: EntryId,
     /// The task that awaits the outcome. `None` once it has been sent an error.
-    asker: Option<Sender<Result<(), QuorumError>>>,
+    waiter: Option<Sender<Result<(), QuorumError>>>,
 }
 
 impl Proposal {
-    fn answer(&mut self, outcome: Result<(), QuorumError>) {
-        if let Some(asker) = self.asker.take() {
+    fn complete(&mut self, outcome: Result<(), QuorumError>) {
+        if let Some(waiter) = self.waiter.take() {
             // The waiter may have been cancelled.
-            let _unheard = asker.send(outcome);
+            let _cancelled = waiter.send(outcome);
         }
     }
 }
@@ -114,7 +114,7 @@ pub(crate) struct QuorumDriver<S> {
     member: RefCell<Member>,
     log: MetadataLog,
     state: S,
-    outbox: Rc<Messages>,
+    outbox: Rc<MessageQueue>,
     /// The latest write that needs a sync.
     unsynced: Cell<Option<WriteId>>,
     /// Whether a sync or a snapshot is pending.
@@ -132,23 +132,23 @@ pub(crate) struct QuorumDriver<S> {
     snapshot: Cell<u64>,
     /// No snapshot is attempted before this index.
     snapshot_from: Cell<u64>,
-    departure: RefCell<Option<Departure>>,
+    exit_reason: RefCell<Option<ExitReason>>,
     /// The latest time at which the state is known to have included everything that the leader had
     /// committed.
     current_at: Cell<Monotonic>,
     /// A commit index of the leader that is not applied yet, and when it arrived.
-    awaited: Cell<Option<(u64, Monotonic)>>,
+    pending_commit: Cell<Option<(u64, Monotonic)>>,
     /// The start time of the sync in progress.
     syncing_since: Cell<Option<Monotonic>>,
 }
 
-impl<S: State + 'static> QuorumDriver<S> {
+impl<S: StateMachine + 'static> QuorumDriver<S> {
     /// Creates a member from the contents of its log.
     pub(crate) fn open(
         id: VoterId,
         (log, content): (MetadataLog, LogContent),
         state: S,
-        outbox: Rc<Messages>,
+        outbox: Rc<MessageQueue>,
     ) -> Result<Rc<Self>, S::Error> {
         state.restore(&content.snapshot)?;
         let applied = content.snapshot.last.index;
@@ -170,9 +170,9 @@ impl<S: State + 'static> QuorumDriver<S> {
             applied: Cell::new(applied),
             snapshot: Cell::new(applied),
             snapshot_from: Cell::new(0),
-            departure: RefCell::default(),
+            exit_reason: RefCell::default(),
             current_at: Cell::new(runtime::now()),
-            awaited: Cell::new(None),
+            pending_commit: Cell::new(None),
             syncing_since: Cell::new(None),
         };
         driver.execute()?;
@@ -180,43 +180,43 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Spawns the tasks that drive the member.
-    pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup, inbox: Rc<Messages>) {
+    pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup, inbox: Rc<MessageQueue>) {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move { driver.write().await });
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move { driver.receive(&inbox).await });
         let driver = Rc::clone(self);
-        tasks.spawn(Queue::Latency, async move { driver.keep_time().await });
+        tasks.spawn(Queue::Latency, async move { driver.run_ticks().await });
     }
 
     /// Waits until the state contains everything that was committed before this node started.
     pub(crate) async fn catch_up(&self) -> Result<(), QuorumError> {
-        let is_over = |&is_current: &bool| is_current || self.has_left();
-        let is_current = self.is_current.wait_until(is_over).await;
+        let is_done = |&is_current: &bool| is_current || self.has_left();
+        let is_current = self.is_current.wait_until(is_done).await;
         is_current.then_some(()).ok_or(QuorumError::Left)
     }
 
     /// Waits until this node has left the quorum.
-    pub(crate) async fn left(&self) -> Departure {
+    pub(crate) async fn left(&self) -> ExitReason {
         loop {
             let changed = self.is_current.changed();
-            if let Some(departure) = self.departure.borrow().clone() {
-                return departure;
+            if let Some(exit_reason) = self.exit_reason.borrow().clone() {
+                return exit_reason;
             }
             changed.await;
         }
     }
 
     fn has_left(&self) -> bool {
-        self.departure.borrow().is_some()
+        self.exit_reason.borrow().is_some()
     }
 
     /// Waits until no commits have arrived from the leader for a while. The others may have removed
     /// this member, or may have an outdated address for it.
-    pub(crate) async fn forgotten(&self) {
-        runtime::sleep(SILENCE_MAX).await;
-        while self.staleness() < SILENCE_MAX {
-            runtime::sleep(SILENCE_MAX / 4).await;
+    pub(crate) async fn contact_lost(&self) {
+        runtime::sleep(CONTACT_TIMEOUT).await;
+        while self.staleness() < CONTACT_TIMEOUT {
+            runtime::sleep(CONTACT_TIMEOUT / 4).await;
         }
     }
 
@@ -254,26 +254,26 @@ impl<S: State + 'static> QuorumDriver<S> {
     /// Proposes a membership change without waiting for it to be committed.
     pub(crate) fn change(&self, changes: &[Change]) -> Result<(), ProposeError> {
         self.member.borrow_mut().change(changes)?;
-        self.go_on();
+        self.process_outputs();
         Ok(())
     }
 
     /// Notifies the member of peers whose process has exited, until the queue is closed.
-    pub(crate) async fn hear_ended(&self, ended: &LocalQueue<VoterId>) {
-        while let Some(member) = ended.pop().await {
+    pub(crate) async fn watch_exited_peers(&self, exited: &LocalQueue<VoterId>) {
+        while let Some(member) = exited.pop().await {
             self.member.borrow_mut().on_connection_refused(member);
-            self.go_on();
+            self.process_outputs();
         }
     }
 
     /// Waits until the last proposal is committed or superseded, because the next decision depends
     /// on its outcome.
-    pub(crate) async fn settle(&self) -> Result<(), QuorumError> {
+    pub(crate) async fn await_last_proposal(&self) -> Result<(), QuorumError> {
         let receiver = match &mut *self.proposal.borrow_mut() {
             None => return Ok(()),
             Some(proposal) => {
                 let (sender, receiver) = oneshot();
-                proposal.asker = Some(sender);
+                proposal.waiter = Some(sender);
                 receiver
             }
         };
@@ -299,15 +299,15 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
         let id = self.member.borrow_mut().propose(data)?;
         let (sender, receiver) = oneshot();
-        let asker = Some(sender);
-        self.proposal.replace(Some(Proposal { id, asker }));
-        self.go_on();
+        let waiter = Some(sender);
+        self.proposal.replace(Some(Proposal { id, waiter }));
+        self.process_outputs();
         let outcome = receiver.await.unwrap_or(Err(QuorumError::Left));
         outcome.map(|()| id.index)
     }
 
     /// Executes the member's outputs, and leaves the quorum if that fails.
-    fn go_on(&self) {
+    fn process_outputs(&self) {
         if !self.has_left()
             && let Err(error) = self.execute()
         {
@@ -325,11 +325,11 @@ impl<S: State + 'static> QuorumDriver<S> {
             reason,
             "the metadata log failed: no more changes are accepted"
         );
-        self.depart(Departure::Failed(reason));
+        self.exit(ExitReason::Failed(reason));
     }
 
-    fn depart(&self, departure: Departure) {
-        self.departure.borrow_mut().get_or_insert(departure);
+    fn exit(&self, exit_reason: ExitReason) {
+        self.exit_reason.borrow_mut().get_or_insert(exit_reason);
         self.proposal.take();
         self.leads.set(false);
         self.needs_ticks.set(false);
@@ -375,7 +375,7 @@ impl<S: State + 'static> QuorumDriver<S> {
             Role::Leaderless => None,
         };
         if self.leader.replace(leader) != leader {
-            self.state.follow(leader);
+            self.state.set_leader(leader);
         }
         if self.needs_ticks.get() != member.needs_ticks() {
             self.needs_ticks.set(member.needs_ticks());
@@ -386,8 +386,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
         let leads = is_current && member.role() == Role::Leader;
         let is_applied = |&(index, _): &(u64, Monotonic)| index <= self.applied.get();
-        if let Some((_, arrived_at)) = self.awaited.get().filter(is_applied) {
-            self.awaited.set(None);
+        if let Some((_, arrived_at)) = self.pending_commit.get().filter(is_applied) {
+            self.pending_commit.set(None);
             if self.is_current.get() {
                 self.current_at.set(arrived_at);
             }
@@ -409,10 +409,10 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Completes the pending proposal if the committed entry is that proposal or has superseded it.
     fn finish_proposal(&self, committed: EntryId) {
-        let is_over = |proposal: &mut Proposal| proposal.id.index <= committed.index;
-        if let Some(mut proposal) = self.proposal.borrow_mut().take_if(is_over) {
+        let is_done = |proposal: &mut Proposal| proposal.id.index <= committed.index;
+        if let Some(mut proposal) = self.proposal.borrow_mut().take_if(is_done) {
             let is_same = proposal.id == committed;
-            proposal.answer(is_same.then_some(()).ok_or(QuorumError::Superseded));
+            proposal.complete(is_same.then_some(()).ok_or(QuorumError::Superseded));
         }
     }
 
@@ -428,11 +428,11 @@ impl<S: State + 'static> QuorumDriver<S> {
                 match synced {
                     Ok(()) => {
                         self.member.borrow_mut().persisted(write_id);
-                        self.go_on();
+                        self.process_outputs();
                     }
                     Err(error) if error.is_disk_full() => {
                         if let Some(proposal) = &mut *self.proposal.borrow_mut() {
-                            proposal.answer(Err(error.into()));
+                            proposal.complete(Err(error.into()));
                         }
                         self.sync_up_to(write_id);
                         // Retry after the interval, or as soon as a new request needs the log.
@@ -442,7 +442,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                         let proposal = self.proposal.take();
                         self.leave(&error);
                         if let Some(mut proposal) = proposal {
-                            proposal.answer(Err(error.into()));
+                            proposal.complete(Err(error.into()));
                         }
                     }
                 }
@@ -465,7 +465,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         // A node that has caught up has already opened its logs using the metadata from before the
         // recovery.
         if is_recovered && self.is_current.get() && !is_on(Mutant::RecoveryAppliedWhileRunning) {
-            self.depart(Departure::Recovered);
+            self.exit(ExitReason::Recovered);
             return Ok(());
         }
         self.snapshot.set(content.snapshot.last.index);
@@ -498,14 +498,14 @@ impl<S: State + 'static> QuorumDriver<S> {
         }
     }
 
-    async fn receive(&self, inbox: &Messages) {
+    async fn receive(&self, inbox: &MessageQueue) {
         while let Some((from, message)) = inbox.pop().await {
             if self.has_left() {
                 continue;
             }
             let received = self.member.borrow_mut().receive(from, &message);
             match received {
-                Ok(()) => self.note_contact(from),
+                Ok(()) => self.record_contact(from),
                 // Messages for this node's previous disk arrive until the new disk has replaced it
                 // as a voter.
                 Err(MessageError::Misdirected { .. }) => {}
@@ -522,19 +522,20 @@ impl<S: State + 'static> QuorumDriver<S> {
                     tracing::warn!(%from, %error, "a message of the controller quorum was dropped");
                 }
             }
-            self.go_on();
+            self.process_outputs();
         }
     }
 
-    fn note_contact(&self, from: VoterId) {
+    fn record_contact(&self, from: VoterId) {
         let member = self.member.borrow();
-        if self.awaited.get().is_none() && member.role() == (Role::Follower { leader: from }) {
+        if self.pending_commit.get().is_none() && member.role() == (Role::Follower { leader: from })
+        {
             let commit = member.leader_commit();
-            self.awaited.set(Some((commit, runtime::now())));
+            self.pending_commit.set(Some((commit, runtime::now())));
         }
     }
 
-    async fn keep_time(&self) {
+    async fn run_ticks(&self) {
         loop {
             self.needs_ticks
                 .wait_until(|&needs_ticks| needs_ticks)
@@ -547,7 +548,7 @@ impl<S: State + 'static> QuorumDriver<S> {
                 continue;
             }
             self.member.borrow_mut().tick();
-            self.go_on();
+            self.process_outputs();
         }
     }
 }
@@ -572,7 +573,7 @@ mod tests {
         leader: Cell<Option<NodeId>>,
     }
 
-    impl State for Entries {
+    impl StateMachine for Entries {
         type Error = Infallible;
 
         fn apply(&self, _id: EntryId, data: &[u8]) -> Result<(), Infallible> {
@@ -593,7 +594,7 @@ mod tests {
             join_records(&*self.data.borrow())
         }
 
-        fn follow(&self, leader: Option<NodeId>) {
+        fn set_leader(&self, leader: Option<NodeId>) {
             self.leader.set(leader);
         }
     }
@@ -601,7 +602,7 @@ mod tests {
     struct Running {
         driver: Rc<QuorumDriver<Entries>>,
         tasks: TaskGroup,
-        inbox: Rc<Messages>,
+        inbox: Rc<MessageQueue>,
         _dir: DataDir,
     }
 
@@ -614,17 +615,17 @@ mod tests {
     struct Cluster(Rc<RefCell<BTreeMap<VoterId, Running>>>);
 
     impl Cluster {
-        /// Starts a member. On the first start, `begin` is its initial log.
-        async fn start(&self, node: i32, begin: Option<LogContent>) {
+        /// Starts a member. On the first start, `initial` is its initial log.
+        async fn start(&self, node: i32, initial: Option<LogContent>) {
             let id = voter(node);
             let path = PathBuf::from(format!("/disk/{node}"));
             let dir = DataDir::open(&path, NodeId(node)).await.unwrap();
             let mut log = MetadataLog::open(dir.layout(), id).await.unwrap();
-            if let Some(content) = begin {
+            if let Some(content) = initial {
                 log.0.replace(&content).await.unwrap();
                 log.1 = content;
             }
-            let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(100)));
+            let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(100)));
             let state = Entries::default();
             let driver = QuorumDriver::open(id, log, state, Rc::clone(&outbox)).unwrap();
             let tasks = TaskGroup::new();
@@ -671,8 +672,8 @@ mod tests {
         }
 
         /// Waits until all members have applied the same entries.
-        async fn assert_holds(&self, wanted: &[&[u8]]) {
-            let has_all = |member: &Running| *member.driver.state().data.borrow() == wanted;
+        async fn assert_holds(&self, expected: &[&[u8]]) {
+            let has_all = |member: &Running| *member.driver.state().data.borrow() == expected;
             let all = async {
                 while !self.0.borrow().values().all(has_all) {
                     runtime::sleep(TICK).await;
@@ -684,18 +685,18 @@ mod tests {
     }
 
     #[test]
-    fn members_on_real_logs_agree_through_a_failover_and_a_restart() {
+    fn members_agree_after_a_failover_and_a_restart() {
         let simulation = Simulation::new(1);
         let node = simulation.spawn_node("node", 1, |_mesh: runtime::Mesh<(), ()>| async {
-            let mut founded = LogContent::founded_by(voter(1));
-            founded.snapshot.membership = Membership {
+            let mut bootstrapped = LogContent::founded_by(voter(1));
+            bootstrapped.snapshot.membership = Membership {
                 voters: [1, 2, 3].map(voter).into(),
                 learners: [4].map(voter).into(),
                 ..Membership::default()
             };
             let cluster = Cluster::default();
             for node in 1..=3 {
-                cluster.start(node, Some(founded.clone())).await;
+                cluster.start(node, Some(bootstrapped.clone())).await;
             }
             let (first, driver) = cluster.leader().await;
             driver.propose(b"one".to_vec()).await.unwrap();
@@ -723,7 +724,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_alone_replaces_its_log_by_snapshots() {
+    fn a_single_member_compacts_its_log_with_snapshots() {
         let simulation = Simulation::new(1);
         let node = simulation.spawn_node("node", 1, |_mesh: runtime::Mesh<(), ()>| async {
             let cluster = Cluster::default();

@@ -14,40 +14,40 @@ use runtime::{Chunk, Either, LocalQueue, Queue, TaskGroup, race};
 use types::limits::FRAME_SIZE_MAX;
 use types::{NodeId, ShardId, VoterId};
 
-use super::quorum::Messages;
+use super::quorum::MessageQueue;
 use crate::causes::with_causes;
 use crate::rpc::{Dialer, is_refused};
 
 /// The maximum number of queued messages per node.
-const WAITING_MAX: usize = 1_024;
+const QUEUED_MAX: usize = 1_024;
 
-const REDIAL_AFTER: Duration = Duration::from_millis(50);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
-type Waiting = LocalQueue<(VoterId, Vec<u8>)>;
+type SendQueue = LocalQueue<(VoterId, Vec<u8>)>;
 
 /// The outgoing Raft connections of this node.
-pub(crate) struct Links {
+pub(crate) struct QuorumLinks {
     own: VoterId,
     dialer: Rc<Dialer>,
     /// Receives the members whose process has exited.
-    ended: Rc<LocalQueue<VoterId>>,
-    to_nodes: RefCell<BTreeMap<NodeId, Rc<Waiting>>>,
+    exited: Rc<LocalQueue<VoterId>>,
+    to_nodes: RefCell<BTreeMap<NodeId, Rc<SendQueue>>>,
     tasks: TaskGroup,
 }
 
-impl Links {
-    pub(crate) fn new(own: VoterId, dialer: Rc<Dialer>, ended: Rc<LocalQueue<VoterId>>) -> Self {
+impl QuorumLinks {
+    pub(crate) fn new(own: VoterId, dialer: Rc<Dialer>, exited: Rc<LocalQueue<VoterId>>) -> Self {
         Self {
             own,
             dialer,
-            ended,
+            exited,
             to_nodes: RefCell::default(),
             tasks: TaskGroup::new(),
         }
     }
 
     /// Sends the messages in `outbox` until it is closed.
-    pub(crate) async fn carry(self: Rc<Self>, outbox: Rc<Messages>) {
+    pub(crate) async fn run(self: Rc<Self>, outbox: Rc<MessageQueue>) {
         while let Some((to, message)) = outbox.pop().await {
             // Raft keeps addressing this node's previous disk until it has been replaced as a
             // voter.
@@ -59,51 +59,51 @@ impl Links {
         }
     }
 
-    fn link(self: &Rc<Self>, node: NodeId) -> Rc<Waiting> {
+    fn link(self: &Rc<Self>, node: NodeId) -> Rc<SendQueue> {
         let mut to_nodes = self.to_nodes.borrow_mut();
         let link = to_nodes.entry(node).or_insert_with(|| {
-            let link = Rc::new(Waiting::new(WAITING_MAX));
-            let (all, waiting) = (Rc::clone(self), Rc::clone(&link));
+            let link = Rc::new(SendQueue::new(QUEUED_MAX));
+            let (links, queued) = (Rc::clone(self), Rc::clone(&link));
             self.tasks.spawn(Queue::Latency, async move {
-                all.serve(node, &waiting).await;
+                links.serve(node, &queued).await;
             });
             link
         });
         Rc::clone(link)
     }
 
-    async fn serve(&self, node: NodeId, waiting: &Waiting) {
-        let mut is_told = false;
-        while let Some(first) = waiting.pop().await {
+    async fn serve(&self, node: NodeId, queued: &SendQueue) {
+        let mut is_logged = false;
+        while let Some(first) = queued.pop().await {
             let (to, _) = first;
-            let dialled = self.dialer.dial(node, Purpose::Quorum, ShardId(0)).await;
-            match dialled {
+            let dialed = self.dialer.dial(node, Purpose::Quorum, ShardId(0)).await;
+            match dialed {
                 Ok(connected) => {
-                    is_told = false;
-                    self.send_all(connected, first, waiting).await;
-                    if self.dialer.has_ended(node).await {
-                        let _full = self.ended.try_push(to);
+                    is_logged = false;
+                    self.send_all(connected, first, queued).await;
+                    if self.dialer.has_exited(node).await {
+                        let _full = self.exited.try_push(to);
                     }
                 }
                 Err(error) => {
-                    if !is_told && !is_refused(&error) {
+                    if !is_logged && !is_refused(&error) {
                         let reason = with_causes(&error);
                         tracing::warn!(%node, reason, "cannot connect to a node of the controller quorum");
-                        is_told = true;
+                        is_logged = true;
                     }
                     if is_refused(&error) {
-                        let _full = self.ended.try_push(to);
+                        let _full = self.exited.try_push(to);
                     }
-                    runtime::sleep(REDIAL_AFTER).await;
+                    runtime::sleep(RECONNECT_BACKOFF).await;
                 }
             }
             // Drop stale messages. Raft retransmits those that still matter.
-            while waiting.try_pop().is_some() {}
+            while queued.try_pop().is_some() {}
         }
     }
 
     /// Sends messages until the connection ends.
-    async fn send_all(&self, connected: Connected, first: (VoterId, Vec<u8>), waiting: &Waiting) {
+    async fn send_all(&self, connected: Connected, first: (VoterId, Vec<u8>), queued: &SendQueue) {
         let Connected {
             mut reader,
             mut writer,
@@ -115,13 +115,13 @@ impl Links {
                 Some(message) => message,
                 // The peer never writes on this connection, so a completed read means that it has
                 // ended.
-                None => match race(reader.frame(FRAME_SIZE_MAX), waiting.pop()).await {
+                None => match race(reader.frame(FRAME_SIZE_MAX), queued.pop()).await {
                     Either::Right(Some(message)) => message,
                     Either::Right(None) | Either::Left(_) => return,
                 },
             };
             self.queue(&mut writer, message);
-            while let Some(message) = waiting.try_pop() {
+            while let Some(message) = queued.try_pop() {
                 self.queue(&mut writer, message);
             }
             if writer.flush().await.is_err() {

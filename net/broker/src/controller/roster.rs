@@ -29,22 +29,22 @@ pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// The members that the configuration and the metadata call for.
-pub(super) struct Wishes {
+pub(super) struct DesiredMembers {
     voters: Vec<NodeId>,
     /// Nodes that an operator has removed as voters.
-    dismissed: BTreeSet<NodeId>,
+    removed_voters: BTreeSet<NodeId>,
     /// Nodes that remain members while they are down.
     needed: BTreeSet<NodeId>,
 }
 
-impl Wishes {
+impl DesiredMembers {
     pub(super) fn of(image: &Image, listed: &[NodeId]) -> Self {
-        let is_dismissed = |node: &NodeId| image.vote(*node) == Some(false);
-        let needed = (image.brokers()).filter(|(node, it)| !(it.is_fenced && is_dismissed(node)));
+        let is_removed = |node: &NodeId| image.vote(*node) == Some(false);
+        let needed = (image.brokers()).filter(|(node, it)| !(it.is_fenced && is_removed(node)));
         let registered = image.brokers().map(|(node, _)| node);
         Self {
             voters: wanted_voters(image, listed),
-            dismissed: registered.filter(is_dismissed).collect(),
+            removed_voters: registered.filter(is_removed).collect(),
             needed: needed.map(|(node, _)| node).collect(),
         }
     }
@@ -62,24 +62,34 @@ impl Roster {
     pub(super) fn next_change(
         &mut self,
         status: &Status,
-        wishes: &Wishes,
+        desired: &DesiredMembers,
         now: Monotonic,
     ) -> Vec<Change> {
-        let removals = self.removals(status, wishes, now);
+        let removals = self.removals(status, desired, now);
         // Replacements come first, because a node with a new disk does not finish starting until it
         // votes.
-        let changes = [replacements(status), removals, vote_changes(status, wishes)];
+        let changes = [
+            replacements(status),
+            removals,
+            vote_changes(status, desired),
+        ];
         let mut changes = changes.into_iter();
         changes.find(|it| !it.is_empty()).unwrap_or_default()
     }
 
     /// Removing a voter that is down never costs the majority. If the node returns, it joins like a new one.
-    fn removals(&mut self, status: &Status, wishes: &Wishes, now: Monotonic) -> Vec<Change> {
+    fn removals(
+        &mut self,
+        status: &Status,
+        desired: &DesiredMembers,
+        now: Monotonic,
+    ) -> Vec<Change> {
         if is_on(Mutant::RemovedBrokerStaysMember) {
             return Vec::new();
         }
         let members = status.voters.iter().chain(&status.observers);
-        let absent = members.filter(|it| !runs(it) && !wishes.needed.contains(&it.id.node()));
+        let absent =
+            members.filter(|it| !is_running(it) && !desired.needed.contains(&it.id.node()));
         let since = |id| self.absent_since.get(&id).copied().unwrap_or(now);
         self.absent_since = absent.map(|it| (it.id, since(it.id))).collect();
         let absent = self.absent_since.iter();
@@ -88,7 +98,7 @@ impl Roster {
     }
 }
 
-fn runs(member: &Replica) -> bool {
+fn is_running(member: &Replica) -> bool {
     member.last_contact.is_some_and(|ago| ago <= RECENT_TICKS)
 }
 
@@ -108,10 +118,14 @@ fn replacements(status: &Status) -> Vec<Change> {
     status.voters.iter().filter_map(replace).flatten().collect()
 }
 
-fn vote_changes(status: &Status, wishes: &Wishes) -> Vec<Change> {
+fn vote_changes(status: &Status, desired: &DesiredMembers) -> Vec<Change> {
     let has = |members: &[Replica], node: NodeId| members.iter().any(|it| it.id.node() == node);
     let (mut promoted, mut missing) = (Vec::new(), Vec::new());
-    for &node in wishes.voters.iter().filter(|&&it| !has(&status.voters, it)) {
+    for &node in desired
+        .voters
+        .iter()
+        .filter(|&&it| !has(&status.voters, it))
+    {
         match caught_up_learner(status, node) {
             Some(learner) => promoted.push(learner),
             None => missing.push(node),
@@ -126,11 +140,12 @@ fn vote_changes(status: &Status, wishes: &Wishes) -> Vec<Change> {
     // A voter that was only dropped from the configuration stays until its successor has caught up.
     let loses_vote = |voter: &&Replica| {
         let node = voter.id.node();
-        !wishes.voters.contains(&node) && (missing.is_empty() || wishes.dismissed.contains(&node))
+        !desired.voters.contains(&node)
+            && (missing.is_empty() || desired.removed_voters.contains(&node))
     };
     let (mut demoted, staying): (Vec<_>, Vec<_>) = status.voters.iter().partition(loses_vote);
     // The change would stall halfway unless a majority of the new voters is running.
-    let running = staying.iter().filter(|it| runs(it)).count() + promoted.len();
+    let running = staying.iter().filter(|it| is_running(it)).count() + promoted.len();
     if 2 * running <= staying.len() + promoted.len() {
         demoted.clear();
     }
@@ -192,21 +207,21 @@ mod tests {
         }
     }
 
-    fn wishes(voters: &[i32], dismissed: &[i32]) -> Wishes {
-        Wishes {
+    fn desired(voters: &[i32], removed_voters: &[i32]) -> DesiredMembers {
+        DesiredMembers {
             voters: voters.iter().copied().map(NodeId).collect(),
-            dismissed: dismissed.iter().copied().map(NodeId).collect(),
+            removed_voters: removed_voters.iter().copied().map(NodeId).collect(),
             needed: (1..=9).map(NodeId).collect(),
         }
     }
 
-    fn next(voters: &[Replica], observers: &[Replica], wishes: &Wishes) -> Vec<Change> {
-        Roster::default().next_change(&status(voters, observers), wishes, Monotonic::ZERO)
+    fn next(voters: &[Replica], observers: &[Replica], desired: &DesiredMembers) -> Vec<Change> {
+        Roster::default().next_change(&status(voters, observers), desired, Monotonic::ZERO)
     }
 
     #[test]
-    fn one_voter_becomes_three_at_once_when_both_others_have_the_log() {
-        let three = wishes(&[1, 2, 3], &[]);
+    fn one_voter_becomes_three_in_one_step_once_both_learners_catch_up() {
+        let three = desired(&[1, 2, 3], &[]);
         assert_eq!(next(&[up(1)], &[up(2)], &three), []);
         assert_eq!(next(&[up(1)], &[up(2), behind(3)], &three), []);
         let both = [AddVoter(id(2)), AddVoter(id(3))];
@@ -215,23 +230,26 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_a_new_disk_takes_the_place_of_its_former_self() {
-        let again = Replica {
+    fn a_new_disk_replaces_the_voter_of_the_old_one() {
+        let new_disk = Replica {
             id: VoterId::new(NodeId(3), [4; 16]),
             ..up(3)
         };
-        let want = [Remove(id(3)), AddVoter(again.id)];
+        let want = [Remove(id(3)), AddVoter(new_disk.id)];
         // This holds even while another change is waiting for a node that is down.
         for listed in [[1, 2, 3], [1, 3, 4], [1, 2, 4]] {
             let voters = [up(1), up(2), down(3)];
-            assert_eq!(next(&voters, &[again, up(9)], &wishes(&listed, &[])), want);
+            assert_eq!(
+                next(&voters, &[new_disk, up(9)], &desired(&listed, &[])),
+                want
+            );
         }
     }
 
     #[test]
-    fn a_node_that_is_no_longer_listed_becomes_a_learner_when_its_successor_has_the_log() {
+    fn an_unlisted_voter_is_demoted_once_its_successor_catches_up() {
         let voters = [up(1), up(2), up(3)];
-        let moved = wishes(&[1, 2, 4], &[]);
+        let moved = desired(&[1, 2, 4], &[]);
         assert_eq!(next(&voters, &[], &moved), []);
         let want = [AddVoter(id(4)), AddLearner(id(3))];
         assert_eq!(next(&voters, &[up(4)], &moved), want);
@@ -240,31 +258,31 @@ mod tests {
     #[test]
     fn a_listed_node_that_is_gone_does_not_block_the_operator() {
         let voters = [up(1), up(2)];
-        let added = wishes(&[1, 2, 3, 4], &[]);
+        let added = desired(&[1, 2, 3, 4], &[]);
         assert_eq!(next(&voters, &[up(4)], &added), [AddVoter(id(4))]);
-        let removed = wishes(&[1, 3], &[2]);
+        let removed = desired(&[1, 3], &[2]);
         assert_eq!(next(&voters, &[], &removed), [AddLearner(id(2))]);
     }
 
     #[test]
-    fn a_vote_stays_while_the_remaining_voters_have_no_running_majority() {
-        let removed = wishes(&[1, 3], &[2]);
+    fn no_voter_is_demoted_without_a_running_majority_of_the_rest() {
+        let removed = desired(&[1, 3], &[2]);
         assert_eq!(next(&[up(1), up(2), down(3)], &[], &removed), []);
         let want = [AddLearner(id(2))];
         assert_eq!(next(&[up(1), up(2), up(3)], &[], &removed), want);
     }
 
     #[test]
-    fn removed_brokers_leave_the_quorum_unless_they_run() {
+    fn removed_brokers_leave_the_quorum_unless_they_are_running() {
         let status = status(&[up(1), up(2), down(3)], &[down(4), up(5), down(6)]);
-        let wishes = Wishes {
+        let desired = DesiredMembers {
             needed: [1, 2, 6].map(NodeId).into(),
-            ..wishes(&[1, 2, 3], &[])
+            ..desired(&[1, 2, 3], &[])
         };
         let mut roster = Roster::default();
-        assert_eq!(roster.next_change(&status, &wishes, Monotonic::ZERO), []);
+        assert_eq!(roster.next_change(&status, &desired, Monotonic::ZERO), []);
         let later = Monotonic::ZERO.after(ABSENCE_MAX);
         let want = [Remove(id(3)), Remove(id(4))];
-        assert_eq!(roster.next_change(&status, &wishes, later), want);
+        assert_eq!(roster.next_change(&status, &desired, later), want);
     }
 }

@@ -28,11 +28,11 @@ fn applied(active: &ActiveController) -> calls::Applied {
 }
 
 /// Converts a controller error to its RPC form.
-fn not_done(error: &ControlError) -> CallRejection {
+fn rejection(error: &ControlError) -> CallRejection {
     match error {
         ControlError::Refused(_) => CallRejection::Refused(with_causes(error)),
         ControlError::Quorum(_)
-        | ControlError::Elsewhere
+        | ControlError::Unavailable
         | ControlError::TimedOut
         | ControlError::Stopping => CallRejection::NotController,
     }
@@ -53,10 +53,10 @@ impl RpcHandler for calls::RegisterBroker {
                 mode: Mode::Commit,
             };
             let raised = controller.execute(&raise).await;
-            raised.map_err(|error| not_done(&error))?;
+            raised.map_err(|error| rejection(&error))?;
         }
         let mut registration = registration(self, from);
-        registration.restarting = active.hear_restart(&registration)?;
+        registration.restarting = active.on_restart(&registration)?;
         let request = Request::RegisterBroker(registration);
         match controller.execute(&request).await {
             Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
@@ -68,7 +68,7 @@ impl RpcHandler for calls::RegisterBroker {
                 })
             }
             Ok(_) => Err(CallRejection::NotController),
-            Err(error) => Err(not_done(&error)),
+            Err(error) => Err(rejection(&error)),
         }
     }
 }
@@ -137,10 +137,10 @@ impl RpcHandler for calls::Heartbeat {
                 .map(Duration::from_millis),
         };
         let active = service.active()?;
-        if let Some(difference) = clocks_differ(self.clock) {
-            active.clocks.tell(&from, difference);
+        if let Some(difference) = clock_skew(self.clock) {
+            active.clocks.warn(&from, difference);
         }
-        let reply = active.hear(&heartbeat).await?;
+        let reply = active.on_heartbeat(&heartbeat).await?;
         Ok(calls::HeartbeatResponse {
             is_fenced: reply.is_fenced,
             should_shut_down: reply.should_shut_down,
@@ -165,14 +165,14 @@ pub fn own_status() -> calls::NodeStatus {
 
 /// The clock skew above which a warning is logged. Record timestamps and retention depend on the
 /// clock.
-const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);
 
 /// Describes the skew between another node's clock and this one's, if it exceeds the limit.
-pub fn clocks_differ(theirs: i64) -> Option<String> {
+pub fn clock_skew(theirs: i64) -> Option<String> {
     let ahead = theirs.saturating_sub(runtime::wall_clock().0);
     let difference = Duration::from_millis(ahead.unsigned_abs());
     let direction = if ahead > 0 { "ahead" } else { "behind" };
-    (difference > CLOCK_DIFFERENCE_MAX).then(|| {
+    (difference > CLOCK_SKEW_MAX).then(|| {
         let seconds = difference.as_secs();
         format!(
             "its clock is {seconds} s {direction}: check the time synchronisation of both nodes"
@@ -194,8 +194,8 @@ impl RpcHandler for calls::AlterPartitions {
         };
         // The partition leader learns the outcome of each proposal from committed metadata.
         let active = service.active()?;
-        let done = active.controller().execute(&request).await;
-        done.map_err(|error| not_done(&error))?;
+        let result = active.controller().execute(&request).await;
+        result.map_err(|error| rejection(&error))?;
         Ok(applied(active))
     }
 }
@@ -222,8 +222,8 @@ impl RpcHandler for calls::Resign {
             partitions: partitions.collect(),
         };
         let active = service.active()?;
-        let done = active.controller().execute(&request).await;
-        done.map_err(|error| not_done(&error))?;
+        let result = active.controller().execute(&request).await;
+        result.map_err(|error| rejection(&error))?;
         Ok(applied(active))
     }
 }
@@ -248,7 +248,7 @@ impl RpcHandler for calls::ReportLogEnds {
         };
         let active = service.active()?;
         let ends = self.logs.into_iter().filter_map(end);
-        active.hear_log_ends(ends).await?;
+        active.on_log_ends(ends).await?;
         Ok(applied(active))
     }
 }
@@ -259,8 +259,8 @@ impl RpcHandler for calls::ReadBatches {
         service: &NodeService,
         _from: NodeId,
     ) -> Result<calls::FoundBatches, CallRejection> {
-        let read = service.worker()?.read_batches(self).await;
-        read.ok_or_else(|| CallRejection::Refused("the records are not here".to_owned()))
+        let read = service.backend()?.read_batches(self).await;
+        read.ok_or_else(|| CallRejection::Refused("this node does not have the records".to_owned()))
     }
 }
 
@@ -270,7 +270,7 @@ impl RpcHandler for calls::ReadTimestamps {
         service: &NodeService,
         _from: NodeId,
     ) -> Result<calls::FoundTimestamps, CallRejection> {
-        let read = service.worker()?.read_timestamps(self).await;
+        let read = service.backend()?.read_timestamps(self).await;
         read.ok_or_else(|| CallRejection::Refused("the node is stopping".to_owned()))
     }
 }
@@ -281,9 +281,9 @@ impl RpcHandler for calls::QueryLeader {
         service: &NodeService,
         _from: NodeId,
     ) -> Result<calls::KnownLeader, CallRejection> {
-        let worker = service.worker()?;
+        let backend = service.backend()?;
         let partition = partition_id(self.topic_id, self.partition);
-        let known = partition.and_then(|partition| worker.leader_epoch(partition));
+        let known = partition.and_then(|partition| backend.leader_epoch(partition));
         Ok(calls::KnownLeader {
             leader_epoch: known.map_or(-1, LeaderEpoch::get),
         })
@@ -322,8 +322,8 @@ impl RpcHandler for calls::TakeOffline {
             logs,
         };
         let active = service.active()?;
-        let done = active.controller().execute(&request).await;
-        done.map_err(|error| not_done(&error))?;
+        let result = active.controller().execute(&request).await;
+        result.map_err(|error| rejection(&error))?;
         Ok(applied(active))
     }
 }
@@ -343,7 +343,7 @@ impl RpcHandler for calls::AllocateProducerIds {
                 })
             }
             Ok(_) => Err(CallRejection::NotController),
-            Err(error) => Err(not_done(&error)),
+            Err(error) => Err(rejection(&error)),
         }
     }
 }
@@ -353,8 +353,10 @@ impl RpcHandler for Forward {
         if !service.active()?.controller().leads() {
             return Err(CallRejection::NotController);
         }
-        let answered = service.worker()?.execute(self).await;
-        answered.ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))
+        let response = service.backend()?.execute(self).await;
+        response.ok_or_else(|| {
+            CallRejection::Refused("the forwarded request produced no response".to_owned())
+        })
     }
 }
 
@@ -364,20 +366,21 @@ impl RpcHandler for calls::ForwardToLeader {
         service: &NodeService,
         _from: NodeId,
     ) -> Result<calls::ForwardedToLeader, CallRejection> {
-        let passed_on = [ApiKey::Produce, ApiKey::ListOffsets];
-        if !passed_on
+        let forwardable = [ApiKey::Produce, ApiKey::ListOffsets];
+        if !forwardable
             .iter()
             .any(|key| key.wire() == self.request.api_key)
         {
             return Err(CallRejection::Refused(
-                "such a request is not passed on".to_owned(),
+                "this API cannot be forwarded to a partition leader".to_owned(),
             ));
         }
-        let answered = service.worker()?.execute(self.request).await;
-        let answered = answered
-            .ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))?;
+        let response = service.backend()?.execute(self.request).await;
+        let response = response.ok_or_else(|| {
+            CallRejection::Refused("the forwarded request produced no response".to_owned())
+        })?;
         Ok(calls::ForwardedToLeader {
-            body: answered.body,
+            body: response.body,
         })
     }
 }

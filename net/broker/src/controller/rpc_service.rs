@@ -16,26 +16,29 @@ use wire::cluster::calls::{
 use wire::cluster::{VERSION_MAX, decode};
 
 use super::active::ActiveController;
-use crate::rpc::{Dialer, Warnings};
+use crate::rpc::{Dialer, PeerWarnings};
 
 /// The future of a [`PeerBackend`] call.
-pub(crate) type Done<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
+pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
 
 /// Serves the RPCs that need this node's partitions or request handlers.
-pub(crate) trait NodeWork {
+pub(crate) trait PeerBackend {
     /// Executes a client request that another node has forwarded. Returns `None` if there is no
     /// response.
-    fn execute(&self, request: Forward) -> Done<Forwarded>;
+    fn execute(&self, request: Forward) -> BackendFuture<Forwarded>;
 
     /// Reads committed batches for a node whose copy is corrupt. Returns `None` if this node does
     /// not have them.
-    fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches>;
+    fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches>;
 
     /// Returns the latest leader epoch of a partition that this node knows of.
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch>;
 
     /// Reads the timestamps of the records at the given offsets.
-    fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps>;
+    fn read_timestamps(
+        &self,
+        request: calls::ReadTimestamps,
+    ) -> BackendFuture<calls::FoundTimestamps>;
 }
 
 /// The RPC service of a node. Runs on shard 0.
@@ -43,10 +46,10 @@ pub(crate) struct NodeService {
     dialer: Rc<Dialer>,
     /// Set once the node is a member of the quorum.
     active: OnceCell<Rc<ActiveController>>,
-    worker: OnceCell<Box<dyn NodeWork>>,
+    backend: OnceCell<Box<dyn PeerBackend>>,
     /// Whether the node has bootstrapped a cluster and is about to become its first member.
-    is_founding: Cell<bool>,
-    refusals: Warnings,
+    is_bootstrapping: Cell<bool>,
+    rejections: PeerWarnings,
 }
 
 impl NodeService {
@@ -54,15 +57,15 @@ impl NodeService {
         Self {
             dialer,
             active: OnceCell::new(),
-            worker: OnceCell::new(),
-            is_founding: Cell::new(false),
-            refusals: Warnings::new("refused another node"),
+            backend: OnceCell::new(),
+            is_bootstrapping: Cell::new(false),
+            rejections: PeerWarnings::new("refused another node"),
         }
     }
 
     /// Records that this node is bootstrapping a cluster, so that no other node does.
-    pub(crate) fn found(&self) {
-        self.is_founding.set(true);
+    pub(crate) fn mark_bootstrapping(&self) {
+        self.is_bootstrapping.set(true);
     }
 
     /// Starts responding as a member of the quorum. Panics if called twice.
@@ -71,17 +74,17 @@ impl NodeService {
     }
 
     /// Starts serving the RPCs that need partitions or request handlers. Panics if called twice.
-    pub(crate) fn work_with(&self, worker: Box<dyn NodeWork>) {
-        assert!(self.worker.set(worker).is_ok(), "a node starts once");
+    pub(crate) fn set_backend(&self, backend: Box<dyn PeerBackend>) {
+        assert!(self.backend.set(backend).is_ok(), "a node starts once");
     }
 
     pub(crate) fn active(&self) -> Result<&Rc<ActiveController>, CallRejection> {
         self.active.get().ok_or(CallRejection::NotController)
     }
 
-    pub(crate) fn worker(&self) -> Result<&dyn NodeWork, CallRejection> {
-        let worker = self.worker.get().ok_or(CallRejection::NotController)?;
-        Ok(worker.as_ref())
+    pub(crate) fn backend(&self) -> Result<&dyn PeerBackend, CallRejection> {
+        let backend = self.backend.get().ok_or(CallRejection::NotController)?;
+        Ok(backend.as_ref())
     }
 
     /// Records a new RPC connection from a node.
@@ -98,7 +101,7 @@ impl NodeService {
         }
     }
 
-    async fn answer(
+    async fn dispatch(
         &self,
         node: NodeId,
         version: i16,
@@ -107,86 +110,91 @@ impl NodeService {
         let (kind, body) = kind_of(request)?;
         match kind {
             calls::Introduction::KIND => {
-                self.served::<calls::Introduction>(node, version, &body)
+                self.serve_call::<calls::Introduction>(node, version, &body)
                     .await
             }
             calls::RegisterBroker::KIND => {
-                self.served::<calls::RegisterBroker>(node, version, &body)
+                self.serve_call::<calls::RegisterBroker>(node, version, &body)
                     .await
             }
-            calls::Heartbeat::KIND => self.served::<calls::Heartbeat>(node, version, &body).await,
+            calls::Heartbeat::KIND => {
+                self.serve_call::<calls::Heartbeat>(node, version, &body)
+                    .await
+            }
             calls::AlterPartitions::KIND => {
-                self.served::<calls::AlterPartitions>(node, version, &body)
+                self.serve_call::<calls::AlterPartitions>(node, version, &body)
                     .await
             }
             calls::TakeOffline::KIND => {
-                self.served::<calls::TakeOffline>(node, version, &body)
+                self.serve_call::<calls::TakeOffline>(node, version, &body)
                     .await
             }
             calls::AllocateProducerIds::KIND => {
-                self.served::<calls::AllocateProducerIds>(node, version, &body)
+                self.serve_call::<calls::AllocateProducerIds>(node, version, &body)
                     .await
             }
-            Forward::KIND => self.served::<Forward>(node, version, &body).await,
+            Forward::KIND => self.serve_call::<Forward>(node, version, &body).await,
             calls::ReadBatches::KIND => {
-                self.served::<calls::ReadBatches>(node, version, &body)
+                self.serve_call::<calls::ReadBatches>(node, version, &body)
                     .await
             }
             calls::ReadTimestamps::KIND => {
-                self.served::<calls::ReadTimestamps>(node, version, &body)
+                self.serve_call::<calls::ReadTimestamps>(node, version, &body)
                     .await
             }
             calls::QueryLeader::KIND => {
-                self.served::<calls::QueryLeader>(node, version, &body)
+                self.serve_call::<calls::QueryLeader>(node, version, &body)
                     .await
             }
             calls::ReportLogEnds::KIND => {
-                self.served::<calls::ReportLogEnds>(node, version, &body)
+                self.serve_call::<calls::ReportLogEnds>(node, version, &body)
                     .await
             }
-            calls::Resign::KIND => self.served::<calls::Resign>(node, version, &body).await,
+            calls::Resign::KIND => self.serve_call::<calls::Resign>(node, version, &body).await,
             calls::ForwardToLeader::KIND => {
-                self.served::<calls::ForwardToLeader>(node, version, &body)
+                self.serve_call::<calls::ForwardToLeader>(node, version, &body)
                     .await
             }
-            calls::NodeStatus::KIND => self.served::<calls::NodeStatus>(node, version, &body).await,
-            _ => Ok(written::<calls::Applied>(
+            calls::NodeStatus::KIND => {
+                self.serve_call::<calls::NodeStatus>(node, version, &body)
+                    .await
+            }
+            _ => Ok(encode::<calls::Applied>(
                 &Err(CallRejection::Refused(
-                    "this node is too old for that".to_owned(),
+                    "this node's release does not support the request".to_owned(),
                 )),
                 version,
             )),
         }
     }
 
-    async fn served<C: RpcHandler>(
+    async fn serve_call<C: RpcHandler>(
         &self,
         node: NodeId,
         version: i16,
         body: &Bytes,
     ) -> Result<Bytes, Malformed> {
         let (call, _) = decode::<C>(body, version)?;
-        Ok(written(&call.serve(self, node).await, version))
+        Ok(encode(&call.serve(self, node).await, version))
     }
 }
 
-fn written<M: wire::schema::Structure>(response: &Result<M, CallRejection>, version: i16) -> Bytes {
-    let written = encode_response(response, version);
-    written.unwrap_or_else(|error| {
+fn encode<M: wire::schema::Structure>(response: &Result<M, CallRejection>, version: i16) -> Bytes {
+    encode_response(response, version).unwrap_or_else(|error| {
         let refused: Result<calls::Applied, _> = Err(CallRejection::Refused(error.to_string()));
-        encode_response(&refused, VERSION_MAX).expect("a short text can always be written")
+        encode_response(&refused, VERSION_MAX).expect("a short error message can always be encoded")
     })
 }
 
 impl peer::Service for NodeService {
     async fn call(&self, from: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
-        let answered = self.answer(from.node, version, &request).await;
-        let answer = answered.unwrap_or_else(|malformed| {
+        let result = self.dispatch(from.node, version, &request).await;
+        let response = result.unwrap_or_else(|malformed| {
             let refused: Result<calls::Applied, _> =
                 Err(CallRejection::Refused(malformed.to_string()));
-            written(&refused, version)
+            encode(&refused, version)
         });
-        vec![Chunk::Memory(answer)]
+        vec![Chunk::Memory(response)]
     }
 }
 
@@ -207,13 +215,14 @@ impl RpcHandler for calls::Introduction {
     ) -> Result<calls::Welcome, CallRejection> {
         let member = VoterId::from_number(self.member.cast_unsigned());
         let member =
-            member.ok_or_else(|| CallRejection::Refused("not a member's number".to_owned()))?;
+            member.ok_or_else(|| CallRejection::Refused("invalid quorum member ID".to_owned()))?;
         // This differs from the sender if a voter has relayed the introduction.
         let node = member.node();
         let voters = service.dialer.settings().voter_ids();
-        let difference = voters_differ(&voters, service.dialer.identity().node, &self.voters, node);
+        let difference =
+            voters_mismatch(&voters, service.dialer.identity().node, &self.voters, node);
         if let Some(difference) = &difference {
-            service.refusals.tell(&node, difference.clone());
+            service.rejections.warn(&node, difference.clone());
         }
         let voters = voters.into_iter().map(|node| node.0).collect();
         let Some(active) = service.active.get() else {
@@ -222,7 +231,7 @@ impl RpcHandler for calls::Introduction {
                 return Err(CallRejection::Refused(difference));
             }
             service.dialer.introduce(node, self.host, self.port);
-            if service.is_founding.get() {
+            if service.is_bootstrapping.get() {
                 // The sender retries, and then finds a cluster to join.
                 return Err(CallRejection::NotController);
             }
@@ -232,15 +241,15 @@ impl RpcHandler for calls::Introduction {
                 ..calls::Welcome::default()
             });
         };
-        if let Some(present) = another_with_its_id(&active.controller().image(), member) {
-            service.refusals.tell(&node, present.clone());
-            return Err(CallRejection::Refused(present));
+        if let Some(duplicate) = duplicate_node_id(&active.controller().image(), member) {
+            service.rejections.warn(&node, duplicate.clone());
+            return Err(CallRejection::Refused(duplicate));
         }
         service.dialer.introduce(node, self.host.clone(), self.port);
         active.relay(from, member, self);
         Ok(calls::Welcome {
             is_blank: false,
-            is_known: active.take_in(member),
+            is_known: active.admit_member(member),
             cluster_id: service.dialer.identity().cluster.unwrap_or_default(),
             voters,
         })
@@ -248,7 +257,7 @@ impl RpcHandler for calls::Introduction {
 }
 
 /// Describes the difference between the `quorum.voters` of two nodes, if there is one.
-pub(super) fn voters_differ(
+pub(super) fn voters_mismatch(
     own: &[NodeId],
     node: NodeId,
     theirs: &[i32],
@@ -270,16 +279,16 @@ pub(super) fn voters_differ(
 
 /// Returns an error message if a broker with the member's node ID is running on another disk. The
 /// new disk can replace it once that broker is fenced.
-fn another_with_its_id(image: &Image, member: VoterId) -> Option<String> {
+fn duplicate_node_id(image: &Image, member: VoterId) -> Option<String> {
     let node = member.node();
-    let present = image.broker(node).filter(|broker| !broker.is_fenced)?;
-    let mut directories = present.directories.iter();
+    let existing = image.broker(node).filter(|broker| !broker.is_fenced)?;
+    let mut directories = existing.directories.iter();
     if directories.len() == 0 || directories.any(|it| VoterId::new(node, it.0) == member) {
         return None;
     }
-    let place = present.endpoints.first();
-    let place = place.map_or_else(String::new, |it| format!(" at {}:{}", it.host, it.port));
+    let address = existing.endpoints.first();
+    let address = address.map_or_else(String::new, |it| format!(" at {}:{}", it.host, it.port));
     Some(format!(
-        "node.id {node} is taken: a broker with other data runs{place}"
+        "node.id {node} is taken: a broker with other data runs{address}"
     ))
 }

@@ -10,7 +10,7 @@ use storage::split_records;
 use types::NodeId;
 use types::quorum::{EntryId, Snapshot};
 
-use super::quorum::State;
+use super::quorum::StateMachine;
 use crate::config::{NodeConfig, Schema};
 use crate::mutants::{self, Mutant};
 use crate::shard::MetadataChange;
@@ -20,7 +20,7 @@ use crate::shard::MetadataChange;
 pub enum MetadataError {
     #[error("the metadata snapshot cannot be read")]
     Snapshot(#[from] controller::snapshot::SnapshotError),
-    #[error("entry {index} of the metadata log is not made of records")]
+    #[error("entry {index} of the metadata log is not a valid sequence of records")]
     Entry { index: u64 },
     #[error("a record in entry {index} of the metadata log cannot be read")]
     Record {
@@ -41,8 +41,8 @@ pub enum MetadataError {
 pub(crate) struct Metadata {
     controller: RefCell<Controller>,
     /// The changes that have not been sent to the shards yet.
-    news: RefCell<MetadataChange>,
-    has_news: Watch<bool>,
+    changes: RefCell<MetadataChange>,
+    has_changes: Watch<bool>,
     leader: Watch<Option<NodeId>>,
 }
 
@@ -50,8 +50,8 @@ impl Metadata {
     pub(crate) fn new(controller: Controller) -> Self {
         Self {
             controller: RefCell::new(controller),
-            news: RefCell::default(),
-            has_news: Watch::new(false),
+            changes: RefCell::default(),
+            has_changes: Watch::new(false),
             leader: Watch::new(None),
         }
     }
@@ -59,9 +59,9 @@ impl Metadata {
     /// Returns a copy of the image to initialize the shards with. Only later changes are sent to
     /// them.
     pub(crate) fn opening_image(&self) -> Image {
-        let mut news = self.news.borrow_mut();
-        news.image = None;
-        news.records.clear();
+        let mut changes = self.changes.borrow_mut();
+        changes.image = None;
+        changes.records.clear();
         self.controller.borrow().image().clone()
     }
 
@@ -84,39 +84,44 @@ impl Metadata {
     }
 
     /// Waits for changes that the shards have not seen, and takes them.
-    pub(crate) async fn news(&self) -> Arc<MetadataChange> {
-        self.has_news.wait_until(|&has_news| has_news).await;
-        self.has_news.set(false);
-        let mut news = self.news.borrow_mut();
-        let (leader, index) = (news.leader, news.index);
+    pub(crate) async fn take_changes(&self) -> Arc<MetadataChange> {
+        self.has_changes
+            .wait_until(|&has_changes| has_changes)
+            .await;
+        self.has_changes.set(false);
+        let mut changes = self.changes.borrow_mut();
+        let (leader, index) = (changes.leader, changes.index);
         let next = MetadataChange {
             leader,
             index,
             ..MetadataChange::default()
         };
-        let news = std::mem::replace(&mut *news, next);
+        let changes = std::mem::replace(&mut *changes, next);
         let revision = self.revision();
-        Arc::new(MetadataChange { revision, ..news })
+        Arc::new(MetadataChange {
+            revision,
+            ..changes
+        })
     }
 }
 
-impl State for Metadata {
+impl StateMachine for Metadata {
     type Error = MetadataError;
 
     fn apply(&self, id: EntryId, data: &[u8]) -> Result<(), MetadataError> {
         let index = id.index;
-        let mut news = self.news.borrow_mut();
+        let mut changes = self.changes.borrow_mut();
         for bytes in split_records(data).ok_or(MetadataError::Entry { index })? {
             let record =
                 Record::decode(bytes).map_err(|source| MetadataError::Record { index, source })?;
             let applied = self.controller.borrow_mut().apply(&record);
             applied.map_err(|source| MetadataError::Apply { index, source })?;
-            news.records.push(record);
+            changes.records.push(record);
         }
-        news.index = index;
+        changes.index = index;
         // A new leader's first entry is empty.
         if !data.is_empty() {
-            self.has_news.set(true);
+            self.has_changes.set(true);
         }
         Ok(())
     }
@@ -129,11 +134,11 @@ impl State for Metadata {
             controller::snapshot::decode(&snapshot.state)?
         };
         self.controller.borrow_mut().restore(image.clone());
-        let mut news = self.news.borrow_mut();
-        news.image = Some(image);
-        news.records.clear();
-        news.index = snapshot.last.index;
-        self.has_news.set(true);
+        let mut changes = self.changes.borrow_mut();
+        changes.image = Some(image);
+        changes.records.clear();
+        changes.index = snapshot.last.index;
+        self.has_changes.set(true);
         Ok(())
     }
 
@@ -141,10 +146,10 @@ impl State for Metadata {
         controller::snapshot::encode(self.controller.borrow().image())
     }
 
-    fn follow(&self, leader: Option<NodeId>) {
-        self.news.borrow_mut().leader = leader;
+    fn set_leader(&self, leader: Option<NodeId>) {
+        self.changes.borrow_mut().leader = leader;
         self.leader.set(leader);
-        self.has_news.set(true);
+        self.has_changes.set(true);
     }
 }
 

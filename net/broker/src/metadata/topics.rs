@@ -18,7 +18,7 @@ use crate::config::is_internal;
 use crate::shard::Shard;
 
 /// The first version in which an unknown topic ID gets a null name instead of an empty one.
-const NAMELESS_VERSION: i16 = 12;
+const NULL_NAME_VERSION: i16 = 12;
 
 /// The authorized operations on a topic when there is no authorizer, one bit each.
 ///
@@ -33,19 +33,19 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
     let body: Body = decode(request)?;
     let version = request.version;
     let include = body.include_topic_authorized_operations;
-    let topics = match asked(&body, version) {
+    let topics = match requested(&body, version) {
         None => all_topics(shard, include),
-        Some(asked) => {
+        Some(requested) => {
             let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
-                create_missing(shard, asked).await
+                create_missing(shard, requested).await
             } else {
                 BTreeMap::new()
             };
-            let mut topics = Vec::with_capacity(asked.len());
-            let mut told = BTreeSet::new();
-            for topic in asked {
+            let mut topics = Vec::with_capacity(requested.len());
+            let mut seen = BTreeSet::new();
+            for topic in requested {
                 // A topic that is requested twice is returned once.
-                if told.insert((&topic.name, topic.topic_id)) {
+                if seen.insert((&topic.name, topic.topic_id)) {
                     topics.push(one_topic(shard, topic, include, &creations));
                 }
             }
@@ -57,7 +57,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
         .map(|topic| Topic {
             name: topic
                 .name
-                .or_else(|| (version < NAMELESS_VERSION).then(String::new)),
+                .or_else(|| (version < NULL_NAME_VERSION).then(String::new)),
             ..topic
         })
         .collect();
@@ -87,7 +87,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
 
 /// Returns the requested topics, or `None` for all topics. A client requests all topics with null
 /// or, in version 0, with an empty list.
-fn asked(body: &Body, version: i16) -> Option<&[RequestTopic]> {
+fn requested(body: &Body, version: i16) -> Option<&[RequestTopic]> {
     let topics = body.topics.as_deref()?;
     if version == 0 && topics.is_empty() {
         None
@@ -108,12 +108,12 @@ fn all_topics(shard: &Shard, include_operations: bool) -> Vec<Topic> {
 /// missing from the image.
 async fn create_missing<'a>(
     shard: &Shard,
-    asked: &'a [RequestTopic],
+    requested: &'a [RequestTopic],
 ) -> BTreeMap<&'a str, ErrorCode> {
     let is_missing = |name: &&str| {
         shard.image().topic_named(name).is_none() && name.parse::<TopicName>().is_ok()
     };
-    let names = asked.iter().filter_map(|topic| topic.name.as_deref());
+    let names = requested.iter().filter_map(|topic| topic.name.as_deref());
     let missing: BTreeSet<&str> = names.filter(is_missing).collect();
     let missing = Vec::from_iter(missing);
     let failures = auto_create::create(shard, &missing).await;
@@ -127,12 +127,12 @@ async fn create_missing<'a>(
 
 fn one_topic(
     shard: &Shard,
-    asked: &RequestTopic,
+    requested: &RequestTopic,
     include_operations: bool,
     creations: &BTreeMap<&str, ErrorCode>,
 ) -> Topic {
-    let Some(name) = &asked.name else {
-        return by_id(shard, asked.topic_id, include_operations);
+    let Some(name) = &requested.name else {
+        return by_id(shard, requested.topic_id, include_operations);
     };
     if let Some(topic) = shard.image().topic_named(name) {
         return known(shard, topic, include_operations);
@@ -171,14 +171,14 @@ fn by_id(shard: &Shard, id: TopicId, include_operations: bool) -> Topic {
 }
 
 fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic {
-    let partitions = PartitionState::of(shard, topic).map(|told| Partition {
-        error_code: told.error_code,
-        partition_index: told.index,
-        leader_id: told.leader,
-        leader_epoch: told.leader_epoch,
-        replica_nodes: told.replicas,
-        isr_nodes: told.in_sync,
-        offline_replicas: told.offline,
+    let partitions = PartitionState::of(shard, topic).map(|state| Partition {
+        error_code: state.error_code,
+        partition_index: state.index,
+        leader_id: state.leader,
+        leader_epoch: state.leader_epoch,
+        replica_nodes: state.replicas,
+        isr_nodes: state.in_sync,
+        offline_replicas: state.offline,
     });
     Topic {
         name: Some(topic.name.as_str().to_owned()),
@@ -191,7 +191,7 @@ fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic
 }
 
 /// The leader ID of a partition that has no leader.
-const NOBODY: NodeId = NodeId(-1);
+const NO_LEADER: NodeId = NodeId(-1);
 
 /// The state of one partition, in the form that Metadata and DescribeTopicPartitions return.
 pub(super) struct PartitionState {
@@ -227,16 +227,16 @@ impl PartitionState {
             topic: topic.id,
             partition: PartitionIndex::new(index).expect("partitions are counted from zero"),
         };
-        let is_lost = shard.is_out_of_service(partition);
+        let is_log_offline = shard.is_partition_offline(partition);
         let (code, leader) = match entry.leader {
-            Some(leader) if !is_lost || leader != shard.node() => (ErrorCode::None, leader),
-            _ => (ErrorCode::LeaderNotAvailable, NOBODY),
+            Some(leader) if !is_log_offline || leader != shard.node() => (ErrorCode::None, leader),
+            _ => (ErrorCode::LeaderNotAvailable, NO_LEADER),
         };
         let image = shard.image();
         let is_offline = |replica: &Replica| {
             let is_up = image.broker(replica.node).is_some_and(|it| !it.is_fenced);
-            let is_lost = is_lost && replica.node == shard.node();
-            !is_up || replica.is_offline || is_lost
+            let is_log_offline = is_log_offline && replica.node == shard.node();
+            !is_up || replica.is_offline || is_log_offline
         };
         let offline = entry.replicas.iter().filter(|&it| is_offline(it));
         let in_state = |state| entry.in_state(state).map(|node| node.0).collect();

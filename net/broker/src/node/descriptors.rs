@@ -27,7 +27,7 @@ const CONNECTIONS_MIN: u64 = 64;
 
 /// The allocation of a node's file descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub struct DescriptorBudget {
     /// The descriptors needed regardless of segment files and clients.
     fixed: u64,
     /// The limit on open segment files per shard.
@@ -38,14 +38,14 @@ pub struct Shares {
 
 /// The limit on open files is too low for the node to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooFew {
+pub struct LimitTooLow {
     limit: u64,
     needed: u64,
     shards: usize,
     directories: usize,
 }
 
-impl TooFew {
+impl LimitTooLow {
     fn what(&self) -> String {
         let Self {
             limit,
@@ -60,40 +60,40 @@ impl TooFew {
     }
 }
 
-impl fmt::Display for TooFew {
+impl fmt::Display for LimitTooLow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}; {FIX}", self.what())
     }
 }
 
-impl std::error::Error for TooFew {}
+impl std::error::Error for LimitTooLow {}
 
 const FIX: &str = "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536, docker: \
                    --ulimit nofile=65536), or use fewer cores";
 
-impl Shares {
+impl DescriptorBudget {
     /// Divides `limit` descriptors for a node with `shards` shards.
     ///
     /// Segment files get their configured maximum, but no more than half of the spare descriptors
     /// unless connections do not need the other half.
-    pub fn new(config: &NodeConfig, shards: usize, limit: u64) -> Result<Self, TooFew> {
+    pub fn new(config: &NodeConfig, shards: usize, limit: u64) -> Result<Self, LimitTooLow> {
         let number = |count: usize| ByteCount::from(count).0;
         let (shard_count, directories) = (number(shards), number(config.data_dirs.len()));
-        let of_store = storage::StoreOptions {
+        let per_store = storage::StoreOptions {
             open_files_max: 0,
             ..config.store_options()
         };
-        let of_shard = SHARD_DESCRIPTORS + directories * of_store.descriptors_max();
-        let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + shard_count * of_shard;
+        let per_shard = SHARD_DESCRIPTORS + directories * per_store.descriptors_max();
+        let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + shard_count * per_shard;
 
-        let of_file_each = shard_count * FILE_DESCRIPTORS;
+        let per_file = shard_count * FILE_DESCRIPTORS;
         let files_wanted = number(config.segment_files_max);
         let connections_wanted = number(config.connections_max);
         let files_min = files_wanted.min(SEGMENT_FILES_MIN);
         let connections_min = connections_wanted.min(CONNECTIONS_MIN);
-        let needed = fixed + files_min * of_file_each + connections_min;
+        let needed = fixed + files_min * per_file + connections_min;
         let Some(spare) = limit.checked_sub(needed) else {
-            return Err(TooFew {
+            return Err(LimitTooLow {
                 limit,
                 needed,
                 shards,
@@ -101,8 +101,8 @@ impl Shares {
             });
         };
         let for_files = (spare / 2).max(spare.saturating_sub(connections_wanted));
-        let segment_files = files_wanted.min(files_min + for_files / of_file_each);
-        let left = limit - fixed - segment_files * of_file_each;
+        let segment_files = files_wanted.min(files_min + for_files / per_file);
+        let left = limit - fixed - segment_files * per_file;
         Ok(Self {
             fixed,
             segment_files,
@@ -128,11 +128,11 @@ impl Shares {
 /// Checks whether the limit on open files allows the node to start.
 pub fn check(config: &NodeConfig, shards: usize) -> Check {
     let limit = runtime::raise_limits();
-    let outcome = match Shares::new(config, shards, limit) {
-        Ok(shares) => Outcome::Ok {
+    let outcome = match DescriptorBudget::new(config, shards, limit) {
+        Ok(budget) => Outcome::Ok {
             detail: format!(
                 "{limit}: enough for {} connections and {} segment files per core",
-                shares.connections, shares.segment_files
+                budget.connections, budget.segment_files
             ),
         },
         Err(error) => Outcome::Failed {
@@ -152,12 +152,12 @@ mod tests {
     use super::*;
 
     /// Returns the maximum number of descriptors that a node can use.
-    fn sum(shares: &Shares, shards: u64) -> u64 {
-        shares.fixed + shards * shares.segment_files * FILE_DESCRIPTORS + shares.connections
+    fn sum(budget: &DescriptorBudget, shards: u64) -> u64 {
+        budget.fixed + shards * budget.segment_files * FILE_DESCRIPTORS + budget.connections
     }
 
     #[test]
-    fn the_parts_never_exceed_the_limit() {
+    fn the_budget_never_exceeds_the_limit() {
         for settings in [
             &[][..],
             &["data.dir=a,b,c,d"],
@@ -167,32 +167,34 @@ mod tests {
         ] {
             let config = NodeConfig::parse("", settings).unwrap();
             for shards in [1, 2, 5, 64, 256] {
-                let needed = Shares::new(&config, shards, 0).unwrap_err().needed;
-                let refused = Shares::new(&config, shards, needed - 1);
+                let needed = DescriptorBudget::new(&config, shards, 0)
+                    .unwrap_err()
+                    .needed;
+                let refused = DescriptorBudget::new(&config, shards, needed - 1);
                 assert_eq!(refused.unwrap_err().needed, needed);
                 for more in [0, 1, 10, 1_000, 10_000, 100_000, 1 << 30, u64::MAX - needed] {
                     let limit = needed + more;
-                    let shares = Shares::new(&config, shards, limit).unwrap();
+                    let budget = DescriptorBudget::new(&config, shards, limit).unwrap();
                     let shard_count = u64::try_from(shards).unwrap();
-                    assert!(sum(&shares, shard_count) <= limit, "{shares:?} of {limit}");
-                    assert!(shares.segment_files >= SEGMENT_FILES_MIN);
+                    assert!(sum(&budget, shard_count) <= limit, "{budget:?} of {limit}");
+                    assert!(budget.segment_files >= SEGMENT_FILES_MIN);
                     let few = ByteCount::from(config.connections_max).0;
-                    assert!(shares.connections >= CONNECTIONS_MIN.min(few));
+                    assert!(budget.connections >= CONNECTIONS_MIN.min(few));
                 }
             }
         }
     }
 
     #[test]
-    fn a_small_node_runs_with_1024_files_and_one_with_many_gets_what_it_is_set_to() {
+    fn a_small_node_fits_in_1024_files_and_a_high_limit_changes_nothing() {
         let mut config = NodeConfig::default();
         for shards in 1..=3 {
-            Shares::new(&config, shards, 1_024).unwrap();
+            DescriptorBudget::new(&config, shards, 1_024).unwrap();
         }
-        let plenty = Shares::new(&config, 8, 1 << 20).unwrap();
+        let plenty = DescriptorBudget::new(&config, 8, 1 << 20).unwrap();
         plenty.apply(&mut config);
         assert_eq!(config, NodeConfig::default());
-        let few = Shares::new(&config, 2, 4_096).unwrap();
+        let few = DescriptorBudget::new(&config, 2, 4_096).unwrap();
         few.apply(&mut config);
         assert!((1_000..4_096).contains(&config.connections_max));
         assert!((100..1_024).contains(&config.segment_files_max));

@@ -22,14 +22,14 @@ pub(super) async fn replay(
     data: &mut DataDirs,
     known: &Arc<KnownLogs>,
 ) -> Result<Directories, StartError> {
-    let mut asked = Vec::new();
+    let mut started = Vec::new();
     for (path, opened) in data.all() {
         if let Ok(dir) = opened {
-            asked.push((path.to_path_buf(), start_replays(shard, dir, known).await));
+            started.push((path.to_path_buf(), start_replays(shard, dir, known).await));
         }
     }
     let mut found = BTreeMap::new();
-    for (path, replies) in asked {
+    for (path, replies) in started {
         let replayed = match replies {
             Ok(replies) => merge(replies).await?,
             Err(error) => Err(error),
@@ -43,7 +43,9 @@ pub(super) async fn replay(
         has_lost_power: opened.is_ok_and(DataDir::has_lost_power),
         found: match opened {
             Ok(dir) => {
-                let replayed = found.remove(path).expect("what is in service was replayed");
+                let replayed = found
+                    .remove(path)
+                    .expect("every online directory was replayed");
                 Ok((dir.layout().clone(), replayed))
             }
             Err(error) => Err(with_causes(error)),
@@ -64,8 +66,8 @@ async fn start_replays(
     let all = dir.journals().await?;
     let mut replies = Vec::new();
     for peer in shard.router.all() {
-        let turn = |journal: &ShardId| journal.0 % shard.router.shards() == peer.0;
-        let journals: Vec<ShardId> = all.iter().copied().filter(turn).collect();
+        let is_assigned = |journal: &ShardId| journal.0 % shard.router.shards() == peer.0;
+        let journals: Vec<ShardId> = all.iter().copied().filter(is_assigned).collect();
         if journals.is_empty() {
             continue;
         }

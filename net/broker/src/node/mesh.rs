@@ -42,7 +42,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
             }
             ShardRequest::Adopt(connection) => adopt(&node, connection, responder),
             ShardRequest::Apply(change) => {
-                Applier::new(shard).follow(&change);
+                Applier::new(shard).apply_change(&change);
                 responder.respond(ShardResponse::Done);
             }
             ShardRequest::Report => {

@@ -14,7 +14,7 @@ mod services;
 mod watchdog;
 mod worker;
 
-pub use descriptors::Shares;
+pub use descriptors::DescriptorBudget;
 pub use plan::{Milestone, Plan, StartError};
 pub use quorum_recovery::recover_quorum;
 pub use run::{run, run_shard};

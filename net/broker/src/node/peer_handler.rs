@@ -10,12 +10,14 @@ use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::worker::Worker;
-use crate::controller::{ControllerDriver, Done, NodeWork, place_message, place_of};
+use crate::controller::{
+    BackendFuture, ControllerDriver, PeerBackend, offset_from_wire, offset_to_wire,
+};
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{execute_on, timestamps_of_all};
 
 /// The memory budget for the response to a forwarded request.
-const ANSWER_MEMORY: ByteCount = ByteCount::mib(64);
+const RESPONSE_MEMORY: ByteCount = ByteCount::mib(64);
 
 /// Serves RPCs with the worker of shard 0. The reference is weak because the worker indirectly owns
 /// this handler.
@@ -27,15 +29,15 @@ impl PeerHandler {
     }
 }
 
-impl NodeWork for PeerHandler {
-    fn execute(&self, request: Forward) -> Done<Forwarded> {
+impl PeerBackend for PeerHandler {
+    fn execute(&self, request: Forward) -> BackendFuture<Forwarded> {
         let worker = self.0.upgrade();
-        Box::pin(async move { forwarded(&worker?, request).await })
+        Box::pin(async move { execute_forwarded(&worker?, request).await })
     }
 
-    fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches> {
+    fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches> {
         let worker = self.0.upgrade();
-        Box::pin(async move { found(&*worker?, &request).await })
+        Box::pin(async move { read_local_batches(&*worker?, &request).await })
     }
 
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
@@ -45,15 +47,22 @@ impl NodeWork for PeerHandler {
         Some(known.partition(partition)?.leader_epoch)
     }
 
-    fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps> {
+    fn read_timestamps(
+        &self,
+        request: calls::ReadTimestamps,
+    ) -> BackendFuture<calls::FoundTimestamps> {
         let worker = self.0.upgrade();
         Box::pin(async move {
-            let places: Vec<_> = request.offsets.iter().filter_map(place_of).collect();
-            let found = timestamps_of_all(&worker?.shard, &places).await;
+            let offsets: Vec<_> = request
+                .offsets
+                .iter()
+                .filter_map(offset_from_wire)
+                .collect();
+            let found = timestamps_of_all(&worker?.shard, &offsets).await;
             let found = found
                 .into_iter()
-                .map(|(place, time)| calls::OffsetTimestamp {
-                    record: place_message(place),
+                .map(|(offset, time)| calls::OffsetTimestamp {
+                    record: offset_to_wire(offset),
                     timestamp: time.0,
                 });
             Some(calls::FoundTimestamps {
@@ -64,7 +73,10 @@ impl NodeWork for PeerHandler {
 }
 
 /// Reads committed batches on the shard that has them.
-async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::FoundBatches> {
+async fn read_local_batches(
+    worker: &Worker,
+    request: &calls::ReadBatches,
+) -> Option<calls::FoundBatches> {
     let shard = &worker.shard;
     let partition = TopicPartition {
         topic: request.topic_id,
@@ -88,15 +100,15 @@ async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::F
 }
 
 /// Executes a client request that another node has forwarded.
-async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
+async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
     let shard = &worker.shard;
     let key = ApiKey::from_wire(request.api_key)?;
     if !key.api().served.contains(request.api_version) {
         return None;
     }
     let now = runtime::now();
-    let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
-    let session = Rc::new(Session::new(nobody, nobody, now));
+    let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
+    let session = Rc::new(Session::new(unspecified, unspecified, now));
     let request = Request {
         key,
         version: request.api_version,
@@ -104,17 +116,17 @@ async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
         body: request.body,
         received: now,
         is_only_in_flight: true,
-        budget: ResponseBudget::of(ANSWER_MEMORY),
+        budget: ResponseBudget::of(RESPONSE_MEMORY),
     };
     let response = match worker.handlers.execute_forwarded(&session, request).await? {
         Reply::Now(response) => response,
-        Reply::Later(answer) => match answer.await {
+        Reply::Later(deferred) => match deferred.await {
             DeferredReply::Response(response) => response,
             DeferredReply::None | DeferredReply::Close(_) => return None,
         },
         Reply::None | Reply::Close(_) => return None,
     };
-    let revision = shard.try_service::<ControllerDriver>()?.told_revision();
+    let revision = shard.try_service::<ControllerDriver>()?.applied_revision();
     Some(Forwarded {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
         body: in_memory(&response)?,

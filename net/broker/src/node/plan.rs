@@ -8,7 +8,7 @@ use std::time::Duration;
 use runtime::PeerGone;
 
 use crate::config::NodeConfig;
-use crate::controller::{ControlError, Departure, MetadataError};
+use crate::controller::{ControlError, ExitReason, MetadataError};
 use crate::http::ConsoleRequest;
 use crate::rpc::{CallError, ClusterSettings};
 
@@ -47,11 +47,11 @@ pub enum Milestone {
     /// Partitions are being served.
     Ready,
     /// All shards are responsive. Announced every [`Plan::heartbeat`] once the node is ready.
-    Turning,
+    Alive,
     /// A signal was received, and the node is stopping.
     Stopping,
     /// A second signal was received, so the process should exit immediately.
-    StoppingAtOnce,
+    ForcedStop,
 }
 
 /// The reason why a node failed to start or to stop cleanly.
@@ -83,12 +83,12 @@ pub enum StartError {
     Register(#[from] ControlError),
     /// The cluster's controller rejected the registration.
     #[error("the broker cannot be registered")]
-    RegisterAt(#[from] CallError),
+    RegistrationRejected(#[from] CallError),
     /// The node was started standalone, but its data belongs to a multi-node cluster.
     #[error(
         "this node belongs to a cluster of several nodes: set quorum.voters and cluster.secret.file"
     )]
-    Alone,
+    NotStandalone,
     #[error("this node has no metadata to recover the controller quorum from")]
     NothingToRecover,
     /// A listener has a wildcard address, which cannot be advertised to clients.
@@ -101,7 +101,9 @@ pub enum StartError {
     )]
     LeftQuorum { reason: String },
     /// The node has stopped cleanly and must be restarted.
-    #[error("the controller quorum was recovered: this node has to start again with its metadata")]
+    #[error(
+        "the controller quorum was recovered: this node must restart with the recovered metadata"
+    )]
     QuorumRecovered,
     #[error(
         "the controller refuses to register this broker again: check that no other node has its node.id"
@@ -111,11 +113,11 @@ pub enum StartError {
     Shard(#[from] PeerGone),
 }
 
-impl From<Departure> for StartError {
-    fn from(departure: Departure) -> Self {
-        match departure {
-            Departure::Failed(reason) => Self::LeftQuorum { reason },
-            Departure::Recovered => Self::QuorumRecovered,
+impl From<ExitReason> for StartError {
+    fn from(exit_reason: ExitReason) -> Self {
+        match exit_reason {
+            ExitReason::Failed(reason) => Self::LeftQuorum { reason },
+            ExitReason::Recovered => Self::QuorumRecovered,
         }
     }
 }

@@ -9,7 +9,9 @@ use types::{NodeId, VoterId};
 
 use super::plan::StartError;
 use crate::config::NodeConfig;
-use crate::controller::{Metadata, MetadataError, RECOVERY_SHIFT, State as _, initial_metadata};
+use crate::controller::{
+    Metadata, MetadataError, RECOVERY_SHIFT, StateMachine as _, initial_metadata,
+};
 use crate::mutants::{Mutant, is_on};
 
 /// Makes a stopped node the only voter, and returns its ID. All entries in its log are kept,

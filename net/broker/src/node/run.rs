@@ -34,28 +34,28 @@ use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPart
 use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
 use super::plan::{Milestone, Plan, StartError};
-use super::watchdog::keep_beating;
+use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, mesh};
 use crate::causes::with_causes;
 use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
-    BrokerLifecycle, ControllerDriver, Messages, QuorumDriver, initial_metadata,
+    BrokerLifecycle, ControllerDriver, MessageQueue, QuorumDriver, initial_metadata,
 };
 use crate::http::{Admin, Pages};
 use crate::mutants::{Mutant, is_on};
 use crate::replication::{Conditions, start_replication};
-use crate::shard::{Opening, Shard, ShardMesh, ShardRequest, ShardResponse};
+use crate::shard::{OpenParams, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// The capacity of the Raft inbox and outbox. Further messages are dropped.
 const MESSAGES_MAX: usize = 1_024;
 
 /// The time for which a node keeps responding after its controlled shutdown.
-const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
+const REDIRECT_TIME: Duration = Duration::from_millis(100);
 
 /// After a signal, a standalone node gets this long to finish starting and then stop cleanly. A
 /// node in a cluster aborts its startup immediately, since other nodes may keep it waiting.
-const START_COMPLETES_WITHIN: Duration = Duration::from_secs(3);
+const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
 /// Runs one shard of a node from start to stop.
 pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
@@ -84,8 +84,8 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let (path, others) = plan.config.first_data_dir();
     let first = DataDirs::open_first(path, others, shard.node()).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
-    let asked_to_stop = Rc::new(Watch::new(false));
-    let admin = listen_admin(shard, plan, &acceptor, &asked_to_stop).await?;
+    let stop_requested = Rc::new(Watch::new(false));
+    let admin = listen_admin(shard, plan, &acceptor, &stop_requested).await?;
     let listening = Listening {
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
@@ -100,17 +100,17 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let connections = Rc::new(TaskGroup::new());
     let accepting = accept_all(node, &acceptor, &connections);
 
-    let signals = hear_signals(Arc::clone(plan), Rc::clone(&asked_to_stop));
+    let signals = handle_signals(Arc::clone(plan), Rc::clone(&stop_requested));
     let signals = runtime::spawn(Queue::Latency, signals);
 
-    let given_up = async {
-        asked_to_stop.wait_until(|&asked| asked).await;
+    let aborted = async {
+        stop_requested.wait_until(|&requested| requested).await;
         if plan.cluster.is_none() {
-            runtime::sleep(START_COMPLETES_WITHIN).await;
+            runtime::sleep(STARTUP_GRACE).await;
         }
     };
     let open = open(node, plan, &listening, first);
-    let (data, expelled) = match Box::pin(race(open, given_up)).await {
+    let (data, expelled) = match Box::pin(race(open, aborted)).await {
         Either::Left(opened) => opened?,
         Either::Right(()) => {
             stop_shards(node).await;
@@ -118,11 +118,13 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         }
     };
     (plan.announce)(Milestone::Ready);
-    begin_heartbeat(&node.shard, plan, &asked_to_stop);
+    start_watchdog(&node.shard, plan, &stop_requested);
 
     // An expelled node must stop, or it would lead partitions based on metadata that never changes
     // again.
-    if let Either::Right(error) = race(asked_to_stop.wait_until(|&asked| asked), expelled).await {
+    if let Either::Right(error) =
+        race(stop_requested.wait_until(|&requested| requested), expelled).await
+    {
         if !matches!(error, StartError::QuorumRecovered) {
             return Err(error);
         }
@@ -130,16 +132,16 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         // take over.
         drop((accepting, acceptor));
         data.close_clean(&stop_shards(node).await).await?;
-        if !asked_to_stop.get() {
+        if !stop_requested.get() {
             *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
         }
         return Ok(());
     }
     if let Some(broker) = shard.try_service::<BrokerLifecycle>() {
         hand_over(node).await;
-        broker.leave().await;
+        broker.controlled_shutdown().await;
         // Responses during this time redirect producers to the new leaders.
-        runtime::sleep(PRODUCERS_LEAVE_WITHIN).await;
+        runtime::sleep(REDIRECT_TIME).await;
     }
     drop(accepting);
     drop(acceptor);
@@ -161,8 +163,8 @@ async fn open(
 ) -> Result<(DataDirs, Expelled), StartError> {
     let member = open_member(node, plan, listening, &mut first).await?;
     let mut expelled: Expelled = match &member {
-        Member::Alone { .. } => Box::pin(std::future::pending()),
-        Member::OfSeveral(joined) => Box::pin(joined.expelled()),
+        Member::Standalone { .. } => Box::pin(std::future::pending()),
+        Member::Clustered(joined) => Box::pin(joined.expelled()),
     };
     let opening = Box::pin(open_logs(node, plan, first, member));
     match race(opening, &mut expelled).await {
@@ -173,29 +175,29 @@ async fn open(
 
 /// Starts the shard watchdog, if it is enabled. It stops announcing during shutdown, because each
 /// announcement would rearm the service manager's timer.
-fn begin_heartbeat(shard: &Shard, plan: &Arc<Plan>, asked_to_stop: &Rc<Watch<bool>>) {
+fn start_watchdog(shard: &Shard, plan: &Arc<Plan>, stop_requested: &Rc<Watch<bool>>) {
     let Some(interval) = plan.heartbeat else {
         return;
     };
     let (mesh, plan) = (shard.mesh.clone(), Arc::clone(plan));
-    let asked_to_stop = Rc::clone(asked_to_stop);
+    let stop_requested = Rc::clone(stop_requested);
     shard.tasks.spawn(Queue::Latency, async move {
-        let beat = || (plan.announce)(Milestone::Turning);
-        keep_beating(&mesh, interval, || asked_to_stop.get(), beat).await;
+        let beat = || (plan.announce)(Milestone::Alive);
+        run_watchdog(&mesh, interval, || stop_requested.get(), beat).await;
     });
 }
 
 /// Handles stop signals, including during startup. The second may exit the process immediately,
 /// because killing a node is always safe.
-async fn hear_signals(plan: Arc<Plan>, asked_to_stop: Rc<Watch<bool>>) {
-    next_request_to_end().await;
+async fn handle_signals(plan: Arc<Plan>, stop_requested: Rc<Watch<bool>>) {
+    next_stop_signal().await;
     (plan.announce)(Milestone::Stopping);
-    asked_to_stop.set(true);
-    next_request_to_end().await;
-    (plan.announce)(Milestone::StoppingAtOnce);
+    stop_requested.set(true);
+    next_stop_signal().await;
+    (plan.announce)(Milestone::ForcedStop);
 }
 
-async fn next_request_to_end() {
+async fn next_stop_signal() {
     while runtime::next_signal().await == Signal::HangUp {
         tracing::info!("SIGHUP is ignored: the configuration is only read at startup");
     }
@@ -305,9 +307,9 @@ async fn open_member(
                 admin: listening.admin,
             };
             let joined = join(node, settings, addresses, first).await?;
-            Ok(Member::OfSeveral(Box::new(joined)))
+            Ok(Member::Clustered(Box::new(joined)))
         }
-        None => Ok(Member::Alone {
+        None => Ok(Member::Standalone {
             controller: open_controller(&node.shard, plan, first).await?,
             admin: listening.admin,
         }),
@@ -318,8 +320,8 @@ async fn open_member(
 fn advertised(config: &NodeConfig, listening: &[SocketAddr]) -> Result<Vec<Endpoint>, StartError> {
     let endpoint = |(listener, &address): (&ListenerAddress, &SocketAddr)| {
         let mut advertised = config.advertised.iter();
-        if let Some(told) = advertised.find(|it| it.name == listener.name) {
-            return Ok(endpoint(told));
+        if let Some(configured) = advertised.find(|it| it.name == listener.name) {
+            return Ok(endpoint(configured));
         }
         let ip = address.ip().to_canonical();
         if ip.is_unspecified() {
@@ -336,12 +338,12 @@ fn advertised(config: &NodeConfig, listening: &[SocketAddr]) -> Result<Vec<Endpo
 
 /// This node's membership in the controller quorum.
 enum Member {
-    Alone {
+    Standalone {
         controller: Rc<ControllerDriver>,
         /// The admin port's address, if it is enabled.
         admin: Option<SocketAddr>,
     },
-    OfSeveral(Box<Joined>),
+    Clustered(Box<Joined>),
 }
 
 /// Replays the journals, opens every log, registers the broker, and starts serving.
@@ -353,27 +355,27 @@ async fn open_logs(
 ) -> Result<DataDirs, StartError> {
     let shard = &node.shard;
     let driver = match &member {
-        Member::Alone { controller, .. } => controller,
-        Member::OfSeveral(joined) => &joined.controller,
+        Member::Standalone { controller, .. } => controller,
+        Member::Clustered(joined) => &joined.controller,
     };
     let driver = Rc::clone(driver);
     let (_, others) = plan.config.first_data_dir();
     let mut data = DataDirs::open(first, others).await?;
     let image = driver.opening_image();
-    let present = image.broker(shard.node()).map(|it| it.epoch);
+    let previous_epoch = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;
     let known = Arc::new(known);
     let directories = directories::replay(shard, &mut data, &known).await?;
     let newest_log = newest_log.max(directories.newest_log());
     let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
-    let opening = Opening {
+    let opening = OpenParams {
         directories,
         image,
         cluster_id: data.first().cluster_id().to_string(),
         cluster: match &member {
-            Member::Alone { .. } => None,
-            Member::OfSeveral(joined) => Some(joined.as_seen_by_shards()),
+            Member::Standalone { .. } => None,
+            Member::Clustered(joined) => Some(joined.dialer_parameters()),
         },
     };
     let open = |shard: Rc<Shard>| async move { Applier::new(&shard).open(opening).await };
@@ -387,7 +389,7 @@ async fn open_logs(
         node,
         plan,
         &mut data,
-        (member, present),
+        (member, previous_epoch),
         (conditions, newest_log),
     )
     .await?;
@@ -410,7 +412,7 @@ async fn register(
     node: &Rc<Worker>,
     plan: &Plan,
     data: &mut DataDirs,
-    (member, present): (Member, Option<BrokerEpoch>),
+    (member, previous_epoch): (Member, Option<BrokerEpoch>),
     (conditions, newest_log): (Conditions, Option<Incarnation>),
 ) -> Result<(), StartError> {
     let shard = &node.shard;
@@ -419,12 +421,12 @@ async fn register(
         id: runtime::random_bytes(),
     };
     match member {
-        Member::Alone { controller, admin } => {
-            let told = plan.config.advertised.first();
-            let host = told.map_or("127.0.0.1", |it| it.address.host());
+        Member::Standalone { controller, admin } => {
+            let configured = plan.config.advertised.first();
+            let host = configured.map_or("127.0.0.1", |it| it.address.host());
             let admin = admin.map(|address| admin_endpoint(address, host));
             let registration = controller::Request::RegisterBroker(Registration {
-                replaces: present,
+                replaces: previous_epoch,
                 rack: plan.config.rack.clone(),
                 endpoints: plan.config.advertised.iter().map(endpoint).collect(),
                 internal_endpoints: admin.into_iter().collect(),
@@ -433,7 +435,7 @@ async fn register(
             });
             controller.execute(&registration).await?;
         }
-        Member::OfSeveral(joined) => {
+        Member::Clustered(joined) => {
             let start = BrokerStart {
                 run_id: run.id,
                 data,
@@ -446,11 +448,11 @@ async fn register(
     Ok(())
 }
 
-fn endpoint(told: &ListenerAddress) -> Endpoint {
+fn endpoint(configured: &ListenerAddress) -> Endpoint {
     Endpoint {
-        listener: told.name.clone(),
-        host: told.address.host().to_owned(),
-        port: told.address.port(),
+        listener: configured.name.clone(),
+        host: configured.address.host().to_owned(),
+        port: configured.address.port(),
     }
 }
 
@@ -464,10 +466,10 @@ async fn open_controller(
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await?;
     // A single member exchanges no messages, so both queues stay empty.
-    let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
+    let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(MESSAGES_MAX)));
     let quorum = QuorumDriver::open(id, log, metadata, outbox)?;
     if !quorum.is_self_sufficient() && !is_on(Mutant::LoneMemberWaits) {
-        return Err(StartError::Alone);
+        return Err(StartError::NotStandalone);
     }
     quorum.start(&shard.tasks, inbox);
     let controller = ControllerDriver::new(quorum, shard.mesh.clone());
@@ -533,6 +535,6 @@ async fn stop_shards(node: &Rc<Worker>) -> Vec<bool> {
             }
         }
     }
-    shard.faults.write();
+    shard.faults.flush();
     is_clean
 }

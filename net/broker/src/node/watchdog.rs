@@ -9,10 +9,10 @@ use crate::shard::{ShardMesh, run_on};
 
 /// Calls `beat` after every interval in which all shards responded. Returns when a shard has
 /// stopped or `is_done` returns `true`.
-pub(super) async fn keep_beating(
+pub(super) async fn run_watchdog(
     mesh: &ShardMesh,
     interval: Duration,
-    is_over: impl Fn() -> bool,
+    is_done: impl Fn() -> bool,
     beat: impl Fn(),
 ) {
     loop {
@@ -26,7 +26,7 @@ pub(super) async fn keep_beating(
                 return;
             }
         }
-        if is_over() {
+        if is_done() {
             return;
         }
         beat();
@@ -46,9 +46,9 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(1);
 
     /// Responds to the first `pings` pings, and then hangs.
-    async fn answer(mesh: &ShardMesh, pings: usize) {
+    async fn respond_to_pings(mesh: &ShardMesh, pings: usize) {
         for _ in 0..pings {
-            let (_, request, responder) = mesh.incoming().await.expect("it is open");
+            let (_, request, responder) = mesh.incoming().await.expect("the mesh is open");
             assert!(matches!(request, ShardRequest::Run(_)));
             responder.respond(ShardResponse::Ran(Box::new(())));
         }
@@ -56,7 +56,7 @@ mod tests {
     }
 
     /// Returns the number of beats in 100 intervals if the second shard hangs after `pings` pings.
-    fn beats(pings: usize, is_over: fn(usize) -> bool) -> usize {
+    fn beats(pings: usize, is_done: fn(usize) -> bool) -> usize {
         let simulation = Simulation::new(1);
         let beats = Rc::new(Cell::new(0));
         let counted = Rc::clone(&beats);
@@ -64,15 +64,15 @@ mod tests {
             let beats = Rc::clone(&counted);
             async move {
                 if mesh.id() != ShardId(0) {
-                    return answer(&mesh, pings).await;
+                    return respond_to_pings(&mesh, pings).await;
                 }
                 let own = mesh.clone();
-                let _answering = runtime::spawn(Queue::Latency, async move {
-                    answer(&own, usize::MAX).await;
+                let _responder = runtime::spawn(Queue::Latency, async move {
+                    respond_to_pings(&own, usize::MAX).await;
                 });
-                let is_over = || is_over(beats.get());
+                let is_done = || is_done(beats.get());
                 let beat = || beats.set(beats.get() + 1);
-                keep_beating(&mesh, INTERVAL, is_over, beat).await;
+                run_watchdog(&mesh, INTERVAL, is_done, beat).await;
             }
         });
         simulation.run_for(INTERVAL * 100);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn it_beats_while_all_shards_answer() {
+    fn the_watchdog_beats_while_all_shards_respond() {
         assert!(beats(usize::MAX, |_| false) > 95);
         assert_eq!(beats(7, |_| false), 7, "the second shard hangs");
         assert_eq!(beats(usize::MAX, |beats| beats == 5), 5);

@@ -20,20 +20,20 @@ pub enum CallError {
     /// The request may or may not have been executed.
     #[error("the connection to the node was lost")]
     Lost,
-    #[error("the node did not answer in time")]
+    #[error("the node did not respond in time")]
     TimedOut,
     #[error("the node is not the controller")]
     NotController,
     /// The other node rejected the request.
     #[error("{reason}")]
     Refused { reason: String },
-    #[error("the answer of the node cannot be read")]
+    #[error("the node's response cannot be decoded")]
     Malformed,
 }
 
 impl From<CallRejection> for CallError {
-    fn from(not_done: CallRejection) -> Self {
-        match not_done {
+    fn from(rejection: CallRejection) -> Self {
+        match rejection {
             CallRejection::NotController => Self::NotController,
             CallRejection::Refused(reason) => Self::Refused { reason },
         }
@@ -41,12 +41,12 @@ impl From<CallRejection> for CallError {
 }
 
 /// An RPC client that keeps one connection to each node.
-pub struct Calls {
+pub struct RpcClient {
     dialer: Rc<Dialer>,
     callers: RefCell<BTreeMap<NodeId, Rc<Caller>>>,
 }
 
-impl Calls {
+impl RpcClient {
     pub fn new(dialer: Rc<Dialer>) -> Self {
         Self {
             dialer,
@@ -59,26 +59,26 @@ impl Calls {
     }
 
     /// Sends a request to a node and waits up to `timeout` for the response.
-    pub async fn ask<C: NodeCall>(
+    pub async fn call<C: NodeCall>(
         &self,
         node: NodeId,
         call: &C,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<C::Response, CallError> {
-        let asked = runtime::timeout(patience, self.ask_until_answered(node, call)).await;
-        if asked.is_err() {
-            self.forget(node);
+        let result = runtime::timeout(timeout, self.call_without_timeout(node, call)).await;
+        if result.is_err() {
+            self.disconnect(node);
         }
-        asked.unwrap_or(Err(CallError::TimedOut))
+        result.unwrap_or(Err(CallError::TimedOut))
     }
 
     /// Makes the next call to a node open a new connection: a node that does not respond may come back with
     /// another address.
-    pub(crate) fn forget(&self, node: NodeId) {
+    pub(crate) fn disconnect(&self, node: NodeId) {
         self.callers.borrow_mut().remove(&node);
     }
 
-    async fn ask_until_answered<C: NodeCall>(
+    async fn call_without_timeout<C: NodeCall>(
         &self,
         node: NodeId,
         call: &C,
@@ -93,9 +93,9 @@ impl Calls {
 
     /// Returns the connection to a node, opening one if necessary.
     pub async fn caller(&self, node: NodeId) -> Result<Rc<Caller>, CallError> {
-        let known = self.callers.borrow().get(&node).map(Rc::clone);
-        if let Some(known) = known.filter(|known| !known.is_lost()) {
-            return Ok(known);
+        let cached = self.callers.borrow().get(&node).map(Rc::clone);
+        if let Some(cached) = cached.filter(|cached| !cached.is_lost()) {
+            return Ok(cached);
         }
         let connected = self.dialer.dial(node, Purpose::Calls, ShardId(0)).await?;
         let caller = Rc::new(Caller::new(connected));
@@ -105,26 +105,26 @@ impl Calls {
 }
 
 /// Logs one kind of warning about other nodes. Repeats of the same reason are rate-limited.
-pub(crate) struct Warnings {
-    what: &'static str,
-    told: LogRateLimiter,
+pub(crate) struct PeerWarnings {
+    message: &'static str,
+    rate_limiter: LogRateLimiter,
     /// The last reason that was logged.
     last: RefCell<String>,
 }
 
-impl Warnings {
-    pub(crate) fn new(what: &'static str) -> Self {
+impl PeerWarnings {
+    pub(crate) fn new(message: &'static str) -> Self {
         Self {
-            what,
-            told: LogRateLimiter::default(),
+            message,
+            rate_limiter: LogRateLimiter::default(),
             last: RefCell::default(),
         }
     }
 
-    pub(crate) fn tell(&self, node: &dyn std::fmt::Display, reason: String) {
+    pub(crate) fn warn(&self, node: &dyn std::fmt::Display, reason: String) {
         let is_new = *self.last.borrow() != reason;
-        if is_new || self.told.is_due() {
-            tracing::warn!(%node, reason, "{}", self.what);
+        if is_new || self.rate_limiter.is_due() {
+            tracing::warn!(%node, reason, "{}", self.message);
             *self.last.borrow_mut() = reason;
         }
     }

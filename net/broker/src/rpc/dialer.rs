@@ -20,8 +20,8 @@ use super::settings::ClusterSettings;
 use crate::mutants::{Mutant, is_on};
 
 /// The number of connection attempts when probing whether a node's process has exited.
-const ATTEMPTS: u32 = 5;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(5);
+const PROBE_ATTEMPTS: u32 = 5;
+const PROBE_BACKOFF: Duration = Duration::from_millis(5);
 
 /// The "Connection Attempt Delay" of RFC 8305. After this time, the next attempt starts in
 /// parallel.
@@ -132,9 +132,9 @@ impl Dialer {
         let reached = self.reached_at(node);
         let (tried, errors) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));
         let try_address = async |address: SocketAddr| {
-            let dialled = self.dial_at(address, node, purpose, shard).await;
+            let dialed = self.dial_at(address, node, purpose, shard).await;
             let failed = |error| errors.borrow_mut().push((Some(address) == reached, error));
-            dialled.map_err(failed).ok()
+            dialed.map_err(failed).ok()
         };
         let try_host = async |(host, port): HostPort| {
             let found = self.resolver.resolve(&host, port).await;
@@ -165,11 +165,11 @@ impl Dialer {
     ) -> Result<Connected, Error> {
         let (identity, secret) = (self.identity.get(), &self.settings.secret);
         // Boxed to keep the futures of callers small, since they rarely need to connect.
-        let dialled = Box::pin(peer::dial(address, &identity, secret, purpose, shard));
-        let connected = dialled.await?;
+        let dialed = Box::pin(peer::dial(address, &identity, secret, purpose, shard));
+        let connected = dialed.await?;
         if connected.peer.node != node {
             let other = connected.peer.node;
-            let text = format!("node {other} answers at {address}, not node {node}");
+            let text = format!("expected node {node} at {address}, but found node {other}");
             return Err(io::Error::other(text).into());
         }
         self.reached.borrow_mut().insert(node, address);
@@ -178,19 +178,19 @@ impl Dialer {
 
     /// Probes whether a node's process has exited, which shows as a refused connection. This cannot
     /// detect the loss of a whole machine.
-    pub async fn has_ended(&self, node: NodeId) -> bool {
+    pub async fn has_exited(&self, node: NodeId) -> bool {
         let (purpose, shard) = (Purpose::Quorum, ShardId(0));
-        for _ in 0..ATTEMPTS {
+        for _ in 0..PROBE_ATTEMPTS {
             // Outdated addresses and DNS lookups must not delay a failover.
-            let dialled = match self.reached_at(node) {
+            let dialed = match self.reached_at(node) {
                 Some(address) => self.dial_at(address, node, purpose, shard).await,
                 None => self.dial(node, purpose, shard).await,
             };
-            match dialled {
+            match dialed {
                 Ok(_) => return false,
                 Err(error) if is_refused(&error) => return true,
                 // The kernel may still be tearing down the process.
-                Err(_) => runtime::sleep(BETWEEN_ATTEMPTS).await,
+                Err(_) => runtime::sleep(PROBE_BACKOFF).await,
             }
         }
         false
@@ -250,14 +250,14 @@ mod tests {
     use super::*;
     use crate::config::NodeConfig;
 
-    static SILENT_LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+    static HUNG_LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
     /// The name `two` has two addresses. Lookups of other names never return.
     fn look_up(host: &str) -> io::Result<Vec<IpAddr>> {
         if host == "two" {
             return Ok([2, 1].map(|it| Ipv4Addr::new(127, 0, 0, it).into()).into());
         }
-        SILENT_LOOKUPS.fetch_add(1, Ordering::Relaxed);
+        HUNG_LOOKUPS.fetch_add(1, Ordering::Relaxed);
         loop {
             std::thread::park();
         }
@@ -285,8 +285,8 @@ mod tests {
             };
             let dial = |node| dialer.dial(NodeId(node), Purpose::Calls, ShardId(0));
             for node in [2, 3, 2, 3] {
-                let dialled = runtime::timeout(Duration::from_millis(10), dial(node)).await;
-                assert!(dialled.is_err());
+                let dialed = runtime::timeout(Duration::from_millis(10), dial(node)).await;
+                assert!(dialed.is_err());
             }
             // Both helper threads would be blocked now if they ran the lookups.
             runtime::offload(|| ()).await;
@@ -299,7 +299,7 @@ mod tests {
             });
             assert_eq!(dial(2).await.unwrap().peer, identity(2));
             assert_eq!(admitted.await, identity(1));
-            assert!(SILENT_LOOKUPS.load(Ordering::Relaxed) <= 2);
+            assert!(HUNG_LOOKUPS.load(Ordering::Relaxed) <= 2);
         };
         runtime::launch(&LaunchOptions::default(), test).unwrap();
     }

@@ -4,8 +4,8 @@ mod calls;
 mod dialer;
 mod settings;
 
-pub(crate) use calls::Warnings;
-pub use calls::{CallError, Calls};
+pub(crate) use calls::PeerWarnings;
+pub use calls::{CallError, RpcClient};
 pub use dialer::Dialer;
 pub(crate) use dialer::{is_refused, registered_address};
 pub use settings::{ClusterSettings, SettingsError};

@@ -66,11 +66,13 @@ impl ClusterSettings {
         let listed = voters.iter().find(|voter| voter.node == node);
         let listed = listed.map(|voter| voter.address.clone());
         // A wildcard address cannot be advertised.
-        let told = config.cluster_listen.clone().filter(|address| {
+        let advertisable = config.cluster_listen.clone().filter(|address| {
             let text = address.to_string();
-            Address::parse(&text, AddressUse::Tell).is_ok()
+            Address::parse(&text, AddressUse::Advertise).is_ok()
         });
-        let advertised = listed.or(told).ok_or(SettingsError::NoAddress { node })?;
+        let advertised = listed
+            .or(advertisable)
+            .ok_or(SettingsError::NoAddress { node })?;
         let listen = config.cluster_listen.clone();
         Ok(Self {
             listen: listen.unwrap_or_else(|| advertised.clone()),

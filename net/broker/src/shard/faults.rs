@@ -16,7 +16,7 @@ use types::TopicPartition;
 pub(crate) const GATHER_TIME: Duration = Duration::from_secs(1);
 
 /// The placeholder directory of logs that are not in any data directory.
-pub(super) const LOST: &str = "missing";
+pub(super) const MISSING_DIRECTORY: &str = "missing";
 
 /// Faults of one kind in one data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,13 +141,13 @@ impl Default for FaultLog {
 
 impl FaultLog {
     /// Adds the new faults of a shard.
-    pub(crate) fn note(&self, new: FaultGroups) {
+    pub(crate) fn record(&self, new: FaultGroups) {
         for (key, faults) in new {
             match self.groups.borrow_mut().entry(key) {
                 Entry::Occupied(mut known) => known.get_mut().faults.add(faults),
-                Entry::Vacant(place) => {
+                Entry::Vacant(entry) => {
                     let count = None;
-                    place.insert(Logged { faults, count });
+                    entry.insert(Logged { faults, count });
                 }
             }
         }
@@ -161,16 +161,16 @@ impl FaultLog {
     }
 
     /// Logs faults shortly after they are recorded. Never returns.
-    pub(crate) async fn keep_writing(&self) {
+    pub(crate) async fn run(&self) {
         loop {
             self.is_due.wait_until(|&is_due| is_due).await;
             runtime::sleep(GATHER_TIME).await;
-            self.write();
+            self.flush();
         }
     }
 
     /// Logs the groups that are due.
-    pub(crate) fn write(&self) {
+    pub(crate) fn flush(&self) {
         self.is_due.set(false);
         for ((directory, kind), faults) in self.take_due() {
             let Faults {
@@ -179,7 +179,7 @@ impl FaultLog {
                 reason,
             } = faults;
             let partitions = (partitions > 0).then_some(partitions);
-            if directory == Path::new(LOST) {
+            if directory == Path::new(MISSING_DIRECTORY) {
                 tracing::error!(reason, partitions, example, "partitions are offline");
             } else {
                 let (directory, text) = (directory.display(), text(kind));
@@ -252,9 +252,9 @@ mod tests {
             FaultLog::default(),
             [(); 2].map(|()| KnownFaults::default()),
         );
-        log.note(found(&mut known[0], 0..70, FaultKind::Denied));
-        log.note(found(&mut known[1], 70..100, FaultKind::Denied));
-        log.note(found(
+        log.record(found(&mut known[0], 0..70, FaultKind::Denied));
+        log.record(found(&mut known[1], 70..100, FaultKind::Denied));
+        log.record(found(
             &mut KnownFaults::default(),
             100..101,
             FaultKind::Damaged,
@@ -271,18 +271,18 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_counted_once_and_a_growing_number_is_told_when_it_has_doubled() {
+    fn a_fault_is_counted_once_and_logged_again_when_the_count_doubles() {
         let (log, mut known) = (FaultLog::default(), KnownFaults::default());
         let mut lines = Vec::new();
         for end in 1..=9 {
-            log.note(found(&mut known, 0..end, FaultKind::Damaged));
+            log.record(found(&mut known, 0..end, FaultKind::Damaged));
             lines.extend(counts(&log.take_due()).iter().map(|&(_, count)| count));
         }
         assert_eq!(lines, [1, 2, 4, 8]);
     }
 
     #[test]
-    fn a_directory_is_told_once_by_its_own_reason_with_or_without_partitions() {
+    fn an_offline_directory_is_logged_with_its_own_reason() {
         let log = FaultLog::default();
         let offline = OfflineDirectory {
             path: "/b".into(),
@@ -295,11 +295,11 @@ mod tests {
                 let faulty = partitions
                     .clone()
                     .map(|index| faulty(index, FaultKind::Directory));
-                log.note(known.update(faulty.collect(), vec![offline.clone()]));
+                log.record(known.update(faulty.collect(), vec![offline.clone()]));
                 lines.extend(log.take_due().into_values());
             }
         }
-        let told = lines.iter().map(|it| (it.partitions, it.reason.as_str()));
-        assert_eq!(told.collect::<Vec<_>>(), [(0, "gone"), (3, "gone")]);
+        let logged = lines.iter().map(|it| (it.partitions, it.reason.as_str()));
+        assert_eq!(logged.collect::<Vec<_>>(), [(0, "gone"), (3, "gone")]);
     }
 }

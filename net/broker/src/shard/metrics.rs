@@ -6,45 +6,45 @@ use storage::StoreMetrics;
 use types::{Monotonic, Offset};
 
 use crate::metrics::{
-    Exposition, Family, PartitionReport, ROWS_AT_ONCE, ShardReport, by_shard, families, traffic,
+    Exposition, Family, PartitionReport, ROWS_PER_YIELD, ShardReport, by_shard, families, traffic,
 };
 
 families! {
     SHARD_METRICS;
 
-    /// 1 if the shard is serving its partitions.
-    SHARD_READY = "riverrun_shard_ready", Gauge, ["shard"], "is 0 for longer than a start takes";
+    /// 1 if the shard is serving its partitions, otherwise 0.
+    SHARD_READY = "riverrun_shard_ready", Gauge, ["shard"], "stays 0 for longer than startup takes";
     /// Number of times that a task blocked the shard for 100 ms or longer.
     SHARD_STALLS = "riverrun_shard_stalls_total", Counter, ["shard"], "keeps increasing";
     /// Longest time that a task blocked the shard.
     SHARD_STALL_MAX = "riverrun_shard_stall_seconds_max", Gauge, ["shard"], "";
 
-    /// Writes to the journal.
+    /// Journal rounds. Each round is one batched write to the journal.
     JOURNAL_ROUNDS = "riverrun_journal_rounds_total", Counter, ["shard", "directory"], "";
     /// Bytes written to the journal.
     JOURNAL_BYTES = "riverrun_journal_bytes_total", Counter, ["shard", "directory"], "";
     /// Bytes of record batches written to the journal.
     JOURNAL_PAYLOAD_BYTES = "riverrun_journal_payload_bytes_total", Counter, ["shard", "directory"], "";
-    /// Size of the journal.
+    /// Size of the journal on disk.
     JOURNAL_SIZE = "riverrun_journal_size_bytes", Gauge, ["shard", "directory"], "";
-    /// Part of the journal whose data is not checkpointed yet.
+    /// Bytes in the journal that have not been checkpointed yet.
     JOURNAL_USED = "riverrun_journal_used_bytes", Gauge, ["shard", "directory"], "";
-    /// Writes that waited for free space in the journal: the disk is too slow for the load, or
-    /// `journal.max.bytes` too small.
+    /// Writes that had to wait for free space in the journal, because the disk is too slow for the
+    /// load or `journal.max.bytes` is too small.
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
-    /// Damaged segments that were repaired with records from other replicas.
+    /// Corrupt segments that were repaired with records from other replicas.
     SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
         "increases: check the disk";
-    /// Gaps found where segment files were deleted by hand.
+    /// Gaps found in logs where segment files had been deleted manually.
     SEGMENTS_MISSING = "riverrun_segments_missing_total", Counter, ["shard", "directory"],
         "increases: see `riverrun cluster health`";
     /// Journal files that were checkpointed.
     CHECKPOINTS = "riverrun_checkpoints_total", Counter, ["shard", "directory"], "";
-    /// Longest checkpoint, in microseconds.
+    /// Duration of the longest checkpoint, in microseconds.
     CHECKPOINT_MAX = "riverrun_checkpoint_microseconds_max", Gauge, ["shard", "directory"], "";
-    /// Compactions of a partition.
+    /// Compaction passes, each over one partition.
     COMPACTION_PASSES = "riverrun_compaction_passes_total", Counter, ["shard", "directory"], "";
     /// Bytes read by compaction.
     COMPACTION_READ_BYTES = "riverrun_compaction_read_bytes_total", Counter,
@@ -55,35 +55,37 @@ families! {
     /// Bytes removed from segments by compaction.
     COMPACTION_REMOVED_BYTES = "riverrun_compaction_removed_bytes_total", Counter,
         ["shard", "directory"], "";
-    /// Partitions with damaged segments, which are not compacted.
+    /// Partitions that cannot be compacted because they have corrupt segments.
     COMPACTION_UNCLEANABLE = "riverrun_compaction_uncleanable_partitions", Gauge,
         ["shard", "directory"], "is above 0";
-    /// Bytes of record batches that are in memory and not yet in a segment.
+    /// Bytes of record batches held in memory that have not been written to a segment yet.
     TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";
     /// Open segment files.
     SEGMENT_FILES_OPEN = "riverrun_segment_files_open", Gauge, ["shard", "directory"], "";
-    /// Idempotent producers tracked by the partitions.
+    /// Idempotent producers whose state is tracked, summed over partitions.
     PRODUCERS = "riverrun_producers", Gauge, ["shard", "directory"], "stays near `producer.ids.max`";
-    /// Partitions that are stored in the directory.
+    /// Partitions stored in the data directory.
     LOGS = "riverrun_logs", Gauge, ["shard", "directory"], "";
-    /// 1 while the disk is full and writes are refused.
+    /// 1 while the disk is full and writes are rejected, otherwise 0.
     DISK_FULL = "riverrun_disk_full", Gauge, ["shard", "directory"], "is 1";
-    /// 1 if the data directory is offline.
+    /// 1 if the data directory is offline, otherwise 0.
     DIRECTORY_OFFLINE = "riverrun_log_directory_offline", Gauge, ["shard", "directory"], "is 1";
-    /// Longest checkpoint.
+    /// Duration of the longest checkpoint.
     CHECKPOINT_TIME_MAX = "riverrun_checkpoint_seconds_max", Gauge, ["shard", "directory"], "";
-    /// Highest proportion of new records in a partition that can be compacted: 0 to 1.
+    /// Highest dirty ratio (the uncompacted fraction of a log) among the partitions that can be
+    /// compacted, from 0 to 1.
     COMPACTION_DIRTY_RATIO = "riverrun_compaction_dirty_ratio_max", Gauge,
         ["shard", "directory"], "";
-    /// Longest compaction of a partition.
+    /// Duration of the longest compaction of a partition.
     COMPACTION_TIME_MAX = "riverrun_compaction_seconds_max", Gauge, ["shard", "directory"], "";
-    /// Time since the last check for partitions to compact. Compaction of a large partition delays it.
+    /// Time since the last check for partitions to compact. Compacting a large partition delays the
+    /// next check.
     COMPACTION_CHECK_AGE = "riverrun_compaction_check_age_seconds", Gauge,
         ["shard", "directory"], "";
     /// Duration of a journal write and its sync.
     JOURNAL_SYNC_TIME = "riverrun_journal_sync_seconds", Histogram, ["shard", "directory"], "";
 
-    /// Partitions that are online.
+    /// Partitions with an online replica on the shard.
     PARTITIONS = "riverrun_partitions", Gauge, ["shard"], "";
     /// Partitions that are offline or have unreadable data. `/healthz` lists them with the reasons.
     PARTITIONS_FAULTY = "riverrun_partitions_faulty", Gauge, ["shard"], "is above 0";
@@ -91,11 +93,11 @@ families! {
     TOPIC_RECEIVED = "riverrun_topic_received_bytes_total", Counter, ["topic"], "";
     /// Bytes of record batches that consumers read from the topic on this node.
     TOPIC_SENT = "riverrun_topic_sent_bytes_total", Counter, ["topic"], "";
-    /// Log start offset: the first offset that the partition still has.
+    /// Log start offset: the oldest offset that the partition retains.
     LOG_START = "riverrun_log_start_offset", Gauge, ["topic", "partition"], "";
     /// High watermark: the offset up to which consumers can read.
     HIGH_WATERMARK = "riverrun_high_watermark", Gauge, ["topic", "partition"], "";
-    /// Log end offset: the offset of the next record.
+    /// Log end offset: the offset of the next record to be appended.
     LOG_END = "riverrun_log_end_offset", Gauge, ["topic", "partition"], "";
 }
 
@@ -157,9 +159,9 @@ const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
 
 pub(crate) fn write_store_metrics(page: &mut Exposition, reports: &[ShardReport]) {
     let stores = reports.iter().flat_map(|report| {
-        let place =
+        let labels =
             |it: &StoreMetrics| [report.shard.to_string(), it.directory.display().to_string()];
-        report.stores.iter().map(move |it| (place(it), it))
+        report.stores.iter().map(move |it| (labels(it), it))
     });
     let stores: Vec<_> = stores.collect();
     for (family, value) in STORE_FAMILIES {
@@ -195,7 +197,7 @@ pub(crate) async fn write_log_metrics(page: &mut Exposition, reports: &[ShardRep
         let mut samples = page.family(family);
         let partitions = reports.iter().flat_map(|report| &report.partitions);
         for (row, partition) in partitions.enumerate() {
-            if row % ROWS_AT_ONCE == 0 {
+            if row % ROWS_PER_YIELD == 0 {
                 runtime::yield_if_due().await;
             }
             let index = partition.partition.to_string();

@@ -24,5 +24,5 @@ pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
 pub use router::Router;
 pub(crate) use run_on::{Pending, run_on, spawn_job};
 pub use state::Shard;
-pub(crate) use state::{Opening, TopicConfigs};
+pub(crate) use state::{OpenParams, TopicConfigs};
 pub(crate) use stores::{Directories, Directory, Stores};

@@ -20,7 +20,7 @@ pub(crate) async fn execute_each(
     for &(partition, op) in ops {
         op_results.push(match shard.partition(partition) {
             Some(partition) => partition.execute(op).await,
-            None if shard.is_elsewhere(partition) => Err(PartitionError::NotLeader),
+            None if shard.is_on_other_nodes(partition) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::Gone),
         });
         runtime::yield_if_due().await;
@@ -42,19 +42,19 @@ pub(crate) async fn execute_on(
 /// partitions.
 pub(crate) async fn timestamps_of_all(
     shard: &Shard,
-    places: &[PartitionOffset],
+    positions: &[PartitionOffset],
 ) -> Vec<(PartitionOffset, TimestampMs)> {
     let mut by_owner: BTreeMap<ShardId, Vec<PartitionOffset>> = BTreeMap::new();
-    for &place in places {
-        let owner = shard.router.owner(place.0);
-        by_owner.entry(owner).or_default().push(place);
+    for &position in positions {
+        let owner = shard.router.owner(position.0);
+        by_owner.entry(owner).or_default().push(position);
     }
     let mut replies = Vec::new();
-    for (owner, places) in by_owner {
-        let find = |shard: Rc<Shard>| async move { timestamps_of_each(&shard, &places).await };
+    for (owner, positions) in by_owner {
+        let find = |shard: Rc<Shard>| async move { timestamps_of_each(&shard, &positions).await };
         replies.push(shard.run_on(owner, Queue::Background, find).await);
     }
-    let mut found = Vec::with_capacity(places.len());
+    let mut found = Vec::with_capacity(positions.len());
     for reply in replies {
         found.extend(reply.await.unwrap_or_default());
     }
@@ -64,17 +64,17 @@ pub(crate) async fn timestamps_of_all(
 /// Finds the timestamp of the first record at or after each offset. Unreadable offsets are omitted.
 async fn timestamps_of_each(
     shard: &Shard,
-    places: &[PartitionOffset],
+    positions: &[PartitionOffset],
 ) -> Vec<(PartitionOffset, TimestampMs)> {
-    let mut all = Vec::with_capacity(places.len());
-    for run in places.chunk_by(|(of, from), (next_of, next)| of == next_of && from <= next) {
-        let Some(partition) = run.first().and_then(|&(of, _)| shard.partition(of)) else {
+    let mut all = Vec::with_capacity(positions.len());
+    for run in positions.chunk_by(|(id, from), (next_id, next)| id == next_id && from <= next) {
+        let Some(partition) = run.first().and_then(|&(id, _)| shard.partition(id)) else {
             continue;
         };
         let offsets: Vec<Offset> = run.iter().map(|&(_, from)| from).collect();
         if let Ok(found) = partition.timestamps(&offsets).await {
-            let of = partition.id();
-            all.extend(found.into_iter().map(|(from, time)| ((of, from), time)));
+            let id = partition.id();
+            all.extend(found.into_iter().map(|(from, time)| ((id, from), time)));
         }
     }
     all

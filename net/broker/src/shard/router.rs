@@ -36,21 +36,21 @@ impl Router {
             .0
             .iter()
             .fold(0_u64, |sum, &byte| sum + u64::from(byte));
-        self.turn(first + u64::from(partition.partition.get().unsigned_abs()))
+        self.shard_for(first + u64::from(partition.partition.get().unsigned_abs()))
     }
 
     /// Returns the shard that tracks the usage of a quota entity.
-    pub(crate) fn keeper(self, entity: &QuotaEntity) -> ShardId {
+    pub(crate) fn quota_owner(self, entity: &QuotaEntity) -> ShardId {
         let names = entity
             .parts()
             .filter_map(|(_, name)| EntityName::as_named(name));
         let sum = names
             .flat_map(str::bytes)
             .fold(0_u64, |sum, byte| sum + u64::from(byte));
-        self.turn(sum)
+        self.shard_for(sum)
     }
 
-    fn turn(self, number: u64) -> ShardId {
+    fn shard_for(self, number: u64) -> ShardId {
         let shard = number % u64::from(self.shards);
         ShardId(u16::try_from(shard).expect("the remainder is below a u16"))
     }

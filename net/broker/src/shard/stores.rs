@@ -21,7 +21,7 @@ use storage::{
 };
 use types::{Incarnation, ShardId};
 
-use super::faults::{LOST, OfflineDirectory};
+use super::faults::{MISSING_DIRECTORY, OfflineDirectory};
 use crate::causes::with_causes;
 
 /// The node's data directories after journal replay. Each shard gets its own clone.
@@ -56,7 +56,7 @@ impl Directories {
 
     /// Returns whether two directories have the same log, in which case neither copy can be
     /// trusted.
-    pub(crate) fn has_twice(&self, log: Incarnation) -> bool {
+    pub(crate) fn is_duplicated(&self, log: Incarnation) -> bool {
         let known = self.list.iter().filter(|it| it.end_of(log).is_some());
         known.count() > 1
     }
@@ -90,7 +90,7 @@ impl Directory {
 }
 
 /// Logs grouped by data directory.
-struct Sorted {
+struct LogPlacement {
     by_directory: Vec<Vec<OpenLog>>,
     lost: Vec<OpenLog>,
     /// The reasons why logs are lost.
@@ -116,11 +116,11 @@ impl Stores {
         logs: Vec<(LogId, LogConfig)>,
         blocking_work: &BlockingWork,
     ) -> Result<Self, Error> {
-        let Sorted {
+        let LogPlacement {
             by_directory,
             lost,
             causes,
-        } = Sorted::new(shard, directories, logs);
+        } = LogPlacement::new(shard, directories, logs);
         let mut stores = Vec::with_capacity(by_directory.len() + 1);
         for (directory, logs) in directories.list.iter().zip(by_directory) {
             let opened = match &directory.found {
@@ -141,7 +141,7 @@ impl Stores {
         }
         if !lost.is_empty() {
             let reason = Vec::from_iter(causes).join("; ");
-            let path = Path::new(LOST);
+            let path = Path::new(MISSING_DIRECTORY);
             let store = ShardStore::new_offline(path, shard, options, lost, reason);
             stores.push(store);
         }
@@ -157,11 +157,11 @@ impl Stores {
     ///
     /// Panics if the incarnation was used before.
     pub(crate) fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
-        let in_service = self.stores.iter().enumerate();
-        let in_service = in_service.filter(|(_, store)| store.offline().is_none());
-        let counts = in_service.map(|(index, store)| (index, store.log_count()));
+        let online = self.stores.iter().enumerate();
+        let online = online.filter(|(_, store)| store.offline().is_none());
+        let counts = online.map(|(index, store)| (index, store.log_count()));
         // If no directory is online, the new log is offline like all the others.
-        let index = fewest(self.shard, self.stores.len(), counts).unwrap_or(0);
+        let index = least_loaded(self.shard, self.stores.len(), counts).unwrap_or(0);
         let log = self.stores[index].create_log(id, config);
         if self.stores.len() > 1 && log.check_online().is_ok() {
             log.register_in_journal();
@@ -195,14 +195,18 @@ impl Stores {
     /// Returns the data directories that are offline after a failure.
     pub(crate) fn offline(&self) -> Vec<OfflineDirectory> {
         let failed = |store: &&ShardStore| store.offline() == Some(Offline::Failed);
-        let tell = |store: &ShardStore| {
+        let describe = |store: &ShardStore| {
             let metrics = store.metrics();
             Some(OfflineDirectory {
                 path: metrics.directory,
                 reason: metrics.offline?,
             })
         };
-        self.stores.iter().filter(failed).filter_map(tell).collect()
+        self.stores
+            .iter()
+            .filter(failed)
+            .filter_map(describe)
+            .collect()
     }
 
     pub(crate) fn metrics(&self) -> Vec<StoreMetrics> {
@@ -210,10 +214,10 @@ impl Stores {
     }
 }
 
-impl Sorted {
+impl LogPlacement {
     /// Finds the directory of each log. Empty logs that are in no directory are spread evenly.
     fn new(shard: ShardId, directories: &Directories, logs: Vec<(LogId, LogConfig)>) -> Self {
-        let mut sorted = Self {
+        let mut placement = Self {
             by_directory: directories.list.iter().map(|_| Vec::new()).collect(),
             lost: Vec::new(),
             causes: BTreeSet::new(),
@@ -225,28 +229,28 @@ impl Sorted {
             match (ends.next(), ends.next()) {
                 (Some((index, end)), None) => {
                     let end = Some(end);
-                    sorted.by_directory[index].push(OpenLog { id, config, end });
+                    placement.by_directory[index].push(OpenLog { id, config, end });
                 }
                 (None, _) if directories.is_complete => new.push((id, config)),
                 (None, _) => {
                     let cause = "partitions are in none of the available data directories";
-                    sorted.lose(id, config, cause);
+                    placement.mark_lost(id, config, cause);
                 }
                 (Some(_), Some(_)) => {
-                    sorted.lose(id, config, "partitions are in two data directories");
+                    placement.mark_lost(id, config, "partitions are in two data directories");
                 }
             }
         }
         for (id, config) in new {
-            let counts = sorted.by_directory.iter().map(Vec::len).enumerate();
-            let index = fewest(shard, sorted.by_directory.len(), counts).unwrap_or(0);
+            let counts = placement.by_directory.iter().map(Vec::len).enumerate();
+            let index = least_loaded(shard, placement.by_directory.len(), counts).unwrap_or(0);
             let end = None;
-            sorted.by_directory[index].push(OpenLog { id, config, end });
+            placement.by_directory[index].push(OpenLog { id, config, end });
         }
-        sorted
+        placement
     }
 
-    fn lose(&mut self, id: LogId, config: LogConfig, cause: &'static str) {
+    fn mark_lost(&mut self, id: LogId, config: LogConfig, cause: &'static str) {
         tracing::debug!(log = %id, cause, "a log is offline");
         let end = None;
         self.lost.push(OpenLog { id, config, end });
@@ -256,13 +260,13 @@ impl Sorted {
 
 /// Finds the directory with the fewest logs. Each shard breaks ties starting from a different
 /// directory.
-fn fewest(
+fn least_loaded(
     shard: ShardId,
     directories: usize,
     counts: impl Iterator<Item = (usize, usize)>,
 ) -> Option<usize> {
-    let turn = usize::from(shard.0) % directories;
-    let distance = |index: usize| (index + directories - turn) % directories;
+    let start = usize::from(shard.0) % directories;
+    let distance = |index: usize| (index + directories - start) % directories;
     let fewest = counts.min_by_key(|&(index, count)| (count, distance(index)));
     fewest.map(|(index, _)| index)
 }
