@@ -1,37 +1,21 @@
 //! Command-line arguments.
 
 use std::ops::Range;
-use std::str::FromStr;
 
-use crate::life::{Kind, Life};
-use crate::mutant::{self, Chosen};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser};
+
+use crate::mutant::{self, Mutant};
+use crate::run::{Kind, SimRun};
 use crate::work::Scenario;
-
-pub(crate) const USAGE: &str = "\
-cargo sim SEED                  lives one node and one store, twice each, and compares
-cargo sim --seeds A..B          many seeds, after those of seeds.txt; compares one in eight
-cargo sim --mutant NAME|all     lives with a rule broken, until a checker notices
-cargo sim --work NAME [SEED]    does fixed work on a node, to count its instructions
-
-  --node, --storage    only that kind of life
-  --cluster            lives of a cluster instead
-  --operations         runs of a cluster with several topics and with operators instead
-  --jobs N             how many processes share the seeds (default: one per core)
-  --cpu-seconds N      with --seeds: begins no further seed after so much processor time in all
-  --history            prints everything that happened in one life
-  --log                prints what the product logs, to standard error
-
-Mutants need a build with them:
-cargo run --profile sim --package sim --features mutants -- --mutant all";
 
 /// The task that the command line selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    Help,
     /// Runs one seed.
     One {
         /// One run for each selected kind.
-        lives: Vec<Life>,
+        runs: Vec<SimRun>,
         /// Whether to print the history of each run.
         history: bool,
         /// Whether to print the broker's log.
@@ -39,38 +23,29 @@ pub(crate) enum Task {
     },
     /// Runs many seeds in several worker processes.
     Campaign {
-        lot: Lot,
+        set: RunSet,
         /// The number of worker processes.
         jobs: usize,
     },
     /// Acts as one worker process of a campaign.
-    Share {
-        lot: Lot,
-        share: (u64, u64),
-    },
+    Share { set: RunSet, share: (u64, u64) },
     /// Checks that each mutant is caught.
     Mutants {
-        mutants: Vec<Chosen>,
+        mutants: Vec<Mutant>,
         /// The runs in which each mutant must be caught.
-        lot: Lot,
+        set: RunSet,
         /// The number of worker processes.
         jobs: usize,
     },
     /// Runs a fixed workload on a node.
-    Work {
-        scenario: Scenario,
-        seed: u64,
-    },
+    Work { scenario: Scenario, seed: u64 },
     /// Acts as the worker process that runs with one mutant until it is caught.
-    Hunt {
-        mutant: Chosen,
-        lot: Lot,
-    },
+    Hunt { mutant: Mutant, set: RunSet },
 }
 
 /// A range of seeds and the kinds of run to execute for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lot {
+pub(crate) struct RunSet {
     pub(crate) seeds: Range<u64>,
     pub(crate) kinds: Vec<Kind>,
     /// The CPU time budget of all workers together. Once it is spent, a campaign skips the
@@ -78,218 +53,237 @@ pub(crate) struct Lot {
     pub(crate) cpu_seconds: Option<u64>,
 }
 
-impl Lot {
+impl RunSet {
     /// Returns the runs, ordered by seed.
-    pub(crate) fn lives(&self) -> impl Iterator<Item = Life> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = SimRun> {
         let seeds = self.seeds.clone();
-        seeds.flat_map(|seed| self.kinds.iter().map(move |&kind| Life { kind, seed }))
+        seeds.flat_map(|seed| self.kinds.iter().map(move |&kind| SimRun { kind, seed }))
     }
-}
-
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Misuse {
-    #[error("{0} is not an argument")]
-    Unknown(String),
-    #[error("{0} needs a value")]
-    ValueMissing(String),
-    #[error("{0:?} is not a value of {1}")]
-    BadValue(String, String),
-    #[error("there is nothing to do")]
-    Nothing,
 }
 
 /// The seeds in which a mutant must be caught, unless `--seeds` is given.
 const MUTANT_SEEDS: Range<u64> = 0..1_000;
 
-#[derive(Debug, Default)]
-struct Given {
+pub(crate) const MUTANTS_HELP: &str = "\
+Mutants need a build with the feature `mutants`:
+cargo run --profile sim --package sim --features mutants -- --mutant all";
+
+/// Runs the broker in a deterministic simulator and checks its guarantees.
+#[derive(Debug, Parser)]
+#[command(name = "sim", bin_name = "cargo sim", after_help = MUTANTS_HELP)]
+#[command(args_override_self = true)]
+#[expect(clippy::struct_excessive_bools, reason = "each one is a flag")]
+struct Arguments {
+    /// Run this seed twice for each kind, and compare the traces
     seed: Option<u64>,
+    /// Run the seeds of seeds.txt and then this range; one in eight is run twice
+    #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
-    kinds: Vec<Kind>,
-    jobs: Option<usize>,
-    cpu_seconds: Option<u64>,
-    share: Option<(u64, u64)>,
-    mutants: Vec<Chosen>,
+    /// Enable a deliberate bug, and run until a checker catches it
+    #[arg(long, value_name = "NAME|all", value_parser = mutants)]
+    mutant: Option<Mutants>,
+    /// Run a fixed workload on a node, to count its instructions
+    #[arg(long, value_name = "NAME", value_parser = scenario)]
     work: Option<Scenario>,
-    flags: Vec<Flag>,
+    /// Simulate a single node with clients (the default is --node --storage)
+    #[arg(long)]
+    node: bool,
+    /// Simulate a node's stores without a broker
+    #[arg(long)]
+    storage: bool,
+    /// Simulate a cluster with one partition
+    #[arg(long)]
+    cluster: bool,
+    /// Simulate a cluster with several topics and with operators
+    #[arg(long)]
+    operations: bool,
+    /// The number of worker processes (default: one per core)
+    #[arg(long, value_name = "N")]
+    jobs: Option<usize>,
+    /// With --seeds, start no further seed after this much CPU time in total
+    #[arg(long, value_name = "N")]
+    cpu_seconds: Option<u64>,
+    /// Print every event of a single seed
+    #[arg(long)]
+    history: bool,
+    /// Print the broker's log for a single seed to standard error
+    #[arg(long)]
+    log: bool,
+    /// Act as a worker process of a campaign
+    #[arg(long, hide = true, value_parser = share)]
+    share: Option<(u64, u64)>,
+    /// Act as the worker process for one mutant
+    #[arg(long, hide = true)]
+    hunt: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flag {
-    Help,
-    History,
-    Log,
-    Hunt,
+/// The non-empty selection of `--mutant`. With a plain `Vec`, clap would expect several values.
+#[derive(Clone, Debug)]
+struct Mutants(Vec<Mutant>);
+
+/// Parses a command line that starts with the program name.
+pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, clap::Error> {
+    Arguments::try_parse_from(arguments)?.into_task()
 }
 
-pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, Misuse> {
-    let mut given = Given::default();
-    let mut arguments = arguments;
-    while let Some(argument) = arguments.next() {
-        let mut value = || {
-            arguments
-                .next()
-                .ok_or_else(|| Misuse::ValueMissing(argument.clone()))
-        };
-        match argument.as_str() {
-            "--help" | "-h" => given.flags.push(Flag::Help),
-            "--node" => given.kinds.push(Kind::Node),
-            "--storage" => given.kinds.push(Kind::Storage),
-            "--cluster" => given.kinds.push(Kind::Cluster),
-            "--operations" => given.kinds.push(Kind::Operations),
-            "--history" => given.flags.push(Flag::History),
-            "--log" => given.flags.push(Flag::Log),
-            "--seeds" => given.seeds = Some(read(&argument, &value()?, range)?),
-            "--jobs" => given.jobs = Some(read(&argument, &value()?, number)?),
-            "--cpu-seconds" => given.cpu_seconds = Some(read(&argument, &value()?, number)?),
-            "--share" => given.share = Some(read(&argument, &value()?, share)?),
-            "--mutant" => given.mutants = read(&argument, &value()?, mutant::named)?,
-            "--work" => given.work = Some(read(&argument, &value()?, |text| text.parse().ok())?),
-            "--hunt" => given.flags.push(Flag::Hunt),
-            seed => match seed.parse() {
-                Ok(seed) => given.seed = Some(seed),
-                Err(_) => return Err(Misuse::Unknown(argument)),
-            },
-        }
-    }
-    task(&given)
-}
-
-fn task(given: &Given) -> Result<Task, Misuse> {
-    let kinds = if given.kinds.is_empty() {
-        Kind::USUAL.to_vec()
-    } else {
-        given.kinds.clone()
-    };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = given.jobs.unwrap_or(cores).max(1);
-    let is_set = |flag| given.flags.contains(&flag);
-    if is_set(Flag::Help) {
-        return Ok(Task::Help);
-    }
-    if let Some(scenario) = given.work {
-        let seed = given.seed.unwrap_or(0);
-        return Ok(Task::Work { scenario, seed });
-    }
-    if let Some(&mutant) = given.mutants.first() {
-        let seeds = given.seeds.clone().unwrap_or(MUTANT_SEEDS);
-        let lot = Lot {
-            seeds,
-            kinds,
-            cpu_seconds: None,
-        };
-        return Ok(if is_set(Flag::Hunt) {
-            Task::Hunt { mutant, lot }
+impl Arguments {
+    fn kinds(&self) -> Vec<Kind> {
+        let flags = [
+            (self.node, Kind::Node),
+            (self.storage, Kind::Storage),
+            (self.cluster, Kind::Cluster),
+            (self.operations, Kind::Operations),
+        ];
+        let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
+        let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();
+        if kinds.is_empty() {
+            Kind::DEFAULT.to_vec()
         } else {
-            Task::Mutants {
-                mutants: given.mutants.clone(),
-                lot,
-                jobs,
-            }
-        });
-    }
-    match (given.seeds.clone(), given.seed) {
-        (Some(seeds), None) => {
-            let lot = Lot {
-                seeds,
-                kinds,
-                cpu_seconds: given.cpu_seconds,
-            };
-            Ok(match given.share {
-                Some(share) => Task::Share { lot, share },
-                None => Task::Campaign { lot, jobs },
-            })
+            kinds
         }
-        (None, Some(seed)) => Ok(Task::One {
-            lives: kinds.into_iter().map(|kind| Life { kind, seed }).collect(),
-            history: is_set(Flag::History),
-            log: is_set(Flag::Log),
-        }),
-        _ => Err(Misuse::Nothing),
+    }
+
+    fn into_task(self) -> Result<Task, clap::Error> {
+        let kinds = self.kinds();
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let jobs = self.jobs.unwrap_or(cores).max(1);
+        if let Some(scenario) = self.work {
+            let seed = self.seed.unwrap_or(0);
+            return Ok(Task::Work { scenario, seed });
+        }
+        if let Some(Mutants(mutants)) = self.mutant {
+            let set = RunSet {
+                seeds: self.seeds.unwrap_or(MUTANT_SEEDS),
+                kinds,
+                cpu_seconds: None,
+            };
+            return Ok(if self.hunt {
+                let mutant = mutants[0];
+                Task::Hunt { mutant, set }
+            } else {
+                Task::Mutants { mutants, set, jobs }
+            });
+        }
+        match (self.seeds, self.seed) {
+            (Some(seeds), None) => {
+                let set = RunSet {
+                    seeds,
+                    kinds,
+                    cpu_seconds: self.cpu_seconds,
+                };
+                Ok(match self.share {
+                    Some(share) => Task::Share { set, share },
+                    None => Task::Campaign { set, jobs },
+                })
+            }
+            (None, Some(seed)) => Ok(Task::One {
+                runs: kinds
+                    .into_iter()
+                    .map(|kind| SimRun { kind, seed })
+                    .collect(),
+                history: self.history,
+                log: self.log,
+            }),
+            _ => Err(Self::command().error(
+                ErrorKind::MissingRequiredArgument,
+                "specify exactly one of SEED, --seeds, --mutant and --work",
+            )),
+        }
     }
 }
 
-fn read<T>(name: &str, text: &str, parse: fn(&str) -> Option<T>) -> Result<T, Misuse> {
-    parse(text).ok_or_else(|| Misuse::BadValue(text.to_owned(), name.to_owned()))
+fn mutants(text: &str) -> Result<Mutants, &'static str> {
+    mutant::named(text).map(Mutants).ok_or("unknown mutant")
 }
 
-fn number<T: FromStr>(text: &str) -> Option<T> {
-    text.parse().ok()
+fn scenario(text: &str) -> Result<Scenario, &'static str> {
+    text.parse().map_err(|()| "unknown workload")
 }
 
-fn range(text: &str) -> Option<Range<u64>> {
-    let (start, end) = text.split_once("..")?;
-    let range = start.parse().ok()?..end.parse().ok()?;
-    (!range.is_empty()).then_some(range)
+fn range(text: &str) -> Result<Range<u64>, &'static str> {
+    let (start, end) = ascending_pair(text, "..").ok_or("expected A..B with A < B")?;
+    Ok(start..end)
 }
 
 /// Parses `INDEX/COUNT`. For example, `1/4` is the second of four shares.
-fn share(text: &str) -> Option<(u64, u64)> {
-    let (index, count) = text.split_once('/')?;
-    let (index, count) = (index.parse().ok()?, count.parse().ok()?);
-    (index < count).then_some((index, count))
+fn share(text: &str) -> Result<(u64, u64), &'static str> {
+    ascending_pair(text, "/").ok_or("expected INDEX/COUNT with INDEX < COUNT")
+}
+
+fn ascending_pair(text: &str, separator: &str) -> Option<(u64, u64)> {
+    let (low, high) = text.split_once(separator)?;
+    let (low, high) = (low.parse().ok()?, high.parse().ok()?);
+    (low < high).then_some((low, high))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Task, Misuse> {
-        parse(line.split_whitespace().map(str::to_owned))
+    fn try_parse(line: &str) -> Result<Task, clap::Error> {
+        let words = std::iter::once("sim").chain(line.split_whitespace());
+        parse(words.map(str::to_owned))
+    }
+
+    fn parsed(line: &str) -> Task {
+        try_parse(line).unwrap()
     }
 
     #[test]
-    fn a_seed_is_a_life_of_each_kind() {
-        let Ok(Task::One { lives, .. }) = parsed("7") else {
-            panic!("one seed")
+    fn a_seed_selects_one_run_of_each_kind() {
+        let names = |line| -> Vec<String> {
+            let Task::One { runs, .. } = parsed(line) else {
+                panic!("expected a single seed")
+            };
+            runs.iter().map(SimRun::to_string).collect()
         };
-        let lives: Vec<String> = lives.iter().map(Life::to_string).collect();
-        assert_eq!(lives, ["node 7", "storage 7"]);
-        let Ok(Task::One { lives, .. }) = parsed("7 --storage") else {
-            panic!("one seed")
-        };
-        assert_eq!(lives.len(), 1);
+        assert_eq!(names("7"), ["node 7", "storage 7"]);
+        assert_eq!(names("7 --storage"), ["storage 7"]);
     }
 
     #[test]
-    fn a_range_is_a_campaign_and_a_share_of_one() {
-        let lot = Lot {
+    fn a_range_selects_a_campaign_or_a_share_of_one() {
+        let set = RunSet {
             seeds: 3..5,
             kinds: vec![Kind::Node],
             cpu_seconds: Some(9),
         };
+        let campaign = Task::Campaign {
+            set: set.clone(),
+            jobs: 4,
+        };
         let task = parsed("--seeds 3..5 --node --cpu-seconds 9 --jobs 4");
-        assert_eq!(
-            task,
-            Ok(Task::Campaign {
-                lot: lot.clone(),
-                jobs: 4
-            })
-        );
+        assert_eq!(task, campaign);
         let task = parsed("--seeds 3..5 --node --cpu-seconds 9 --share 1/2");
-        assert_eq!(task, Ok(Task::Share { lot, share: (1, 2) }));
+        assert_eq!(task, Task::Share { set, share: (1, 2) });
     }
 
     #[test]
-    fn work_has_a_name_and_perhaps_a_seed() {
+    fn a_workload_takes_an_optional_seed() {
         let work = |seed| Task::Work {
             scenario: Scenario::FetchBatches,
             seed,
         };
-        assert_eq!(parsed("--work fetch-batches"), Ok(work(0)));
-        assert_eq!(parsed("--work fetch-batches 3"), Ok(work(3)));
-        let bad = Err(Misuse::BadValue("sleep".into(), "--work".into()));
-        assert_eq!(parsed("--work sleep"), bad);
+        assert_eq!(parsed("--work fetch-batches"), work(0));
+        assert_eq!(parsed("--work fetch-batches 3"), work(3));
     }
 
     #[test]
-    fn nonsense_is_refused_with_its_name() {
-        let bad = |value: &str, of: &str| Err(Misuse::BadValue(value.into(), of.into()));
-        assert_eq!(parsed("--seeds 5..5"), bad("5..5", "--seeds"));
-        assert_eq!(parsed("--seeds 1..2 --share 2/2"), bad("2/2", "--share"));
-        assert_eq!(parsed("--mutant nobody"), bad("nobody", "--mutant"));
-        assert_eq!(parsed("--jobs"), Err(Misuse::ValueMissing("--jobs".into())));
-        assert_eq!(parsed("--fast"), Err(Misuse::Unknown("--fast".into())));
-        assert_eq!(parsed(""), Err(Misuse::Nothing));
+    fn invalid_arguments_are_named_and_exit_with_2() {
+        for (line, expected) in [
+            ("--seeds 5..5", "5..5"),
+            ("--seeds 1..2 --share 2/2", "2/2"),
+            ("--mutant bogus", "bogus"),
+            ("--work sleep", "sleep"),
+            ("--jobs", "--jobs"),
+            ("--fast", "--fast"),
+            ("", "exactly one"),
+            ("1 --seeds 1..2", "exactly one"),
+        ] {
+            let error = try_parse(line).unwrap_err();
+            assert_eq!(error.exit_code(), 2, "{line}");
+            assert!(error.to_string().contains(expected), "{line}: {error}");
+        }
+        assert_eq!(try_parse("--help").unwrap_err().exit_code(), 0);
     }
 }

@@ -3,7 +3,7 @@
 //! Each worker reports to its parent on standard output:
 //!
 //! ```text
-//!   begin node 17           before each run, so the last one identifies a run that killed the worker
+//!   begin node 17           before each run, to identify a run that kills the worker
 //!   done 1200 3 410 9022    virtual ms, failures, batches acknowledged, records read
 //!   failed                  followed by the violations, one per line, prefixed with `| `
 //!   end                     the worker has finished
@@ -15,16 +15,15 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::arguments::Lot;
-use crate::life::Life;
-use crate::mutant::{self, Chosen};
-use crate::outcome::{Tally, Telling};
-use crate::seeds;
+use crate::arguments::RunSet;
+use crate::mutant::{self, Mutant};
+use crate::outcome::{Tally, Verbosity};
+use crate::run::SimRun;
 
 /// The combined result of many runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sum {
-    pub(crate) lives: u64,
+pub(crate) struct Summary {
+    pub(crate) runs: u64,
     pub(crate) tally: Tally,
     /// The name and the violations of each failed run.
     pub(crate) failed: Vec<(String, Vec<String>)>,
@@ -32,17 +31,17 @@ pub(crate) struct Sum {
 
 /// Returns the runs of one worker, starting with its regression seeds. Work is split by seed rather
 /// than by run, because some kinds of run take much longer than others.
-fn dealt(
-    lot: &Lot,
+fn runs_of_share(
+    set: &RunSet,
     (index, count): (u64, u64),
     mut spent: impl FnMut() -> u64,
-) -> impl Iterator<Item = Life> {
-    let is_mine = move |life: &Life| life.seed % count == index;
-    let has_time = move |_: &Life| lot.cpu_seconds.is_none_or(|all| spent() * count < all);
-    let fresh = lot.lives().filter(is_mine).take_while(has_time);
-    seeds::failed_once()
+) -> impl Iterator<Item = SimRun> {
+    let is_mine = move |run: &SimRun| run.seed % count == index;
+    let has_time = move |_: &SimRun| set.cpu_seconds.is_none_or(|all| spent() * count < all);
+    let fresh = set.runs().filter(is_mine).take_while(has_time);
+    regression_runs()
         .into_iter()
-        .filter(|life| lot.kinds.contains(&life.kind))
+        .filter(|run| set.kinds.contains(&run.kind))
         .filter(is_mine)
         .chain(fresh)
 }
@@ -54,104 +53,104 @@ fn cpu_seconds() -> u64 {
 }
 
 /// Executes one worker's share of the runs and reports to the parent.
-pub(crate) fn live_share(lot: &Lot, share: (u64, u64)) -> io::Result<()> {
-    for life in dealt(lot, share, cpu_seconds) {
-        tell(&format!("begin {life}"))?;
-        let outcome = life.live_among_many();
+pub(crate) fn run_share(set: &RunSet, share: (u64, u64)) -> io::Result<()> {
+    for run in runs_of_share(set, share, cpu_seconds) {
+        report(&format!("begin {run}"))?;
+        let outcome = run.execute_in_campaign();
         let Tally {
             virtual_ms,
             failures,
             acknowledged,
             read,
         } = outcome.tally;
-        tell(&format!(
-            "lived {virtual_ms} {failures} {acknowledged} {read}"
+        report(&format!(
+            "done {virtual_ms} {failures} {acknowledged} {read}"
         ))?;
         if !outcome.violations.is_empty() {
-            tell("failed")?;
+            report("failed")?;
         }
         for violation in outcome.violations {
-            tell(&format!("| {}", violation.to_string().replace('\n', " ")))?;
+            report(&format!("| {}", violation.to_string().replace('\n', " ")))?;
         }
     }
-    tell("end")
+    report("end")
 }
 
 /// Runs with a mutant enabled until a checker catches it, and reports to the parent.
-pub(crate) fn hunt(mutant: Chosen, lot: &Lot) -> io::Result<()> {
-    let live = |life: Life, is_broken| {
-        let has_mutants = mutant::choose(mutant, is_broken);
+pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
+    let execute = |run: SimRun, is_enabled| {
+        let has_mutants = mutant::choose(mutant, is_enabled);
         assert!(has_mutants, "the parent was built with mutants");
-        life.live(Telling::Outcome).violations
+        run.execute(Verbosity::Outcome).violations
     };
-    let lot = Lot {
-        kinds: mutant::kinds(mutant).unwrap_or_else(|| lot.kinds.clone()),
-        ..lot.clone()
+    let set = RunSet {
+        kinds: mutant::kinds(mutant).unwrap_or_else(|| set.kinds.clone()),
+        ..set.clone()
     };
-    for life in lot.lives() {
-        tell(&format!("begin {life}"))?;
-        let violations = live(life, true);
-        tell("lived 0 0 0 0")?;
+    for run in set.runs() {
+        report(&format!("begin {run}"))?;
+        let violations = execute(run, true);
+        report("done 0 0 0 0")?;
         // A seed that also fails without the mutant does not count as catching it.
         if let Some(violation) = violations.first()
-            && live(life, false).is_empty()
+            && execute(run, false).is_empty()
         {
-            tell("failed")?;
-            tell(&format!("| {}", violation.to_string().replace('\n', " ")))?;
+            report("failed")?;
+            report(&format!("| {}", violation.to_string().replace('\n', " ")))?;
             break;
         }
     }
-    tell("end")
+    report("end")
 }
 
-fn tell(line: &str) -> io::Result<()> {
+fn report(line: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();
     writeln!(output, "{line}")?;
     output.flush()
 }
 
 /// Executes the runs in `jobs` worker processes.
-pub(crate) fn share_out(lot: &Lot, jobs: usize) -> io::Result<Sum> {
+pub(crate) fn run_in_workers(set: &RunSet, jobs: usize) -> io::Result<Summary> {
     let mut workers = Vec::new();
     for index in 0..jobs {
-        workers.push(worker(lot, &["--share", &format!("{index}/{jobs}")])?);
+        workers.push(worker(set, &["--share", &format!("{index}/{jobs}")])?);
     }
     // Read all pipes concurrently, because a worker blocks when its pipe is full.
     std::thread::scope(|scope| {
         let read = |worker| scope.spawn(|| worker_output(worker));
         let readers: Vec<_> = workers.into_iter().map(read).collect();
-        let mut sum = Sum::default();
+        let mut summary = Summary::default();
         for reader in readers {
-            sum.take(&reader.join().expect("reading does not panic")?);
+            summary.add_output(&reader.join().expect("reading does not panic")?);
         }
-        Ok(sum)
+        Ok(summary)
     })
 }
 
 /// Tests each mutant in its own process, `jobs` at a time.
 pub(crate) fn hunt_all(
-    mutants: &[Chosen],
-    lot: &Lot,
+    mutants: &[Mutant],
+    set: &RunSet,
     jobs: usize,
-) -> io::Result<Vec<(Chosen, Sum)>> {
-    let mut sums = Vec::new();
+) -> io::Result<Vec<(Mutant, Summary)>> {
+    let mut summaries = Vec::new();
     for wave in mutants.chunks(jobs) {
-        let start = |&mutant| worker(lot, &["--hunt", "--mutant", mutant::name(mutant)]);
+        let start = |&mutant| worker(set, &["--hunt", "--mutant", mutant::name(mutant)]);
         let workers: Vec<_> = wave.iter().map(start).collect::<io::Result<_>>()?;
         for (mutant, worker) in wave.iter().zip(workers) {
-            let mut sum = Sum::default();
-            sum.take(&worker_output(worker)?);
-            sums.push((*mutant, sum));
+            let mut summary = Summary::default();
+            summary.add_output(&worker_output(worker)?);
+            summaries.push((*mutant, summary));
         }
     }
-    Ok(sums)
+    Ok(summaries)
 }
 
 /// Starts this executable again as a worker.
-fn worker(lot: &Lot, extra: &[&str]) -> io::Result<Child> {
-    let seeds = format!("{}..{}", lot.seeds.start, lot.seeds.end);
-    let kinds = lot.kinds.iter().map(|kind| format!("--{kind}"));
-    let limit = lot.cpu_seconds.map(|all| all.to_string());
+fn worker(set: &RunSet, extra: &[&str]) -> io::Result<Child> {
+    let seeds = format!("{}..{}", set.seeds.start, set.seeds.end);
+    let kinds = set.kinds.iter().map(|kind| format!("--{kind}"));
+    let limit = set.cpu_seconds.map(|all| all.to_string());
     Command::new(std::env::current_exe()?)
         .args(["--seeds", &seeds])
         .args(kinds)
@@ -167,32 +166,32 @@ fn worker_output(worker: Child) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-impl Sum {
+impl Summary {
     /// Adds the results in a worker's output.
-    fn take(&mut self, told: &str) {
-        let mut life = String::new();
-        let mut is_through = false;
-        for line in told.lines() {
+    fn add_output(&mut self, output: &str) {
+        let mut run = String::new();
+        let mut has_finished = false;
+        for line in output.lines() {
             let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
             match word {
-                "begin" => rest.clone_into(&mut life),
-                "lived" => {
-                    self.lives += 1;
+                "begin" => rest.clone_into(&mut run),
+                "done" => {
+                    self.runs += 1;
                     self.tally.add(rest);
                 }
-                "failed" => self.failed.push((life.clone(), Vec::new())),
+                "failed" => self.failed.push((run.clone(), Vec::new())),
                 "|" => {
                     if let Some((_, violations)) = self.failed.last_mut() {
                         violations.push(rest.to_owned());
                     }
                 }
-                "end" => is_through = true,
+                "end" => has_finished = true,
                 _ => {}
             }
         }
-        if !is_through {
-            let what = "the process that lived it died".to_owned();
-            self.failed.push((life, vec![what]));
+        if !has_finished {
+            let what = "the worker process died during this run".to_owned();
+            self.failed.push((run, vec![what]));
         }
     }
 }
@@ -218,30 +217,54 @@ pub(crate) fn rate(count: u64, taken: Duration) -> String {
     format!("{}.{}", tenths / 10, tenths % 10)
 }
 
+const SEEDS: &str = include_str!("../seeds.txt");
+
+/// Returns the runs in `seeds.txt`, which every campaign executes first. Panics unless each line is
+/// `kind seed`, with an optional `#` comment.
+pub(crate) fn regression_runs() -> Vec<SimRun> {
+    SEEDS.lines().filter_map(parse_seed_line).collect()
+}
+
+fn parse_seed_line(text: &str) -> Option<SimRun> {
+    let text = text.split('#').next().unwrap_or_default().trim();
+    if text.is_empty() {
+        return None;
+    }
+    let run = text.split_once(' ').and_then(|(kind, seed)| {
+        Some(SimRun {
+            kind: kind.parse().ok()?,
+            seed: seed.trim().parse().ok()?,
+        })
+    });
+    Some(run.expect(
+        "a line of seeds.txt is `node SEED`, `storage SEED`, `cluster SEED` or `operations SEED`",
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::life::Kind;
+    use crate::run::Kind;
 
     #[test]
-    fn a_share_ends_with_its_part_of_the_time_but_has_all_that_failed_once() {
-        let lives = |cpu_seconds, share| -> Vec<Life> {
-            let lot = Lot {
+    fn a_share_stops_at_its_cpu_budget_but_includes_all_regression_seeds() {
+        let runs = |cpu_seconds, share| -> Vec<SimRun> {
+            let set = RunSet {
                 seeds: 0..10,
                 kinds: vec![Kind::Node],
                 cpu_seconds,
             };
             let mut clock = 0..;
-            dealt(&lot, share, || clock.next().unwrap()).collect()
+            runs_of_share(&set, share, || clock.next().unwrap()).collect()
         };
-        let mut of_its_kind = seeds::failed_once();
-        of_its_kind.retain(|life| life.kind == Kind::Node);
-        assert_eq!(lives(Some(0), (0, 1)), of_its_kind);
-        let known = lives(Some(0), (1, 2)).len();
+        let mut regressions = regression_runs();
+        regressions.retain(|run| run.kind == Kind::Node);
+        assert_eq!(runs(Some(0), (0, 1)), regressions);
+        let known = runs(Some(0), (1, 2)).len();
         let fresh = |limit| -> Vec<u64> {
-            lives(limit, (1, 2))[known..]
+            runs(limit, (1, 2))[known..]
                 .iter()
-                .map(|life| life.seed)
+                .map(|run| run.seed)
                 .collect()
         };
         assert_eq!(fresh(Some(6)), [1, 3, 5]);
@@ -249,27 +272,44 @@ mod tests {
     }
 
     #[test]
-    fn a_workers_lines_are_summed_up() {
-        let mut sum = Sum::default();
-        sum.take(
-            "begin node 1\nlived 10 1 2 3\nbegin node 2\nlived 5 0 1 1\nfailed\n| a: b\nend\n",
+    fn worker_output_is_summed_up() {
+        let mut summary = Summary::default();
+        summary.add_output(
+            "begin node 1\ndone 10 1 2 3\nbegin node 2\ndone 5 0 1 1\nfailed\n| a: b\nend\n",
         );
-        assert_eq!(sum.lives, 2);
-        assert_eq!((sum.tally.virtual_ms, sum.tally.read), (15, 4));
-        assert_eq!(sum.failed, [("node 2".to_owned(), vec!["a: b".to_owned()])]);
+        assert_eq!(summary.runs, 2);
+        assert_eq!((summary.tally.virtual_ms, summary.tally.read), (15, 4));
+        assert_eq!(
+            summary.failed,
+            [("node 2".to_owned(), vec!["a: b".to_owned()])]
+        );
     }
 
     #[test]
-    fn a_worker_that_died_is_a_failure_of_its_last_life() {
-        let mut sum = Sum::default();
-        sum.take("begin node 1\nlived 10 1 2 3\nbegin storage 1\n");
-        assert_eq!(sum.failed.len(), 1);
-        assert_eq!(sum.failed[0].0, "storage 1");
+    fn a_dead_worker_counts_as_a_failure_of_its_last_run() {
+        let mut summary = Summary::default();
+        summary.add_output("begin node 1\ndone 10 1 2 3\nbegin storage 1\n");
+        assert_eq!(summary.failed.len(), 1);
+        assert_eq!(summary.failed[0].0, "storage 1");
     }
 
     #[test]
     fn rates_have_one_decimal_place() {
         assert_eq!(rate(500, Duration::from_secs(40)), "12.5");
         assert_eq!(rate(0, Duration::ZERO), "0.0");
+    }
+
+    #[test]
+    fn the_seed_file_is_valid() {
+        for run in regression_runs() {
+            assert!(Kind::ALL.contains(&run.kind));
+        }
+    }
+
+    #[test]
+    fn a_seed_line_may_have_a_comment() {
+        let run = parse_seed_line("storage 17 # the bug").unwrap();
+        assert_eq!(run.to_string(), "storage 17");
+        assert_eq!(parse_seed_line("# a comment"), None);
     }
 }

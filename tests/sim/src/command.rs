@@ -4,63 +4,50 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::arguments::{self, Lot, Task, USAGE};
-use crate::campaign::{self, Sum};
-use crate::life::{Life, keep_panics};
-use crate::mutant::{self, Chosen};
-use crate::outcome::Telling;
+use crate::arguments::{self, MUTANTS_HELP, RunSet, Task};
+use crate::campaign::{self, Summary};
+use crate::mutant::{self, Mutant};
+use crate::outcome::Verbosity;
+use crate::run::{SimRun, capture_panics};
 use crate::work::Scenario;
 
 /// No guarantee was violated.
-const HELD: u8 = 0;
+const SUCCESS: u8 = 0;
 /// A guarantee was violated, or a mutant was not caught.
-const BROKEN: u8 = 1;
+const FAILURE: u8 = 1;
 /// The command could not be executed. clap uses the same code for invalid arguments.
-const MISUSED: u8 = 2;
+const USAGE_ERROR: u8 = 2;
 
 /// Runs the command line. The exit code is 0 if no guarantee was violated.
 pub fn run() -> ExitCode {
-    let code = match arguments::parse(std::env::args().skip(1)) {
-        Ok(task) => carry_out(task).unwrap_or_else(|error| {
-            eprintln!("{error}");
-            MISUSED
-        }),
-        Err(misuse) => {
-            eprintln!("{misuse}\n\n{USAGE}");
-            MISUSED
-        }
-    };
+    let task = arguments::parse(std::env::args()).unwrap_or_else(|error| error.exit());
+    let code = execute(task).unwrap_or_else(|error| {
+        eprintln!("{error}");
+        USAGE_ERROR
+    });
     code.into()
 }
 
-fn carry_out(task: Task) -> io::Result<u8> {
+fn execute(task: Task) -> io::Result<u8> {
     match task {
-        Task::Help => {
-            println!("{USAGE}");
-            Ok(HELD)
+        Task::One { runs, history, log } => Ok(run_one_seed(&runs, history, log)),
+        Task::Campaign { set, jobs } => run_campaign(&set, jobs),
+        Task::Work { scenario, seed } => Ok(run_scenario(scenario, seed)),
+        Task::Mutants { mutants, set, jobs } => check_mutants(&mutants, &set, jobs),
+        Task::Share { set, share } => {
+            capture_panics();
+            campaign::run_share(&set, share)?;
+            Ok(SUCCESS)
         }
-        Task::One {
-            lives,
-            history,
-            log,
-        } => Ok(live_one_seed(&lives, history, log)),
-        Task::Campaign { lot, jobs } => live_many(&lot, jobs),
-        Task::Work { scenario, seed } => Ok(do_work(scenario, seed)),
-        Task::Mutants { mutants, lot, jobs } => try_mutants(&mutants, &lot, jobs),
-        Task::Share { lot, share } => {
-            keep_panics();
-            campaign::live_share(&lot, share)?;
-            Ok(HELD)
-        }
-        Task::Hunt { mutant, lot } => {
-            keep_panics();
-            campaign::hunt(mutant, &lot)?;
-            Ok(HELD)
+        Task::Hunt { mutant, set } => {
+            capture_panics();
+            campaign::hunt(mutant, &set)?;
+            Ok(SUCCESS)
         }
     }
 }
 
-fn live_one_seed(lives: &[Life], history: bool, log: bool) -> u8 {
+fn run_one_seed(runs: &[SimRun], history: bool, log: bool) -> u8 {
     if log {
         tracing_subscriber::fmt()
             .with_max_level(tracing_subscriber::filter::LevelFilter::DEBUG)
@@ -68,95 +55,99 @@ fn live_one_seed(lives: &[Life], history: bool, log: bool) -> u8 {
             .without_time()
             .init();
     }
-    keep_panics();
-    let telling = if history {
-        Telling::History
+    capture_panics();
+    let verbosity = if history {
+        Verbosity::History
     } else {
-        Telling::Outcome
+        Verbosity::Outcome
     };
-    let mut code = HELD;
-    for life in lives {
-        let outcome = life.live_twice(telling);
-        println!("{life}: {outcome}");
+    let mut code = SUCCESS;
+    for run in runs {
+        let outcome = run.execute_twice(verbosity);
+        println!("{run}: {outcome}");
         if !outcome.violations.is_empty() {
-            code = BROKEN;
+            code = FAILURE;
         }
     }
     code
 }
 
-fn do_work(scenario: Scenario, seed: u64) -> u8 {
+fn run_scenario(scenario: Scenario, seed: u64) -> u8 {
     match scenario.run(seed) {
         Ok(done) => {
             println!("{scenario}: {done}");
-            HELD
+            SUCCESS
         }
         Err(failed) => {
             eprintln!("{scenario}: {failed}");
-            BROKEN
+            FAILURE
         }
     }
 }
 
-fn live_many(lot: &Lot, jobs: usize) -> io::Result<u8> {
-    let (sum, taken) = timed(|| campaign::share_out(lot, jobs))?;
-    let Sum {
-        lives,
+fn run_campaign(set: &RunSet, jobs: usize) -> io::Result<u8> {
+    let (summary, elapsed) = timed(|| campaign::run_in_workers(set, jobs))?;
+    let Summary {
+        runs,
         tally,
         failed,
-    } = &sum;
-    for (life, violations) in failed {
-        println!("{life} failed");
+    } = &summary;
+    for (run, violations) in failed {
+        println!("{run} failed");
         for violation in violations {
             println!("  {violation}");
         }
     }
     println!(
-        "{lives} lives, {} a second; {} s of virtual time, {} failures, {} batches \
-         acknowledged, {} records read; {} lives broke a promise",
-        campaign::rate(*lives, taken),
+        "{runs} runs, {} per second; {} s of virtual time, {} failures, {} batches \
+         acknowledged, {} records read; {} runs violated a guarantee",
+        campaign::rate(*runs, elapsed),
         tally.virtual_ms / 1000,
         tally.failures,
         tally.acknowledged,
         tally.read,
         failed.len(),
     );
-    Ok(if failed.is_empty() { HELD } else { BROKEN })
+    Ok(if failed.is_empty() { SUCCESS } else { FAILURE })
 }
 
-fn try_mutants(mutants: &[Chosen], lot: &Lot, jobs: usize) -> io::Result<u8> {
+fn check_mutants(mutants: &[Mutant], set: &RunSet, jobs: usize) -> io::Result<u8> {
     if mutants.iter().any(|&mutant| !mutant::choose(mutant, true)) {
-        eprintln!("this build has no mutants\n\n{USAGE}");
-        return Ok(MISUSED);
+        eprintln!("this build has no mutants\n\n{MUTANTS_HELP}");
+        return Ok(USAGE_ERROR);
     }
-    let (sums, taken) = timed(|| campaign::hunt_all(mutants, lot, jobs))?;
+    let (summaries, elapsed) = timed(|| campaign::hunt_all(mutants, set, jobs))?;
     let mut caught = 0;
-    for (mutant, sum) in &sums {
+    for (mutant, summary) in &summaries {
         let name = mutant::name(*mutant);
-        match sum.failed.first() {
-            Some((life, violations)) => {
+        match summary.failed.first() {
+            Some((run, violations)) => {
                 caught += 1;
                 let first = violations.first().map_or("", String::as_str);
                 println!(
-                    "{name}: caught after {} lives, by {life}: {first}",
-                    sum.lives
+                    "{name}: caught after {} runs, by {run}: {first}",
+                    summary.runs
                 );
             }
-            None => println!("{name}: not caught in {} lives", sum.lives),
+            None => println!("{name}: not caught in {} runs", summary.runs),
         }
     }
     println!(
         "{caught} of {} mutants caught in {} s",
-        sums.len(),
-        taken.as_secs()
+        summaries.len(),
+        elapsed.as_secs()
     );
-    Ok(if caught == sums.len() { HELD } else { BROKEN })
+    Ok(if caught == summaries.len() {
+        SUCCESS
+    } else {
+        FAILURE
+    })
 }
 
 /// Measures wall-clock time, which is used only in the report.
 #[expect(
     clippy::disallowed_methods,
-    reason = "lives know virtual time alone; how many there are in a second is told to people"
+    reason = "runs use only virtual time; wall-clock time appears only in the report"
 )]
 fn timed<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<(T, Duration)> {
     let start = std::time::Instant::now();

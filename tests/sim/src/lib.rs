@@ -18,13 +18,12 @@ mod campaign;
 mod checkers;
 mod command;
 mod history;
-mod life;
 mod mutant;
 mod node;
 mod outcome;
 mod payload;
 mod rng;
-mod seeds;
+mod run;
 mod store;
 mod work;
 

@@ -8,11 +8,11 @@ use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
 use storage::mutants::Mutant as Storage;
 
-use crate::life::Kind;
+use crate::run::Kind;
 
 /// A mutant of any crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Chosen {
+pub(crate) enum Mutant {
     Storage(Storage),
     /// A mutant of the group coordinator.
     Group(Group),
@@ -24,222 +24,225 @@ pub(crate) enum Chosen {
 
 /// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
 /// longer runs or other clients, and are covered by the coordinator's own simulation.
-const OF_NODES: &[(&str, Chosen)] = &[
+const NODE_MUTANTS: &[(&str, Mutant)] = &[
     (
         "acknowledge-before-sync",
-        Chosen::Storage(Storage::AcknowledgeBeforeSync),
+        Mutant::Storage(Storage::AcknowledgeBeforeSync),
     ),
     (
         "checkpoint-without-segment-sync",
-        Chosen::Storage(Storage::CheckpointWithoutSegmentSync),
+        Mutant::Storage(Storage::CheckpointWithoutSegmentSync),
     ),
     (
         "stale-frame-accepted",
-        Chosen::Storage(Storage::StaleFrameAccepted),
+        Mutant::Storage(Storage::StaleFrameAccepted),
     ),
-    ("padded-redo", Chosen::Storage(Storage::PaddedRedo)),
+    ("padded-redo", Mutant::Storage(Storage::PaddedRedo)),
     (
         "stale-sync-moves-durable",
-        Chosen::Storage(Storage::StaleSyncMovesDurable),
+        Mutant::Storage(Storage::StaleSyncMovesDurable),
     ),
     (
         "directory-not-synced",
-        Chosen::Storage(Storage::DirectoryNotSynced),
+        Mutant::Storage(Storage::DirectoryNotSynced),
     ),
     (
         "checksums-without-secret",
-        Chosen::Storage(Storage::ChecksumsWithoutSecret),
+        Mutant::Storage(Storage::ChecksumsWithoutSecret),
     ),
     (
         "damaged-head-passed-over",
-        Chosen::Storage(Storage::DamagedHeadPassedOver),
+        Mutant::Storage(Storage::DamagedHeadPassedOver),
     ),
     (
         "direct-frame-before-sync",
-        Chosen::Storage(Storage::DirectFrameBeforeSync),
+        Mutant::Storage(Storage::DirectFrameBeforeSync),
     ),
     (
         "deletion-told-early",
-        Chosen::Storage(Storage::DeletionToldEarly),
+        Mutant::Storage(Storage::DeletionToldEarly),
     ),
     (
         "unknown-log-removed",
-        Chosen::Storage(Storage::UnknownLogRemoved),
+        Mutant::Storage(Storage::UnknownLogRemoved),
     ),
     (
         "tombstone-removed-early",
-        Chosen::Storage(Storage::TombstoneRemovedEarly),
+        Mutant::Storage(Storage::TombstoneRemovedEarly),
     ),
     (
         "compacted-before-sync",
-        Chosen::Storage(Storage::CompactedBeforeSync),
+        Mutant::Storage(Storage::CompactedBeforeSync),
     ),
-    ("copy-restamped", Chosen::Storage(Storage::CopyRestamped)),
+    ("copy-restamped", Mutant::Storage(Storage::CopyRestamped)),
     (
         "older-epoch-dropped",
-        Chosen::Storage(Storage::OlderEpochDropped),
+        Mutant::Storage(Storage::OlderEpochDropped),
     ),
     (
         "watermark-ahead-of-sync",
-        Chosen::Storage(Storage::WatermarkAheadOfSync),
+        Mutant::Storage(Storage::WatermarkAheadOfSync),
     ),
     (
         "commit-before-durable",
-        Chosen::Group(Group::AcknowledgeBeforeDurable),
+        Mutant::Group(Group::AcknowledgeBeforeDurable),
     ),
     (
         "sync-before-durable",
-        Chosen::Group(Group::SyncBeforeDurable),
+        Mutant::Group(Group::SyncBeforeDurable),
     ),
     (
         "sessions-forgotten-at-load",
-        Chosen::Group(Group::SessionsForgottenAtLoad),
+        Mutant::Group(Group::SessionsForgottenAtLoad),
     ),
-    ("first-commit-stays", Chosen::Group(Group::FirstCommitStays)),
-    ("generation-stays", Chosen::Group(Group::GenerationStays)),
+    ("first-commit-stays", Mutant::Group(Group::FirstCommitStays)),
+    ("generation-stays", Mutant::Group(Group::GenerationStays)),
     (
         "missing-segment-skipped",
-        Chosen::Storage(Storage::MissingSegmentSkipped),
+        Mutant::Storage(Storage::MissingSegmentSkipped),
     ),
     (
         "truncation-forgets-producers",
-        Chosen::Storage(Storage::TruncationForgetsProducers),
+        Mutant::Storage(Storage::TruncationForgetsProducers),
     ),
 ];
 
 /// The mutants that only cluster runs catch.
-const OF_CLUSTERS: &[(&str, Chosen)] = &[
+const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
     (
         "power-failure-ignored",
-        Chosen::Replica(Replica::PowerFailureIgnored),
+        Mutant::Replica(Replica::PowerFailureIgnored),
     ),
     (
         "newer-leader-ignored",
-        Chosen::Replica(Replica::NewerLeaderIgnored),
+        Mutant::Replica(Replica::NewerLeaderIgnored),
     ),
 ];
 
 /// The mutants that only operations runs catch.
-const OF_OPERATIONS: &[(&str, Chosen)] = &[
+const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
     (
         "restored-disk-trusted",
-        Chosen::Broker(Broker::RestoredDiskTrusted),
+        Mutant::Broker(Broker::RestoredDiskTrusted),
     ),
     (
         "new-log-start-not-sent",
-        Chosen::Broker(Broker::NewLogStartNotSent),
+        Mutant::Broker(Broker::NewLogStartNotSent),
     ),
     (
         "progress-outlives-replica",
-        Chosen::Replica(Replica::ProgressOutlivesReplica),
+        Mutant::Replica(Replica::ProgressOutlivesReplica),
     ),
     (
         "electable-follower-emptied",
-        Chosen::Replica(Replica::ElectableFollowerEmptied),
+        Mutant::Replica(Replica::ElectableFollowerEmptied),
     ),
     (
         "missed-tombstone-ignored",
-        Chosen::Replica(Replica::MissedTombstoneIgnored),
+        Mutant::Replica(Replica::MissedTombstoneIgnored),
     ),
     (
         "tombstone-removed-past-damage",
-        Chosen::Storage(Storage::TombstoneRemovedPastDamage),
+        Mutant::Storage(Storage::TombstoneRemovedPastDamage),
     ),
     (
         "emptied-segment-kept",
-        Chosen::Storage(Storage::EmptiedSegmentKept),
+        Mutant::Storage(Storage::EmptiedSegmentKept),
     ),
     (
         "recreated-epochs-restart",
-        Chosen::Controller(Controller::RecreatedEpochsRestart),
+        Mutant::Controller(Controller::RecreatedEpochsRestart),
     ),
     (
         "lost-entries-not-reported",
-        Chosen::Quorum(Quorum::LostEntriesNotReported),
+        Mutant::Quorum(Quorum::LostEntriesNotReported),
     ),
     (
         "restored-voter-votes-freely",
-        Chosen::Quorum(Quorum::RestoredVoterVotesFreely),
+        Mutant::Quorum(Quorum::RestoredVoterVotesFreely),
     ),
     (
         "demoted-voter-removed",
-        Chosen::Broker(Broker::DemotedVoterRemoved),
+        Mutant::Broker(Broker::DemotedVoterRemoved),
     ),
     (
         "removed-broker-stays-member",
-        Chosen::Broker(Broker::RemovedBrokerStaysMember),
+        Mutant::Broker(Broker::RemovedBrokerStaysMember),
     ),
     (
         "one-address-dialed",
-        Chosen::Broker(Broker::OneAddressDialed),
+        Mutant::Broker(Broker::OneAddressDialed),
     ),
-    ("lone-member-waits", Chosen::Broker(Broker::LoneMemberWaits)),
+    ("lone-member-waits", Mutant::Broker(Broker::LoneMemberWaits)),
     (
         "recovery-keeps-image",
-        Chosen::Broker(Broker::RecoveryKeepsImage),
+        Mutant::Broker(Broker::RecoveryKeepsImage),
     ),
     (
         "recovery-applied-while-running",
-        Chosen::Broker(Broker::RecoveryAppliedWhileRunning),
+        Mutant::Broker(Broker::RecoveryAppliedWhileRunning),
     ),
     (
         "own-registration-expected",
-        Chosen::Broker(Broker::OwnRegistrationExpected),
+        Mutant::Broker(Broker::OwnRegistrationExpected),
     ),
     (
         "forward-falls-back",
-        Chosen::Broker(Broker::ForwardFallsBack),
+        Mutant::Broker(Broker::ForwardFallsBack),
     ),
     (
         "min-isr-shown-not-enforced",
-        Chosen::Broker(Broker::MinIsrShownNotEnforced),
+        Mutant::Broker(Broker::MinIsrShownNotEnforced),
     ),
 ];
 
-fn all() -> impl Iterator<Item = &'static (&'static str, Chosen)> {
-    OF_NODES.iter().chain(OF_CLUSTERS).chain(OF_OPERATIONS)
+fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
+    NODE_MUTANTS
+        .iter()
+        .chain(CLUSTER_MUTANTS)
+        .chain(OPERATIONS_MUTANTS)
 }
 
 /// Returns a mutant's name on the command line.
-pub(crate) fn name(mutant: Chosen) -> &'static str {
+pub(crate) fn name(mutant: Mutant) -> &'static str {
     let found = all().find(|(_, it)| *it == mutant);
-    found.map_or("a rule without a name", |(name, _)| name)
+    found.map_or("an unnamed mutant", |(name, _)| name)
 }
 
 /// Looks up a mutant by name. `all` selects every mutant.
-pub(crate) fn named(text: &str) -> Option<Vec<Chosen>> {
+pub(crate) fn named(text: &str) -> Option<Vec<Mutant>> {
     let found = all().filter(|(name, _)| text == "all" || text == *name);
-    let found: Vec<Chosen> = found.map(|(_, mutant)| *mutant).collect();
+    let found: Vec<Mutant> = found.map(|(_, mutant)| *mutant).collect();
     (!found.is_empty()).then_some(found)
 }
 
 /// Returns the kinds of run that can catch a mutant, or `None` if the default kinds can.
-pub(crate) fn kinds(mutant: Chosen) -> Option<Vec<Kind>> {
+pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
     let tables = [
-        (OF_CLUSTERS, Kind::Cluster),
-        (OF_OPERATIONS, Kind::Operations),
+        (CLUSTER_MUTANTS, Kind::Cluster),
+        (OPERATIONS_MUTANTS, Kind::Operations),
     ];
-    let has_it = |(table, _): &(&[(&str, Chosen)], Kind)| table.iter().any(|(_, it)| *it == mutant);
+    let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
 /// Enables or disables a mutant. Returns whether this build supports mutants.
 #[cfg(feature = "mutants")]
-pub(crate) fn choose(mutant: Chosen, is_on: bool) -> bool {
+pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
     match mutant {
-        Chosen::Storage(mutant) => storage::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Group(mutant) => coordinator::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Replica(mutant) => replica::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Controller(mutant) => controller::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Quorum(mutant) => quorum::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Broker(mutant) => broker::mutants::choose(is_on.then_some(mutant)),
+        Mutant::Storage(mutant) => storage::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Group(mutant) => coordinator::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Replica(mutant) => replica::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Controller(mutant) => controller::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Quorum(mutant) => quorum::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
     }
     true
 }
 
 /// Returns `false`, because this build has no mutants.
 #[cfg(not(feature = "mutants"))]
-pub(crate) fn choose(_: Chosen, _: bool) -> bool {
+pub(crate) fn choose(_: Mutant, _: bool) -> bool {
     false
 }
 
@@ -248,15 +251,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rule_is_found_by_its_name() {
+    fn every_mutant_is_found_by_its_name() {
         for &(text, mutant) in all() {
             assert_eq!(named(text), Some(vec![mutant]));
             assert_eq!(name(mutant), text);
         }
         assert_eq!(named("all").map(|all| all.len()), Some(all().count()));
-        let storage = all().filter(|(_, it)| matches!(it, Chosen::Storage(_)));
+        let storage = all().filter(|(_, it)| matches!(it, Mutant::Storage(_)));
         assert_eq!(storage.count(), Storage::ALL.len());
-        let broker = all().filter(|(_, it)| matches!(it, Chosen::Broker(_)));
+        let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
     }
 }

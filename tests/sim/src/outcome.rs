@@ -29,7 +29,7 @@ pub(crate) struct Tally {
 
 impl Outcome {
     /// Runs the checkers on a history and counts its events.
-    pub(crate) fn judge(history: &History, hash: u64, end: Monotonic) -> Self {
+    pub(crate) fn from_history(history: &History, hash: u64, end: Monotonic) -> Self {
         let mut tally = Tally {
             virtual_ms: u64::try_from(end.since_start().as_millis()).unwrap_or(u64::MAX),
             ..Tally::default()
@@ -76,7 +76,7 @@ impl fmt::Display for Outcome {
 
 /// The amount of output that a run prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Telling {
+pub(crate) enum Verbosity {
     /// Only the outcome.
     Outcome,
     /// Every event, on standard output.

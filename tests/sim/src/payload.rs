@@ -15,7 +15,10 @@ pub(crate) const VALUE_SIZE_MIN: usize = 12;
 
 /// Builds a record's value. Panics if `size` is below [`VALUE_SIZE_MIN`].
 pub(crate) fn value(record: RecordId, size: usize) -> Vec<u8> {
-    assert!(size >= VALUE_SIZE_MIN, "a value names its record");
+    assert!(
+        size >= VALUE_SIZE_MIN,
+        "the value is too short for a record ID"
+    );
     let size_field = u32::try_from(size).expect("records are small");
     let mut value = Vec::with_capacity(size + 8);
     value.extend_from_slice(&record.stream.0.to_be_bytes());
@@ -49,7 +52,7 @@ pub(crate) fn fingerprint(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: i
             hash = mix(hash ^ 1);
             continue;
         };
-        hash = mix(hash ^ u64::try_from(bytes.len()).expect("memory is addressed with 64 bits"));
+        hash = mix(hash ^ u64::try_from(bytes.len()).expect("usize fits in u64"));
         let (words, rest) = bytes.as_chunks();
         let words = words.iter().map(|&word| u64::from_le_bytes(word));
         for word in words.chain(rest.iter().map(|&byte| byte.into())) {
@@ -72,7 +75,7 @@ mod tests {
     };
 
     #[test]
-    fn a_value_tells_its_record_whatever_its_size() {
+    fn a_value_of_any_size_identifies_its_record() {
         for size in [12, 13, 25, 4096] {
             let value = value(RECORD, size);
             assert_eq!((value.len(), identify(&value)), (size, Some(RECORD)));
@@ -81,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_bit_and_every_cut_changes_the_fingerprint() {
+    fn any_bit_flip_or_truncation_changes_the_fingerprint() {
         let value = value(RECORD, 40);
         let whole = fingerprint(None, Some(&value), 5);
         for bit in 0..value.len() * 8 {

@@ -1,8 +1,11 @@
 //! A seeded random number generator for workloads, independent of how tasks interleave.
 //!
-//! The simulated machine draws from a generator of its own. An actor that draws from its own too
-//! decides the same things whatever happens around it, so a small change of the system leaves most
-//! of a life as it was.
+//! Each actor has its own generator, separate from that of the simulated machine. Its decisions
+//! therefore do not depend on what happens around it, and a small change to the broker leaves most
+//! of a run unchanged.
+//!
+//! The shared crate in `tests/rng` maps bits to ranges differently. Switching to it would change
+//! every run and invalidate the regression seeds in `seeds.txt`.
 
 /// A SplitMix64 generator. Equal seeds give equal sequences on every machine.
 #[derive(Clone, Debug)]
@@ -27,7 +30,7 @@ impl Rng {
 
     /// Returns a number in `[least, most]`.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
-        assert!(least <= most, "there is a number to draw");
+        assert!(least <= most, "the range is empty");
         let span = u128::from(most - least) + 1;
         let drawn = (u128::from(self.next_u64()) * span) >> 64;
         least + u64::try_from(drawn).expect("the drawn number is below the span")
@@ -35,8 +38,8 @@ impl Rng {
 
     /// Returns an index below `count`.
     pub(crate) fn index(&mut self, count: usize) -> usize {
-        assert!(count > 0, "there is an item to draw");
-        let most = u64::try_from(count - 1).expect("memory is addressed with 64 bits");
+        assert!(count > 0, "the list is empty");
+        let most = u64::try_from(count - 1).expect("usize fits in u64");
         usize::try_from(self.between(0, most)).expect("an index is below the count")
     }
 

@@ -9,13 +9,13 @@ use crate::history::{Durability, Event, Fault, Fingerprint, History, LogName, Re
 
 /// The contents of one log according to the audit.
 #[derive(Debug, Default)]
-struct Found {
+struct AuditedLog {
     log_start: i64,
     records: BTreeMap<i64, Seen>,
 }
 
 /// An acknowledged batch that must survive.
-struct Promise<'a> {
+struct AckedBatch<'a> {
     log: LogName,
     first: RecordId,
     base_offset: i64,
@@ -25,19 +25,19 @@ struct Promise<'a> {
 pub(super) fn check(history: &History) -> Vec<String> {
     let found = audit(history);
     let mut violations = Vec::new();
-    for promise in promises(history) {
-        let Some(found) = found.get(&promise.log) else {
-            violations.push(format!("{} was not audited", promise.log));
+    for acked in acked_batches(history) {
+        let Some(found) = found.get(&acked.log) else {
+            violations.push(format!("{} was not audited", acked.log));
             continue;
         };
-        violations.extend(broken(&promise, found));
+        violations.extend(first_mismatch(&acked, found));
     }
     violations
 }
 
 /// Collects the contents of every log from the last audit.
-fn audit(history: &History) -> BTreeMap<LogName, Found> {
-    let mut logs: BTreeMap<LogName, Found> = BTreeMap::new();
+fn audit(history: &History) -> BTreeMap<LogName, AuditedLog> {
+    let mut logs: BTreeMap<LogName, AuditedLog> = BTreeMap::new();
     for (_, event) in history.events() {
         match event {
             Event::AuditBegan => logs.clear(),
@@ -62,12 +62,12 @@ fn audit(history: &History) -> BTreeMap<LogName, Found> {
     logs
 }
 
-fn promises(history: &History) -> Vec<Promise<'_>> {
+fn acked_batches(history: &History) -> Vec<AckedBatch<'_>> {
     let (streams, doomed) = (history.streams(), history.doomed());
     let durabilities = history.durabilities();
     let is_weak = |log: LogName| durabilities.get(&log.topic) == Some(&Durability::Os);
     let mut batches = BTreeMap::new();
-    let mut promises: Vec<Promise<'_>> = Vec::new();
+    let mut acked_batches: Vec<AckedBatch<'_>> = Vec::new();
     for (_, event) in history.events() {
         match event {
             Event::Sent {
@@ -87,7 +87,7 @@ fn promises(history: &History) -> Vec<Promise<'_>> {
                 if let Some(fingerprints) = fingerprints
                     && !doomed.contains(&log.topic)
                 {
-                    promises.push(Promise {
+                    acked_batches.push(AckedBatch {
                         log,
                         first: RecordId {
                             stream: *stream,
@@ -99,23 +99,23 @@ fn promises(history: &History) -> Vec<Promise<'_>> {
                 }
             }
             Event::Failed(Fault::PowerFailure) => {
-                promises.retain(|promise| !is_weak(promise.log));
+                acked_batches.retain(|acked| !is_weak(acked.log));
                 // A client may receive an acknowledgement after the power failure that voided it.
                 batches.retain(|(stream, _), _| !is_weak(streams[stream].0));
             }
             _ => {}
         }
     }
-    promises
+    acked_batches
 }
 
 /// Describes the first record of a batch that is missing or different at its acknowledged offset.
-fn broken(promise: &Promise<'_>, found: &Found) -> Option<String> {
-    let Promise { log, first, .. } = promise;
-    for (fingerprint, (number, offset)) in promise
+fn first_mismatch(acked: &AckedBatch<'_>, found: &AuditedLog) -> Option<String> {
+    let AckedBatch { log, first, .. } = acked;
+    for (fingerprint, (number, offset)) in acked
         .fingerprints
         .iter()
-        .zip((first.number..).zip(promise.base_offset..))
+        .zip((first.number..).zip(acked.base_offset..))
     {
         let record = RecordId { number, ..*first };
         if offset < found.log_start {
@@ -125,7 +125,7 @@ fn broken(promise: &Promise<'_>, found: &Found) -> Option<String> {
             None => return Some(format!("{log} lost offset {offset}, {record}")),
             Some(seen) if seen.record != Some(record) || seen.fingerprint != *fingerprint => {
                 return Some(format!(
-                    "{log} holds {seen:?} at offset {offset} in place of {record}"
+                    "{log} holds {seen:?} at offset {offset} instead of {record}"
                 ));
             }
             Some(_) => {}
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn after_audit(records: &[Seen], log_start: i64) -> Vec<String> {
-        let mut events = sound();
+        let mut events = valid_history();
         events.truncate(9);
         events.push(ends(9, log_start, 3));
         events.push(read(10, 3, records));
@@ -168,23 +168,23 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_nobody_audits_is_found() {
-        let mut events = sound();
+    fn an_unaudited_log_is_found() {
+        let mut events = valid_history();
         events.truncate(9);
         assert_eq!(check(&events.into()).len(), 2);
     }
 
     #[test]
-    fn deleted_prefixes_deleted_topics_and_weaker_promises_are_no_loss() {
+    fn deletions_and_power_failures_with_durability_os_are_not_losses() {
         assert_eq!(after_audit(&[seen(2, 2)], 2), [] as [String; 0]);
 
-        let mut events = sound();
+        let mut events = valid_history();
         events.truncate(7);
-        events.push(Event::TopicDeletionAsked { topic: TOPIC });
+        events.push(Event::TopicDeletionRequested { topic: TOPIC });
         events.push(Event::AuditBegan);
         assert_eq!(check(&events.into()), [] as [String; 0]);
 
-        let mut events = sound();
+        let mut events = valid_history();
         events[0] = created(Durability::Os);
         events.truncate(9);
         assert_eq!(check(&events.clone().into()), [] as [String; 0]);

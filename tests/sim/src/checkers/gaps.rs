@@ -32,8 +32,8 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 ..
             } => {
                 violations.extend(gap(*log, *from, *high_watermark, records));
-                let standing = audited.as_mut().and_then(|audited| audited.get_mut(log));
-                if let (Some((next, _)), Some(last)) = (standing, records.last())
+                let progress = audited.as_mut().and_then(|audited| audited.get_mut(log));
+                if let (Some((next, _)), Some(last)) = (progress, records.last())
                     && records.iter().any(|seen| seen.offset == *next)
                 {
                     *next = last.offset + 1;
@@ -63,7 +63,7 @@ fn gap(log: LogName, from: i64, high_watermark: i64, records: &[Seen]) -> Option
     let gap = pairs
         .clone()
         .find(|(seen, expected)| seen.offset != *expected);
-    gap.map(|(seen, expected)| format!("{log}: offset {} where {expected} was due", seen.offset))
+    gap.map(|(seen, expected)| format!("{log}: offset {} instead of {expected}", seen.offset))
 }
 
 fn unfinished(audited: Option<&BTreeMap<LogName, (i64, i64)>>) -> Vec<String> {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     fn with_read(event: Event) -> Vec<String> {
-        let mut events = sound();
+        let mut events = valid_history();
         events[10] = event;
         check(&events.into())
     }
@@ -105,10 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_begins_elsewhere_is_found() {
+    fn a_read_that_starts_at_the_wrong_offset_is_found() {
         let elsewhere = Event::Read {
             log: LOG,
-            asked: crate::history::Mark(10),
+            requested_at: crate::history::Mark(10),
             from: 0,
             log_start: 0,
             high_watermark: 3,

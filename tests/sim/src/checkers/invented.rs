@@ -28,7 +28,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 let invented = records
                     .iter()
                     .filter(|seen| known(seen) != Some(&(*log, seen.fingerprint)));
-                violations.extend(invented.map(|seen| tell(*log, seen)));
+                violations.extend(invented.map(|seen| describe(*log, seen)));
             }
             _ => {}
         }
@@ -36,8 +36,8 @@ pub(super) fn check(history: &History) -> Vec<String> {
     violations
 }
 
-fn tell(log: LogName, seen: &Seen) -> String {
-    format!("{log} returned what nobody sent there: {seen:?}")
+fn describe(log: LogName, seen: &Seen) -> String {
+    format!("{log} returned a record that was never sent to it: {seen:?}")
 }
 
 #[cfg(test)]
@@ -47,10 +47,10 @@ mod tests {
     use crate::history::Mark;
 
     fn with_seen(log: LogName, record: Seen) -> usize {
-        let mut events = sound();
+        let mut events = valid_history();
         events.push(Event::Read {
             log,
-            asked: Mark(12),
+            requested_at: Mark(12),
             from: record.offset,
             log_start: 0,
             high_watermark: 9,
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_nobody_sent_is_found() {
+    fn a_record_that_was_never_sent_is_found() {
         assert_eq!(with_seen(LOG, seen(0, 0)), 0);
         assert_eq!(with_seen(LOG, seen(3, 3)), 1);
     }
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_record_that_is_read_before_it_was_sent_is_found() {
-        let mut events = sound();
+        let mut events = valid_history();
         events.insert(2, read(2, 1, &[seen(0, 0)]));
         assert_eq!(check(&events.into()).len(), 1);
     }

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use super::watermark::Rising;
+use super::watermark::RunningMax;
 use crate::history::{Event, History, LogName, Mark};
 
 #[derive(Debug, Default)]
 struct Start {
     /// The acknowledged log start offset, a lower bound for all later responses.
-    promised: Rising,
+    acknowledged: RunningMax,
     /// The log start offset that the current process has reported, a lower bound for its later
     /// responses.
-    told: Rising,
+    reported: RunningMax,
     /// The highest offset in any DeleteRecords request.
-    asked: i64,
+    requested: i64,
 }
 
 pub(super) fn check(history: &History) -> Vec<String> {
@@ -24,34 +24,34 @@ pub(super) fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     for (now, event) in history.events() {
         match event {
-            Event::PrefixDeletionAsked { log, below } => {
+            Event::PrefixDeletionRequested { log, below } => {
                 let start = logs.entry(*log).or_default();
-                start.asked = start.asked.max(*below);
+                start.requested = start.requested.max(*below);
             }
             Event::PrefixDeleted { log, log_start } => {
                 let start = logs.entry(*log).or_default();
-                violations.extend(judge(start, *log, now, *log_start));
-                start.promised.raise(now, *log_start);
+                violations.extend(check_start(start, *log, now, *log_start));
+                start.acknowledged.raise(now, *log_start);
             }
             Event::Read {
                 log,
-                asked,
+                requested_at,
                 log_start,
                 ..
             }
             | Event::Ends {
                 log,
-                asked,
+                requested_at,
                 log_start,
                 ..
             } => {
                 let start = logs.entry(*log).or_default();
-                violations.extend(judge(start, *log, *asked, *log_start));
-                start.told.raise(now, *log_start);
+                violations.extend(check_start(start, *log, *requested_at, *log_start));
+                start.reported.raise(now, *log_start);
             }
             Event::Failed(_) => {
                 for start in logs.values_mut() {
-                    start.told = Rising::default();
+                    start.reported = RunningMax::default();
                 }
             }
             _ => {}
@@ -60,16 +60,20 @@ pub(super) fn check(history: &History) -> Vec<String> {
     violations
 }
 
-fn judge(start: &Start, log: LogName, asked: Mark, log_start: i64) -> Option<String> {
-    let promised = start.promised.at(asked).max(start.told.at(asked));
-    if log_start < promised {
+fn check_start(start: &Start, log: LogName, requested_at: Mark, log_start: i64) -> Option<String> {
+    let lower_bound = start
+        .acknowledged
+        .at(requested_at)
+        .max(start.reported.at(requested_at));
+    if log_start < lower_bound {
         return Some(format!(
-            "{log} starts at {log_start} after it started at {promised}"
+            "{log} starts at {log_start} after it started at {lower_bound}"
         ));
     }
-    let furthest = start.asked;
-    (log_start > furthest)
-        .then(|| format!("{log} starts at {log_start}, and deletion was asked up to {furthest}"))
+    let furthest = start.requested;
+    (log_start > furthest).then(|| {
+        format!("{log} starts at {log_start}, but deletion was requested only up to {furthest}")
+    })
 }
 
 #[cfg(test)]
@@ -80,7 +84,7 @@ mod tests {
 
     fn deletion(below: i64) -> [Event; 2] {
         [
-            Event::PrefixDeletionAsked { log: LOG, below },
+            Event::PrefixDeletionRequested { log: LOG, below },
             Event::PrefixDeleted {
                 log: LOG,
                 log_start: below,
@@ -90,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_start_that_falls_back_is_found() {
-        let mut events = sound();
+        let mut events = valid_history();
         events.extend(deletion(2));
         events.push(ends(14, 2, 3));
         assert_eq!(check(&events.clone().into()), [] as [String; 0]);
@@ -99,29 +103,29 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_was_only_seen_may_fall_back_with_the_process() {
-        let [asked, acknowledged] = deletion(2);
-        let mut events = sound();
-        events.extend([asked, ends(13, 2, 3), ends(14, 0, 3)]);
+    fn an_unacknowledged_start_may_fall_back_after_a_crash() {
+        let [requested, deleted] = deletion(2);
+        let mut events = valid_history();
+        events.extend([requested, ends(13, 2, 3), ends(14, 0, 3)]);
         assert_eq!(check(&events.clone().into()).len(), 1);
         events.insert(14, Event::Failed(Fault::Kill));
         assert_eq!(check(&events.clone().into()), [] as [String; 0]);
-        events.insert(14, acknowledged);
+        events.insert(14, deleted);
         events.push(ends(16, 0, 3));
         assert_eq!(check(&events.into()).len(), 1);
     }
 
     #[test]
-    fn an_answer_to_an_older_question_may_be_older() {
-        let mut events = sound();
+    fn the_response_to_an_earlier_request_may_be_stale() {
+        let mut events = valid_history();
         events.extend(deletion(2));
         events.push(ends(12, 0, 3));
         assert_eq!(check(&events.into()), [] as [String; 0]);
     }
 
     #[test]
-    fn a_start_beyond_what_was_asked_is_found() {
-        let mut events = sound();
+    fn a_start_beyond_the_requested_offset_is_found() {
+        let mut events = valid_history();
         events.push(ends(12, 1, 3));
         assert_eq!(check(&events.into()).len(), 1);
     }

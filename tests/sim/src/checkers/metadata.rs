@@ -11,11 +11,11 @@ use crate::history::{Event, History, Mark};
 #[derive(Debug, Default)]
 struct Topic {
     created: Option<Mark>,
-    deletion_asked: bool,
+    deletion_requested: bool,
     deleted: Option<Mark>,
     /// The acknowledged partition counts, in order.
     partitions: Vec<(Mark, i32)>,
-    partitions_asked: i32,
+    partitions_requested: i32,
     configs: BTreeMap<&'static str, Config>,
 }
 
@@ -24,7 +24,7 @@ struct Topic {
 struct Config {
     acknowledged: Vec<(Mark, String)>,
     /// Every requested value, whether or not it was acknowledged.
-    asked: Vec<(Mark, String)>,
+    requested: Vec<(Mark, String)>,
 }
 
 pub(super) fn check(history: &History) -> Vec<String> {
@@ -33,28 +33,30 @@ pub(super) fn check(history: &History) -> Vec<String> {
     for (now, event) in history.events() {
         match event {
             Event::TopicsSeen {
-                asked,
+                requested_at,
                 topics: seen,
-            } => violations.extend(judge_topics(&topics, *asked, seen)),
+            } => violations.extend(check_topics(&topics, *requested_at, seen)),
             Event::ConfigSeen {
                 topic,
-                asked,
+                requested_at,
                 key,
                 value,
             } => {
                 let config = topics.get(topic).and_then(|topic| topic.configs.get(key));
-                if let Some(problem) = config.and_then(|it| it.judge(*asked, value.as_deref())) {
+                if let Some(problem) =
+                    config.and_then(|it| it.check_value(*requested_at, value.as_deref()))
+                {
                     violations.push(format!("config {key} of topic {topic}: {problem}"));
                 }
             }
-            _ => learn(&mut topics, now, event),
+            _ => record_change(&mut topics, now, event),
         }
     }
     violations
 }
 
 /// Records a requested or acknowledged change.
-fn learn(topics: &mut BTreeMap<TopicId, Topic>, now: Mark, event: &Event) {
+fn record_change(topics: &mut BTreeMap<TopicId, Topic>, now: Mark, event: &Event) {
     match event {
         Event::TopicCreated {
             topic, partitions, ..
@@ -62,31 +64,31 @@ fn learn(topics: &mut BTreeMap<TopicId, Topic>, now: Mark, event: &Event) {
             let entry = topics.entry(*topic).or_default();
             entry.created.get_or_insert(now);
             entry.partitions.push((now, *partitions));
-            entry.partitions_asked = entry.partitions_asked.max(*partitions);
+            entry.partitions_requested = entry.partitions_requested.max(*partitions);
         }
-        Event::PartitionsAsked { topic, count } => {
+        Event::PartitionsRequested { topic, count } => {
             let entry = topics.entry(*topic).or_default();
-            entry.partitions_asked = entry.partitions_asked.max(*count);
+            entry.partitions_requested = entry.partitions_requested.max(*count);
         }
-        Event::PartitionsGrown { topic, count } => {
+        Event::PartitionsAdded { topic, count } => {
             topics
                 .entry(*topic)
                 .or_default()
                 .partitions
                 .push((now, *count));
         }
-        Event::TopicDeletionAsked { topic } => {
-            topics.entry(*topic).or_default().deletion_asked = true;
+        Event::TopicDeletionRequested { topic } => {
+            topics.entry(*topic).or_default().deletion_requested = true;
         }
         Event::TopicDeleted { topic } => {
             topics.entry(*topic).or_default().deleted.get_or_insert(now);
         }
-        Event::ConfigAsked { topic, key, value } => {
+        Event::ConfigRequested { topic, key, value } => {
             let configs = &mut topics.entry(*topic).or_default().configs;
             configs
                 .entry(key)
                 .or_default()
-                .asked
+                .requested
                 .push((now, value.clone()));
         }
         Event::ConfigChanged { topic, key, value } => {
@@ -101,19 +103,20 @@ fn learn(topics: &mut BTreeMap<TopicId, Topic>, now: Mark, event: &Event) {
     }
 }
 
-fn judge_topics(
+fn check_topics(
     topics: &BTreeMap<TopicId, Topic>,
-    asked: Mark,
+    requested_at: Mark,
     seen: &[(TopicId, i32)],
 ) -> Vec<String> {
     let mut violations = Vec::new();
     let present: BTreeSet<TopicId> = seen.iter().map(|(topic, _)| *topic).collect();
     for (id, topic) in topics {
-        let is_due = topic.created.is_some_and(|at| at < asked) && !topic.deletion_asked;
-        if is_due && !present.contains(id) {
+        let must_exist =
+            topic.created.is_some_and(|at| at < requested_at) && !topic.deletion_requested;
+        if must_exist && !present.contains(id) {
             violations.push(format!("topic {id} is gone"));
         }
-        if topic.deleted.is_some_and(|at| at < asked) && present.contains(id) {
+        if topic.deleted.is_some_and(|at| at < requested_at) && present.contains(id) {
             violations.push(format!("topic {id} is back after its deletion"));
         }
     }
@@ -121,11 +124,11 @@ fn judge_topics(
         let Some(topic) = topics.get(id) else {
             continue;
         };
-        let before = topic.partitions.iter().filter(|(at, _)| *at < asked);
+        let before = topic.partitions.iter().filter(|(at, _)| *at < requested_at);
         let least = before.map(|(_, count)| *count).max().unwrap_or(0);
-        if *count < least || *count > topic.partitions_asked {
+        if *count < least || *count > topic.partitions_requested {
             violations.push(format!(
-                "topic {id} has {count} partitions, {least} were promised"
+                "topic {id} has {count} partitions, and {least} were acknowledged"
             ));
         }
     }
@@ -134,13 +137,16 @@ fn judge_topics(
 
 impl Config {
     /// Checks that `value` is the last acknowledged value or one that was requested since.
-    fn judge(&self, asked: Mark, value: Option<&str>) -> Option<String> {
-        let (at, settled) = self.acknowledged.iter().rfind(|(at, _)| *at < asked)?;
+    fn check_value(&self, requested_at: Mark, value: Option<&str>) -> Option<String> {
+        let (at, last_acknowledged) = self
+            .acknowledged
+            .iter()
+            .rfind(|(at, _)| *at < requested_at)?;
         // Any change requested after that acknowledgement may have taken effect as well.
-        let later = self.asked.iter().filter(|(when, _)| when > at);
-        let mut allowed = later.map(|(_, value)| value).chain([settled]);
+        let later = self.requested.iter().filter(|(when, _)| when > at);
+        let mut allowed = later.map(|(_, value)| value).chain([last_acknowledged]);
         (!allowed.any(|allowed| Some(allowed.as_str()) == value))
-            .then(|| format!("{value:?} where {settled:?} was acknowledged"))
+            .then(|| format!("{value:?} where {last_acknowledged:?} was acknowledged"))
     }
 }
 
@@ -150,21 +156,21 @@ mod tests {
     use super::*;
     use crate::history::Durability;
 
-    fn topics_seen(asked: usize, topics: &[(TopicId, i32)]) -> Event {
+    fn topics_seen(requested_at: usize, topics: &[(TopicId, i32)]) -> Event {
         Event::TopicsSeen {
-            asked: Mark(asked),
+            requested_at: Mark(requested_at),
             topics: topics.to_vec(),
         }
     }
 
     fn set(value: &str) -> [Event; 2] {
         let (topic, key) = (TOPIC, "retention.ms");
-        let (asked, changed) = (value.to_owned(), value.to_owned());
+        let (requested, changed) = (value.to_owned(), value.to_owned());
         [
-            Event::ConfigAsked {
+            Event::ConfigRequested {
                 topic,
                 key,
-                value: asked,
+                value: requested,
             },
             Event::ConfigChanged {
                 topic,
@@ -174,10 +180,10 @@ mod tests {
         ]
     }
 
-    fn config_seen(asked: usize, value: Option<&str>) -> Event {
+    fn config_seen(requested_at: usize, value: Option<&str>) -> Event {
         Event::ConfigSeen {
             topic: TOPIC,
-            asked: Mark(asked),
+            requested_at: Mark(requested_at),
             key: "retention.ms",
             value: value.map(str::to_owned),
         }
@@ -188,14 +194,18 @@ mod tests {
         let events = vec![created(Durability::Group), topics_seen(1, &[])];
         assert_eq!(check(&events.into()).len(), 1);
         let events = vec![created(Durability::Group), topics_seen(0, &[])];
-        assert_eq!(check(&events.into()), [] as [String; 0], "asked before");
+        assert_eq!(
+            check(&events.into()),
+            [] as [String; 0],
+            "requested before the creation"
+        );
     }
 
     #[test]
     fn a_deleted_topic_that_is_back_is_found() {
         let mut events = vec![
             created(Durability::Group),
-            Event::TopicDeletionAsked { topic: TOPIC },
+            Event::TopicDeletionRequested { topic: TOPIC },
             topics_seen(2, &[(TOPIC, 1)]),
             Event::TopicDeleted { topic: TOPIC },
             topics_seen(4, &[]),
@@ -209,13 +219,13 @@ mod tests {
     fn partitions_that_are_gone_are_found() {
         let mut events = vec![
             created(Durability::Group),
-            Event::PartitionsAsked {
+            Event::PartitionsRequested {
                 topic: TOPIC,
                 count: 3,
             },
             topics_seen(2, &[(TOPIC, 1)]),
             topics_seen(2, &[(TOPIC, 3)]),
-            Event::PartitionsGrown {
+            Event::PartitionsAdded {
                 topic: TOPIC,
                 count: 3,
             },
@@ -239,11 +249,15 @@ mod tests {
     }
 
     #[test]
-    fn a_config_that_was_asked_for_and_not_answered_may_be_either() {
+    fn an_unacknowledged_config_change_may_or_may_not_apply() {
         let mut events = vec![created(Durability::Group)];
         events.extend(set("1"));
-        let [asked, _] = set("2");
-        events.extend([asked, config_seen(4, Some("1")), config_seen(4, Some("2"))]);
+        let [requested, _] = set("2");
+        events.extend([
+            requested,
+            config_seen(4, Some("1")),
+            config_seen(4, Some("2")),
+        ]);
         assert_eq!(check(&events.into()), [] as [String; 0]);
     }
 }

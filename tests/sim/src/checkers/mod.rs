@@ -3,18 +3,14 @@
 //! The tests of each checker include a history with exactly the defect that it must detect.
 
 mod acknowledged;
-mod agreement;
-mod duplicates;
-mod expected;
 mod gaps;
-mod generations;
+mod groups;
 mod invented;
 mod log_start;
 mod metadata;
 mod offsets;
 mod order;
-mod ownership;
-mod settled;
+mod uniqueness;
 mod violation;
 mod watermark;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::history::{CommitNumber, FoundOffset, GroupEvent, GroupNumber, History, Mark};
 
 /// A group and a partition of its topic.
-type Place = (GroupNumber, i32);
+type PartitionKey = (GroupNumber, i32);
 
 /// One offset in an OffsetCommit request.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ struct Commit {
 struct Commits(BTreeMap<CommitNumber, Commit>);
 
 impl Commits {
-    fn know(&mut self, commit: CommitNumber, now: Mark) {
+    fn mark_applied(&mut self, commit: CommitNumber, now: Mark) {
         if let Some(commit) = self.0.get_mut(&commit) {
             commit.known.get_or_insert(now);
         }
@@ -28,28 +28,28 @@ impl Commits {
 
     /// Describes what is wrong with the response to an OffsetFetch sent at `requested_at`, if
     /// anything.
-    fn fault(&self, asked: Mark, found: Option<FoundOffset>) -> Option<String> {
+    fn violation(&self, requested_at: Mark, found: Option<FoundOffset>) -> Option<String> {
         let mut known = self
             .0
             .iter()
-            .filter(|(_, it)| it.known < Some(asked) && it.known.is_some());
+            .filter(|(_, it)| it.known < Some(requested_at) && it.known.is_some());
         let Some(found) = found else {
             let (lost, _) = known.next_back()?;
             return Some(format!("has no offset, after {lost:?}"));
         };
         let commit = found.commit.and_then(|number| self.0.get(&number));
         let Some(commit) = commit.filter(|commit| commit.offset == found.offset) else {
-            return Some(format!("has {found:?}, which nobody committed"));
+            return Some(format!("has {found:?}, which was never committed"));
         };
         // A commit with an unknown outcome may have taken effect at any time.
         let end = commit.known?;
         let (later, _) = known.find(|(_, it)| end < it.sent)?;
-        Some(format!("has {found:?}, which was there before {later:?}"))
+        Some(format!("has {found:?}, which was replaced by {later:?}"))
     }
 }
 
 pub(super) fn check(history: &History) -> Vec<String> {
-    let mut places: BTreeMap<Place, Commits> = BTreeMap::new();
+    let mut partitions: BTreeMap<PartitionKey, Commits> = BTreeMap::new();
     let mut violations = Vec::new();
     for (now, group, event) in history.groups() {
         match event {
@@ -60,22 +60,25 @@ pub(super) fn check(history: &History) -> Vec<String> {
                         sent: now,
                         known: None,
                     };
-                    let commits = places.entry((group, partition)).or_default();
+                    let commits = partitions.entry((group, partition)).or_default();
                     commits.0.insert(*commit, sent);
                 }
             }
             GroupEvent::CommitAcknowledged { commit, partition } => {
-                let commits = places.entry((group, *partition)).or_default();
-                commits.know(*commit, now);
+                let commits = partitions.entry((group, *partition)).or_default();
+                commits.mark_applied(*commit, now);
             }
-            GroupEvent::OffsetsSeen { asked, offsets } => {
+            GroupEvent::OffsetsSeen {
+                requested_at,
+                offsets,
+            } => {
                 for &(partition, found) in offsets {
-                    let commits = places.entry((group, partition)).or_default();
-                    if let Some(fault) = commits.fault(*asked, found) {
-                        violations.push(format!("{group}, partition {partition} {fault}"));
+                    let commits = partitions.entry((group, partition)).or_default();
+                    if let Some(violation) = commits.violation(*requested_at, found) {
+                        violations.push(format!("{group}, partition {partition} {violation}"));
                     }
                     if let Some(commit) = found.and_then(|found| found.commit) {
-                        commits.know(commit, now);
+                        commits.mark_applied(commit, now);
                     }
                 }
             }
@@ -100,14 +103,14 @@ mod tests {
 
     /// Counts the violations after two commits and an OffsetFetch. The second commit may be
     /// unacknowledged.
-    fn faults(second_is_answered: bool, seen: Option<FoundOffset>) -> usize {
+    fn count_violations(second_is_acknowledged: bool, seen: Option<FoundOffset>) -> usize {
         let mut events = vec![
             group_opened(),
             commit_sent(1, 10),
             commit_acknowledged(1),
             commit_sent(2, 20),
         ];
-        if second_is_answered {
+        if second_is_acknowledged {
             events.push(commit_acknowledged(2));
         }
         events.push(offsets_seen(events.len(), seen));
@@ -115,22 +118,22 @@ mod tests {
     }
 
     #[test]
-    fn the_last_acknowledged_commit_or_a_later_one_is_there() {
-        assert_eq!(faults(true, Some(found(20, 2))), 0);
-        assert_eq!(faults(false, Some(found(20, 2))), 0);
-        assert_eq!(faults(false, Some(found(10, 1))), 0);
+    fn the_last_acknowledged_commit_or_a_later_one_is_valid() {
+        assert_eq!(count_violations(true, Some(found(20, 2))), 0);
+        assert_eq!(count_violations(false, Some(found(20, 2))), 0);
+        assert_eq!(count_violations(false, Some(found(10, 1))), 0);
     }
 
     #[test]
     fn an_acknowledged_commit_that_is_lost_is_found() {
-        assert_eq!(faults(true, Some(found(10, 1))), 1);
-        assert_eq!(faults(false, None), 1);
+        assert_eq!(count_violations(true, Some(found(10, 1))), 1);
+        assert_eq!(count_violations(false, None), 1);
     }
 
     #[test]
-    fn an_offset_that_nobody_committed_is_found() {
-        assert_eq!(faults(true, Some(found(21, 2))), 1);
-        assert_eq!(faults(true, Some(found(20, 3))), 1);
+    fn an_offset_that_was_never_committed_is_found() {
+        assert_eq!(count_violations(true, Some(found(21, 2))), 1);
+        assert_eq!(count_violations(true, Some(found(20, 3))), 1);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::history::{Delivery, Event, History, LogName, StreamId};
 pub(super) fn check(history: &History) -> Vec<String> {
     let streams = history.streams();
     let mut logs: BTreeMap<LogName, BTreeMap<i64, (StreamId, u32)>> = BTreeMap::new();
-    for (_, event) in history.lasting() {
+    for (_, event) in history.reliable_events() {
         let Event::Read { log, records, .. } = event else {
             continue;
         };
@@ -24,12 +24,12 @@ pub(super) fn check(history: &History) -> Vec<String> {
         }
     }
     logs.into_iter()
-        .flat_map(|(log, records)| disordered(log, &records))
+        .flat_map(|(log, records)| out_of_order(log, &records))
         .collect()
 }
 
 /// Describes each record whose first occurrence follows a later record of the same stream.
-fn disordered(log: LogName, records: &BTreeMap<i64, (StreamId, u32)>) -> Vec<String> {
+fn out_of_order(log: LogName, records: &BTreeMap<i64, (StreamId, u32)>) -> Vec<String> {
     let mut latest: BTreeMap<StreamId, u32> = BTreeMap::new();
     let mut first_seen: BTreeMap<(StreamId, u32), i64> = BTreeMap::new();
     let mut violations = Vec::new();
@@ -41,7 +41,7 @@ fn disordered(log: LogName, records: &BTreeMap<i64, (StreamId, u32)>) -> Vec<Str
         let latest = latest.entry(stream).or_insert(number);
         if number < *latest {
             violations.push(format!(
-                "{log}: record {number} of stream {} is at offset {offset}, behind record {latest}",
+                "{log}: record {number} of stream {} is at offset {offset}, after record {latest}",
                 stream.0
             ));
         }
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_behind_a_later_one_is_found() {
+    fn a_reordered_record_is_found() {
         assert_eq!(with_records(&[0, 2, 1]), 1);
         assert_eq!(with_records(&[0, 3, 1, 2]), 2);
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_records_are_not_this_checkers_business() {
+    fn missing_records_are_ignored() {
         assert_eq!(with_records(&[0, 5, 9]), 0);
     }
 }

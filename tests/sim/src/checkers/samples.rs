@@ -65,11 +65,11 @@ pub(super) fn seen(offset: i64, number: u32) -> Seen {
 }
 
 /// Returns a fetch of `records` that was sent after `requested_at` events.
-pub(super) fn read(asked: usize, high_watermark: i64, records: &[Seen]) -> Event {
+pub(super) fn read(requested_at: usize, high_watermark: i64, records: &[Seen]) -> Event {
     let from = records.first().map_or(high_watermark, |seen| seen.offset);
     Event::Read {
         log: LOG,
-        asked: Mark(asked),
+        requested_at: Mark(requested_at),
         from,
         log_start: 0,
         high_watermark,
@@ -77,10 +77,10 @@ pub(super) fn read(asked: usize, high_watermark: i64, records: &[Seen]) -> Event
     }
 }
 
-pub(super) fn ends(asked: usize, log_start: i64, high_watermark: i64) -> Event {
+pub(super) fn ends(requested_at: usize, log_start: i64, high_watermark: i64) -> Event {
     Event::Ends {
         log: LOG,
-        asked: Mark(asked),
+        requested_at: Mark(requested_at),
         log_start,
         high_watermark,
     }
@@ -94,16 +94,21 @@ pub(super) fn group_opened() -> Event {
     group(GroupEvent::Opened { topic: TOPIC })
 }
 
-pub(super) fn joined(asked: usize, generation: i32) -> Event {
+pub(super) fn joined(requested_at: usize, generation: i32) -> Event {
     group(GroupEvent::Joined {
-        asked: Mark(asked),
+        requested_at: Mark(requested_at),
         generation,
     })
 }
 
-pub(super) fn synced(asked: usize, generation: i32, owner: &str, partitions: &[i32]) -> Event {
+pub(super) fn synced(
+    requested_at: usize,
+    generation: i32,
+    owner: &str,
+    partitions: &[i32],
+) -> Event {
     group(GroupEvent::Synced {
-        asked: Mark(asked),
+        requested_at: Mark(requested_at),
         generation,
         owner: owner.to_owned(),
         partitions: partitions.to_vec(),
@@ -126,9 +131,9 @@ pub(super) fn commit_acknowledged(commit: u32) -> Event {
 }
 
 /// Returns an OffsetFetch for partition 0 that was sent after `requested_at` events.
-pub(super) fn offsets_seen(asked: usize, found: Option<FoundOffset>) -> Event {
+pub(super) fn offsets_seen(requested_at: usize, found: Option<FoundOffset>) -> Event {
     group(GroupEvent::OffsetsSeen {
-        asked: Mark(asked),
+        requested_at: Mark(requested_at),
         offsets: vec![(0, found)],
     })
 }
@@ -141,7 +146,7 @@ pub(super) fn settled(took_ms: u64, allowed_ms: u64) -> Event {
 }
 
 /// Returns a valid history with one stream, two batches, a power failure and an audit.
-pub(super) fn sound() -> Vec<Event> {
+pub(super) fn valid_history() -> Vec<Event> {
     vec![
         created(Durability::Group),
         opened(Delivery::Idempotent),
@@ -155,14 +160,14 @@ pub(super) fn sound() -> Vec<Event> {
         ends(9, 0, 3),
         read(10, 3, &[seen(0, 0), seen(1, 1), seen(2, 2)]),
         Event::TopicsSeen {
-            asked: Mark(11),
+            requested_at: Mark(11),
             topics: vec![(TOPIC, 1)],
         },
     ]
 }
 
 /// Returns a valid history of a group with one member, which commits once.
-pub(super) fn sound_group() -> Vec<Event> {
+pub(super) fn valid_group_history() -> Vec<Event> {
     vec![
         created(Durability::Group),
         group_opened(),

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use super::{
-    acknowledged, agreement, duplicates, expected, gaps, generations, invented, log_start,
-    metadata, offsets, order, ownership, settled, watermark,
+    acknowledged, gaps, groups, invented, log_start, metadata, offsets, order, uniqueness,
+    watermark,
 };
-use crate::history::History;
+use crate::history::{Event, History};
 
 /// The most violations that are reported per checker. The first ones are the most informative.
 const VIOLATIONS_MAX: usize = 5;
@@ -28,18 +28,18 @@ type Checker = fn(&History) -> Vec<String>;
 
 const CHECKERS: &[(&str, Checker)] = &[
     ("acknowledged", acknowledged::check),
-    ("agreement", agreement::check),
-    ("duplicates", duplicates::check),
-    ("expected", expected::check),
+    ("agreement", uniqueness::check_agreement),
+    ("duplicates", uniqueness::check_duplicates),
+    ("expected", check_expected),
     ("gaps", gaps::check),
-    ("generations", generations::check),
+    ("generations", groups::check_generations),
     ("invented", invented::check),
     ("log start", log_start::check),
     ("metadata", metadata::check),
     ("offsets", offsets::check),
     ("order", order::check),
-    ("ownership", ownership::check),
-    ("settled", settled::check),
+    ("ownership", groups::check_ownership),
+    ("settled", groups::check_settled),
     ("watermark", watermark::check),
 ];
 
@@ -53,14 +53,34 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
+/// Reports every event that no injected fault explains.
+pub(super) fn check_expected(history: &History) -> Vec<String> {
+    let unexpected = history.events().filter_map(|(_, event)| match event {
+        Event::Unexpected(what) => Some(what.clone()),
+        _ => None,
+    });
+    unexpected.collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::samples;
+
+    use super::super::samples::*;
     use super::*;
 
     #[test]
-    fn a_history_without_fault_passes_every_checker() {
-        assert_eq!(check(&samples::sound().into()), []);
-        assert_eq!(check(&samples::sound_group().into()), []);
+    fn a_valid_history_passes_every_checker() {
+        assert_eq!(check(&valid_history().into()), []);
+        assert_eq!(check(&valid_group_history().into()), []);
+    }
+
+    #[test]
+    fn an_unexpected_event_is_found() {
+        let mut events = valid_history();
+        events.push(Event::Unexpected("a response without a request".into()));
+        assert_eq!(
+            check_expected(&events.into()),
+            ["a response without a request"]
+        );
     }
 }

@@ -10,9 +10,9 @@ use crate::history::{Durability, Event, History, LogName, Mark};
 
 /// A running maximum that can be queried at any point in the history.
 #[derive(Debug, Default)]
-pub(super) struct Rising(Vec<(Mark, i64)>);
+pub(super) struct RunningMax(Vec<(Mark, i64)>);
 
-impl Rising {
+impl RunningMax {
     /// Records a value. `now` must not precede that of an earlier call.
     pub(super) fn raise(&mut self, now: Mark, to: i64) {
         if self.0.last().is_none_or(|(_, highest)| *highest < to) {
@@ -30,11 +30,11 @@ impl Rising {
 pub(super) fn check(history: &History) -> Vec<String> {
     let streams = history.streams();
     let durabilities = history.durabilities();
-    let mut promised: BTreeMap<LogName, Rising> = BTreeMap::new();
+    let mut lower_bounds: BTreeMap<LogName, RunningMax> = BTreeMap::new();
     let mut counts = BTreeMap::new();
     let mut violations = Vec::new();
     let is_cluster = history.events().any(|(_, it)| *it == Event::ClusterBegan);
-    for (now, event) in history.lasting() {
+    for (now, event) in history.reliable_events() {
         match event {
             Event::Read { .. } if is_cluster => {}
             Event::Sent {
@@ -55,27 +55,27 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 // voided it.
                 if durabilities.get(&log.topic) != Some(&Durability::Os) {
                     let end = base_offset + counts[&(*stream, *first)];
-                    promised.entry(log).or_default().raise(now, end);
+                    lower_bounds.entry(log).or_default().raise(now, end);
                 }
             }
             Event::Read {
                 log,
-                asked,
+                requested_at,
                 high_watermark,
                 ..
             }
             | Event::Ends {
                 log,
-                asked,
+                requested_at,
                 high_watermark,
                 ..
             } => {
-                let promised = promised.entry(*log).or_default();
-                let least = promised.at(*asked);
+                let lower_bounds = lower_bounds.entry(*log).or_default();
+                let least = lower_bounds.at(*requested_at);
                 if *high_watermark < least {
                     violations.push(format!("{log} ends at {high_watermark}, below {least}"));
                 }
-                promised.raise(now, *high_watermark);
+                lower_bounds.raise(now, *high_watermark);
             }
             _ => {}
         }
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_watermark_below_an_acknowledged_record_is_found() {
-        let mut events = sound();
+        let mut events = valid_history();
         events[9] = ends(9, 0, 2);
         assert_eq!(check(&events.into()).len(), 1);
     }
@@ -103,17 +103,17 @@ mod tests {
         assert_eq!(
             check(&events.into()),
             [] as [String; 0],
-            "asked at the same time"
+            "requested concurrently"
         );
     }
 
     #[test]
-    fn numbers_are_told_as_of_a_time() {
-        let mut rising = Rising::default();
-        rising.raise(Mark(3), 10);
-        rising.raise(Mark(5), 9);
-        rising.raise(Mark(7), 11);
-        let at = [0, 3, 4, 7, 8].map(|mark| rising.at(Mark(mark)));
+    fn the_running_maximum_can_be_read_at_any_mark() {
+        let mut running_max = RunningMax::default();
+        running_max.raise(Mark(3), 10);
+        running_max.raise(Mark(5), 9);
+        running_max.raise(Mark(7), 11);
+        let at = [0, 3, 4, 7, 8].map(|mark| running_max.at(Mark(mark)));
         assert_eq!(at, [0, 0, 10, 10, 11]);
     }
 }

@@ -7,21 +7,20 @@ use std::rc::Rc;
 
 use types::{ErrorCode, TopicId};
 use wire::Call;
-use wire::messages::describe_configs::RESOURCE_TOPIC;
+use wire::messages::describe_configs::{self, RESOURCE_TOPIC};
 use wire::messages::{
-    create_partitions, create_topics, delete_records, delete_topics, describe_configs,
-    incremental_alter_configs, metadata,
+    create_partitions, create_topics, delete_records, delete_topics, incremental_alter_configs,
+    metadata,
 };
 
-use super::context::ClientContext;
-use super::error_codes::{error_name, is_transient};
+use super::context::{ClientContext, error_name, is_transient};
 use super::link::{ADMIN_VERSIONS_MAX, Link, pause};
 use super::topic::Topic;
 use crate::history::Durability;
 use crate::rng::Rng;
 
 /// The range of the backoff after a request with an unknown outcome, in milliseconds.
-const UNCERTAIN_MS: (u64, u64) = (300, 400);
+const RETRY_BACKOFF_MS: (u64, u64) = (300, 400);
 
 pub(super) struct Admin {
     pub(super) context: Rc<ClientContext>,
@@ -31,14 +30,14 @@ pub(super) struct Admin {
 
 /// The final result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Settled {
+pub(super) struct FinalResult {
     /// The error code, or 0 for success.
     pub(super) code: i16,
     /// Whether an earlier attempt may have been executed.
-    pub(super) repeated: bool,
+    pub(super) was_retried: bool,
 }
 
-impl Settled {
+impl FinalResult {
     fn is(self, code: ErrorCode) -> bool {
         self.code == code.code()
     }
@@ -54,11 +53,11 @@ impl Admin {
     }
 
     /// Sends a request once. Returns `None` if the connection was lost.
-    async fn try_ask<C: Call>(&mut self, request: &C) -> Option<C::Response> {
-        self.try_ask_at_most(request, i16::MAX).await
+    async fn try_call<C: Call>(&mut self, request: &C) -> Option<C::Response> {
+        self.try_call_at_most(request, i16::MAX).await
     }
 
-    async fn try_ask_at_most<C: Call>(
+    async fn try_call_at_most<C: Call>(
         &mut self,
         request: &C,
         version_max: i16,
@@ -67,7 +66,7 @@ impl Admin {
             link
         } else {
             let link_max = self.rng.pick(ADMIN_VERSIONS_MAX);
-            Link::dial_patiently(&self.context, &mut self.rng, link_max).await
+            Link::dial_until_connected(&self.context, &mut self.rng, link_max).await
         };
         let response = link.call_at_most(&self.context, request, version_max).await;
         let response = response.ok()?;
@@ -76,23 +75,23 @@ impl Admin {
     }
 
     /// Drops the connection, so that the next request goes to the current leader.
-    pub(super) fn hang_up(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.link = None;
     }
 
     /// Retries a request until it gets a response.
-    pub(super) async fn ask<C: Call>(&mut self, request: &C) -> C::Response {
-        self.ask_at_most(request, i16::MAX).await
+    pub(super) async fn call<C: Call>(&mut self, request: &C) -> C::Response {
+        self.call_at_most(request, i16::MAX).await
     }
 
     /// Like [`Self::call`], with an API version no higher than `version_max`.
-    pub(super) async fn ask_at_most<C: Call>(
+    pub(super) async fn call_at_most<C: Call>(
         &mut self,
         request: &C,
         version_max: i16,
     ) -> C::Response {
         loop {
-            if let Some(response) = self.try_ask_at_most(request, version_max).await {
+            if let Some(response) = self.try_call_at_most(request, version_max).await {
                 return response;
             }
             pause(&mut self.rng, 1, 40).await;
@@ -101,25 +100,25 @@ impl Admin {
 
     /// Retries a request until its outcome is known. `code_of` extracts the error code of the
     /// response's only item.
-    async fn settle<C: Call>(
+    async fn call_until_known<C: Call>(
         &mut self,
         request: &C,
         code_of: impl Fn(&C::Response) -> Option<i16>,
-    ) -> (Settled, C::Response) {
-        let mut repeated = false;
+    ) -> (FinalResult, C::Response) {
+        let mut was_retried = false;
         loop {
-            if let Some(response) = self.try_ask(request).await {
+            if let Some(response) = self.try_call(request).await {
                 let code = code_of(&response).unwrap_or_else(|| {
                     self.context
-                        .unexpected(format!("an answer to {} without its item", C::KEY));
+                        .unexpected(format!("a {} response without its item", C::KEY));
                     0
                 });
                 if !is_transient(code) {
-                    return (Settled { code, repeated }, response);
+                    return (FinalResult { code, was_retried }, response);
                 }
             }
-            repeated = true;
-            pause(&mut self.rng, UNCERTAIN_MS.0, UNCERTAIN_MS.1).await;
+            was_retried = true;
+            pause(&mut self.rng, RETRY_BACKOFF_MS.0, RETRY_BACKOFF_MS.1).await;
         }
     }
 
@@ -146,15 +145,15 @@ impl Admin {
             validate_only: false,
         };
         let first = |response: &create_topics::Response| Some(response.topics.first()?.error_code);
-        let (settled, response) = self.settle(&request, first).await;
-        if settled.code == 0 {
+        let (result, response) = self.call_until_known(&request, first).await;
+        if result.code == 0 {
             // Older API versions do not return the topic ID.
             let id = response.topics.first().map(|topic| topic.topic_id);
             if let Some(id) = id.filter(|id| !id.is_zero()) {
                 return Some(id);
             }
-        } else if !(settled.is(ErrorCode::TopicAlreadyExists) && settled.repeated) {
-            self.unexpected("CreateTopics", topic, settled);
+        } else if !(result.is(ErrorCode::TopicAlreadyExists) && result.was_retried) {
+            self.unexpected("CreateTopics", topic, result);
             return None;
         }
         self.find_topic(topic).await
@@ -166,7 +165,7 @@ impl Admin {
         let found = topics.iter().find(|it| it.name.as_deref() == Some(topic));
         if found.is_none() {
             self.context
-                .unexpected(format!("{topic} was created and is not there"));
+                .unexpected(format!("{topic} was created but does not exist"));
         }
         found.map(|topic| topic.topic_id)
     }
@@ -178,7 +177,7 @@ impl Admin {
             allow_auto_topic_creation: false,
             ..metadata::Request::default()
         };
-        let mut topics = self.ask(&request).await.topics;
+        let mut topics = self.call(&request).await.topics;
         topics.retain(|topic| !topic.is_internal);
         topics
     }
@@ -195,10 +194,10 @@ impl Admin {
         };
         let first =
             |response: &delete_topics::Response| Some(response.responses.first()?.error_code);
-        let (settled, _) = self.settle(&request, first).await;
-        let is_gone = settled.is(ErrorCode::UnknownTopicOrPartition) && settled.repeated;
-        if settled.code != 0 && !is_gone {
-            self.unexpected("DeleteTopics", topic, settled);
+        let (result, _) = self.call_until_known(&request, first).await;
+        let is_gone = result.is(ErrorCode::UnknownTopicOrPartition) && result.was_retried;
+        if result.code != 0 && !is_gone {
+            self.unexpected("DeleteTopics", topic, result);
         }
     }
 
@@ -215,10 +214,10 @@ impl Admin {
         };
         let first =
             |response: &create_partitions::Response| Some(response.results.first()?.error_code);
-        let (settled, _) = self.settle(&request, first).await;
-        let had_them = settled.is(ErrorCode::InvalidPartitions) && settled.repeated;
-        if settled.code != 0 && !had_them {
-            self.unexpected("CreatePartitions", topic, settled);
+        let (result, _) = self.call_until_known(&request, first).await;
+        let had_them = result.is(ErrorCode::InvalidPartitions) && result.was_retried;
+        if result.code != 0 && !had_them {
+            self.unexpected("CreatePartitions", topic, result);
             return false;
         }
         true
@@ -242,11 +241,11 @@ impl Admin {
         let first = |response: &incremental_alter_configs::Response| {
             Some(response.responses.first()?.error_code)
         };
-        let (settled, _) = self.settle(&request, first).await;
-        if settled.code != 0 {
-            self.unexpected("IncrementalAlterConfigs", topic, settled);
+        let (result, _) = self.call_until_known(&request, first).await;
+        if result.code != 0 {
+            self.unexpected("IncrementalAlterConfigs", topic, result);
         }
-        settled.code == 0
+        result.code == 0
     }
 
     /// Describes topic configs. A key that is missing from the response has the value `None`.
@@ -265,9 +264,9 @@ impl Admin {
         };
         let first =
             |response: &describe_configs::Response| Some(response.results.first()?.error_code);
-        let (settled, response) = self.settle(&request, first).await;
-        if settled.code != 0 {
-            self.unexpected("DescribeConfigs", topic, settled);
+        let (result, response) = self.call_until_known(&request, first).await;
+        if result.code != 0 {
+            self.unexpected("DescribeConfigs", topic, result);
             return Vec::new();
         }
         let configs: Vec<_> = response
@@ -275,8 +274,8 @@ impl Admin {
             .into_iter()
             .flat_map(|it| it.configs)
             .collect();
-        let told = |key: &str| configs.iter().find(|it| it.name == key)?.value.clone();
-        keys.iter().map(|key| (*key, told(key))).collect()
+        let value_of = |key: &str| configs.iter().find(|it| it.name == key)?.value.clone();
+        keys.iter().map(|key| (*key, value_of(key))).collect()
     }
 
     /// Deletes the records below an offset, which must not exceed the high watermark. Returns the
@@ -301,24 +300,24 @@ impl Admin {
             let partition = response.topics.first()?.partitions.first()?;
             Some((partition.error_code, partition.low_watermark))
         };
-        let (settled, response) = self
-            .settle(&request, |response| Some(item(response)?.0))
+        let (result, response) = self
+            .call_until_known(&request, |response| Some(item(response)?.0))
             .await;
         // With `durability=os`, a power failure between two attempts may have lost records that
         // were already visible.
-        let may_be_lost = settled.repeated && topic.durability == Durability::Os;
-        if may_be_lost && settled.is(ErrorCode::OffsetOutOfRange) {
+        let may_be_lost = result.was_retried && topic.durability == Durability::Os;
+        if may_be_lost && result.is(ErrorCode::OffsetOutOfRange) {
             return None;
         }
-        if settled.code != 0 {
-            self.unexpected("DeleteRecords", &topic.name, settled);
+        if result.code != 0 {
+            self.unexpected("DeleteRecords", &topic.name, result);
             return None;
         }
         item(&response).map(|(_, log_start)| log_start)
     }
 
-    fn unexpected(&self, what: &str, topic: &str, settled: Settled) {
+    fn unexpected(&self, what: &str, topic: &str, result: FinalResult) {
         self.context
-            .unexpected(format!("{what} of {topic}: {}", error_name(settled.code)));
+            .unexpected(format!("{what} of {topic}: {}", error_name(result.code)));
     }
 }

@@ -3,15 +3,17 @@
 
 use std::rc::Rc;
 
+use types::ErrorCode;
+use wire::messages::describe_log_dirs::{self, TopicResult};
 use wire::messages::{fetch, list_offsets};
 
 use super::admin::Admin;
-use super::context::ClientContext;
-use super::error_codes::{error_name, is_transient};
-use super::fetched;
+use super::consumer::decode_records;
+use super::context::{ClientContext, error_name, is_transient};
 use super::link::pause;
 use super::offsets;
-use super::operator::{see_configs, see_topics};
+use super::operator::{observe_configs, observe_topics};
+use super::script::FIRST_DIRECTORY;
 use crate::history::{Event, LogName};
 use crate::rng::Rng;
 
@@ -25,10 +27,10 @@ const ATTEMPTS_MAX: u32 = 500;
 /// Reads all state into the history. All writers must have stopped.
 pub(super) async fn audit(context: Rc<ClientContext>, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
-    context.note(Event::AuditBegan);
-    for topic in see_topics(&mut admin).await {
+    context.record_event(Event::AuditBegan);
+    for topic in observe_topics(&mut admin).await {
         let name = topic.name.unwrap_or_default();
-        see_configs(&mut admin, &name, topic.topic_id).await;
+        observe_configs(&mut admin, &name, topic.topic_id).await;
         for partition in topic.partitions {
             let log = LogName {
                 topic: topic.topic_id,
@@ -38,25 +40,25 @@ pub(super) async fn audit(context: Rc<ClientContext>, mut rng: Rng) {
             read_log(&mut admin, &name, log, size_max).await;
         }
     }
-    offsets::see_all(&context, &mut rng).await;
+    offsets::observe_all(&context, &mut rng).await;
 }
 
 async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
-    let asked = admin.context.mark();
+    let requested_at = admin.context.mark();
     let log_start = end_of(admin, topic, log, list_offsets::EARLIEST).await;
     let high_watermark = end_of(admin, topic, log, list_offsets::LATEST).await;
     let (Some(log_start), Some(high_watermark)) = (log_start, high_watermark) else {
         return;
     };
-    admin.context.note(Event::Ends {
+    admin.context.record_event(Event::Ends {
         log,
-        asked,
+        requested_at,
         log_start,
         high_watermark,
     });
     let (mut next, mut empty) = (log_start, 0);
     while next < high_watermark && empty < EMPTY_MAX {
-        let Some(end) = read_on(admin, topic, log, next, size_max).await else {
+        let Some(end) = fetch_once(admin, topic, log, next, size_max).await else {
             return;
         };
         empty = if end == next { empty + 1 } else { 0 };
@@ -65,14 +67,14 @@ async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
 }
 
 /// Fetches once and returns the next offset to fetch.
-async fn read_on(
+async fn fetch_once(
     admin: &mut Admin,
     topic: &str,
     log: LogName,
     from: i64,
     size_max: i32,
 ) -> Option<i64> {
-    let asked = admin.context.mark();
+    let requested_at = admin.context.mark();
     let request = fetch::Request {
         max_wait_ms: 10,
         min_bytes: 1,
@@ -89,41 +91,41 @@ async fn read_on(
         }],
         ..fetch::Request::default()
     };
-    let response = admin.ask(&request).await;
-    let answer = response
+    let response = admin.call(&request).await;
+    let result = response
         .responses
         .into_iter()
         .flat_map(|it| it.partitions)
         .next();
-    let Some(answer) = answer else {
+    let Some(result) = result else {
         admin
             .context
-            .unexpected(format!("nothing about {log} in the answer to a fetch"));
+            .unexpected(format!("{log} is missing from a Fetch response"));
         return None;
     };
-    if admin.context.is_cluster() && admin.context.may_read_later(answer.error_code) {
+    if admin.context.is_cluster() && admin.context.may_read_later(result.error_code) {
         // The preferred leader has taken over, or a segment is being repaired.
-        admin.hang_up();
+        admin.disconnect();
         pause(&mut admin.rng, 10, 20).await;
         return Some(from);
     }
-    if answer.error_code != 0 {
-        let code = error_name(answer.error_code);
+    if result.error_code != 0 {
+        let code = error_name(result.error_code);
         admin
             .context
             .unexpected(format!("an audit of {log} from {from}: {code}"));
         return None;
     }
-    let records = fetched::records(&answer)
+    let records = decode_records(&result)
         .inspect_err(|what| admin.context.unexpected(format!("{log} returned {what}")))
         .ok()?;
     let next = records.last().map_or(from, |last| last.offset + 1);
-    admin.context.note(Event::Read {
+    admin.context.record_event(Event::Read {
         log,
-        asked,
+        requested_at,
         from,
-        log_start: answer.log_start_offset,
-        high_watermark: answer.high_watermark,
+        log_start: result.log_start_offset,
+        high_watermark: result.high_watermark,
         records,
     });
     Some(next)
@@ -131,23 +133,23 @@ async fn read_on(
 
 /// Sends ListOffsets. In a cluster, retries until a leader knows its high watermark.
 async fn end_of(admin: &mut Admin, topic: &str, log: LogName, which: i64) -> Option<i64> {
-    let mut answer = offset_of(admin, topic, log, which).await?;
+    let mut result = offset_of(admin, topic, log, which).await?;
     for _ in 0..ATTEMPTS_MAX {
-        if !admin.context.is_cluster() || !is_transient(answer.error_code) {
+        if !admin.context.is_cluster() || !is_transient(result.error_code) {
             break;
         }
-        admin.hang_up();
+        admin.disconnect();
         pause(&mut admin.rng, 10, 20).await;
-        answer = offset_of(admin, topic, log, which).await?;
+        result = offset_of(admin, topic, log, which).await?;
     }
-    if answer.error_code != 0 {
-        let code = error_name(answer.error_code);
+    if result.error_code != 0 {
+        let code = error_name(result.error_code);
         admin
             .context
             .unexpected(format!("ListOffsets of {log}: {code}"));
         return None;
     }
-    Some(answer.offset)
+    Some(result.offset)
 }
 
 async fn offset_of(
@@ -168,7 +170,62 @@ async fn offset_of(
         }],
         ..list_offsets::Request::default()
     };
-    let response = admin.ask(&request).await;
+    let response = admin.call(&request).await;
     let topics = response.topics.into_iter();
     topics.flat_map(|topic| topic.partitions).next()
+}
+
+/// Checks that the first log directory and all of its partitions stay online while the second one
+/// fails.
+pub(super) async fn check_directories(context: Rc<ClientContext>, mut rng: Rng) {
+    let mut admin = Admin::new(&context, rng.fork());
+    let response = admin.call(&describe_log_dirs::Request::default()).await;
+    let first = response
+        .results
+        .into_iter()
+        .find(|dir| dir.log_dir == FIRST_DIRECTORY);
+    let Some(first) = first else {
+        context.unexpected(format!("{FIRST_DIRECTORY} is missing from DescribeLogDirs"));
+        return;
+    };
+    if first.error_code != 0 {
+        let code = error_name(first.error_code);
+        context.unexpected(format!(
+            "{FIRST_DIRECTORY} is affected by a failing directory: {code}"
+        ));
+    }
+    for TopicResult {
+        name: topic,
+        partitions,
+    } in first.topics
+    {
+        for partition in partitions {
+            check_online(&mut admin, &topic, partition.partition_index).await;
+        }
+    }
+}
+
+async fn check_online(admin: &mut Admin, topic: &str, partition: i32) {
+    let request = list_offsets::Request {
+        replica_id: -1,
+        topics: vec![list_offsets::Topic {
+            name: topic.to_owned(),
+            partitions: vec![list_offsets::Partition {
+                partition_index: partition,
+                timestamp: list_offsets::LATEST,
+                ..list_offsets::Partition::default()
+            }],
+        }],
+        ..list_offsets::Request::default()
+    };
+    let response = admin.call(&request).await;
+    let mut results = response
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
+    // Other errors are possible, because the topic may have been deleted in the meantime.
+    if results.any(|result| result.error_code == ErrorCode::KafkaStorageError.code()) {
+        let what = format!("{topic}-{partition} is offline, but its directory is healthy");
+        admin.context.unexpected(what);
+    }
 }

@@ -25,24 +25,24 @@ pub(super) const PORT: u16 = 9092;
 pub(super) const CLUSTER_PORT: u16 = 9093;
 
 /// The timeout for a clean shutdown.
-const STOP_MAX: Duration = Duration::from_mins(1);
+const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The timeout for becoming ready.
-const START_MAX: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A failure to start or to shut down.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Stuck {
+pub(super) enum LifecycleError {
     #[error("the broker does not start: {0}")]
     DoesNotStart(String),
     #[error("the broker does not stop")]
     DoesNotStop,
-    #[error("the broker stops with an error: {0}")]
-    StopsBadly(String),
+    #[error("the broker shut down with an error: {0}")]
+    StopFailed(String),
 }
 
 /// One broker process, from start to exit.
-struct Run {
+struct Process {
     plan: Arc<Plan>,
     ready: Arc<AtomicBool>,
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
@@ -54,7 +54,7 @@ pub(super) struct Broker<'a> {
     config: Arc<NodeConfig>,
     /// `None` for a standalone node.
     cluster: Option<Arc<ClusterSettings>>,
-    run: Run,
+    process: Process,
 }
 
 impl<'a> Broker<'a> {
@@ -66,8 +66,8 @@ impl<'a> Broker<'a> {
         rng: &mut Rng,
     ) -> Self {
         let config = Arc::new(draw_config(directories, &[], rng));
-        let run = Run::new(&config, None);
-        let plan = Arc::clone(&run.plan);
+        let process = Process::new(&config, None);
+        let plan = Arc::clone(&process.plan);
         let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
         let node = simulation.spawn_node("broker", shards, main);
         Self {
@@ -75,7 +75,7 @@ impl<'a> Broker<'a> {
             node,
             config,
             cluster: None,
-            run,
+            process,
         }
     }
 
@@ -106,7 +106,7 @@ impl<'a> Broker<'a> {
         Self {
             simulation,
             node,
-            run: Run::new(&config, cluster.clone()),
+            process: Process::new(&config, cluster.clone()),
             config,
             cluster,
         }
@@ -123,8 +123,11 @@ impl<'a> Broker<'a> {
 
     /// Starts a new process.
     pub(super) fn start(&mut self, shards: u16) {
-        self.run = Run::new(&self.config, self.cluster.clone());
-        let (plan, started) = (Arc::clone(&self.run.plan), Rc::clone(&self.run.shards));
+        self.process = Process::new(&self.config, self.cluster.clone());
+        let (plan, started) = (
+            Arc::clone(&self.process.plan),
+            Rc::clone(&self.process.shards),
+        );
         self.node.set_shards(shards);
         let main = move |mesh| {
             let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
@@ -140,7 +143,12 @@ impl<'a> Broker<'a> {
         if !self.node.is_running() || !self.is_ready() {
             return None;
         }
-        self.run.shards.borrow().iter().map(Weak::upgrade).collect()
+        self.process
+            .shards
+            .borrow()
+            .iter()
+            .map(Weak::upgrade)
+            .collect()
     }
 
     /// Crashes the process if it is running.
@@ -149,40 +157,40 @@ impl<'a> Broker<'a> {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.run.ready.load(Ordering::Relaxed)
+        self.process.ready.load(Ordering::Relaxed)
     }
 
     /// Waits until the broker serves its partitions.
-    pub(super) fn wait_ready(&self) -> Result<(), Stuck> {
+    pub(super) fn wait_ready(&self) -> Result<(), LifecycleError> {
         let reached = self
             .simulation
-            .run_until(START_MAX, || self.is_ready() || !self.node.is_running());
+            .run_until(START_TIMEOUT, || self.is_ready() || !self.node.is_running());
         match (reached, self.failure()) {
-            (_, Some(failure)) => Err(Stuck::DoesNotStart(failure)),
-            (Err(reason), None) => Err(Stuck::DoesNotStart(reason.to_string())),
+            (_, Some(failure)) => Err(LifecycleError::DoesNotStart(failure)),
+            (Err(reason), None) => Err(LifecycleError::DoesNotStart(reason.to_string())),
             (Ok(()), None) => Ok(()),
         }
     }
 
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         self.node.signal(Signal::Terminate);
     }
 
     /// Waits until the broker has shut down cleanly.
-    pub(super) fn wait_stopped(&self) -> Result<(), Stuck> {
+    pub(super) fn wait_stopped(&self) -> Result<(), LifecycleError> {
         let reached = self
             .simulation
-            .run_until(STOP_MAX, || !self.node.is_running());
+            .run_until(STOP_TIMEOUT, || !self.node.is_running());
         match (reached, self.failure()) {
-            (_, Some(failure)) => Err(Stuck::StopsBadly(failure)),
-            (Err(_), None) => Err(Stuck::DoesNotStop),
+            (_, Some(failure)) => Err(LifecycleError::StopFailed(failure)),
+            (Err(_), None) => Err(LifecycleError::DoesNotStop),
             (Ok(()), None) => Ok(()),
         }
     }
 
     /// Returns the error with which the process failed, if any.
     pub(super) fn failure(&self) -> Option<String> {
-        let failure = self.run.plan.failure.lock();
+        let failure = self.process.plan.failure.lock();
         let failure = failure.unwrap_or_else(PoisonError::into_inner);
         let failure = failure.as_ref()?;
         let mut text = failure.to_string();
@@ -195,7 +203,7 @@ impl<'a> Broker<'a> {
     }
 }
 
-impl Run {
+impl Process {
     fn new(config: &Arc<NodeConfig>, cluster: Option<Arc<ClusterSettings>>) -> Self {
         let ready = Arc::new(AtomicBool::new(false));
         let is_ready = Arc::clone(&ready);
@@ -259,7 +267,7 @@ pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     ];
     let settings = settings.into_iter().chain(own.iter().map(String::as_str));
     let settings: Vec<&str> = settings.collect();
-    let mut config = NodeConfig::parse("", &settings).expect("these keys take these values");
+    let mut config = NodeConfig::parse("", &settings).expect("the settings are valid");
     config.journal_size_max = ByteCount::kib(rng.pick(&[1024, 2048, 8192]));
     config.tail_memory_max = ByteCount::kib(rng.pick(&[256, 1024, 8192]));
     config.segment_files_max = rng.pick(&[4, 16, 1024]);

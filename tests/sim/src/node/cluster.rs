@@ -16,47 +16,44 @@ use types::{ByteCount, TopicId};
 
 use super::admin::Admin;
 use super::audit::audit;
-use super::broker::{Broker, PORT, Stuck};
+use super::broker::{Broker, LifecycleError, PORT};
+use super::cluster_clients::{self, TOPIC, View};
 use super::committer;
 use super::consumer::Consumer;
 use super::context::ClientContext;
+use super::disk_damage::{self, DiskDamage};
 use super::group::Group;
-use super::guide::{self, TOPIC, View};
-use super::mover;
 use super::producer::Producer;
-use super::script::Trouble;
+use super::script::InjectedFault;
 use super::topic::Topic;
-use super::vandal::{self, Harm};
-use super::witness;
 use crate::history::{Durability, Event, Fault};
-use crate::outcome::Outcome;
-use crate::outcome::Telling;
+use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
 /// The timeout for forming the cluster.
-const START_MAX: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The timeout for all replicas to rejoin the ISR once every node is running.
-const HEALING_MAX: Duration = Duration::from_secs(10);
+const HEALING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for clients to finish their pending work, and for each audit.
-const FINISH_MAX: Duration = Duration::from_mins(2);
+const FINISH_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The reason why a run could not be completed.
 #[derive(Debug, thiserror::Error)]
-enum Cut {
+enum RunError {
     #[error("node {0}: {1}")]
-    Stuck(usize, Stuck),
-    #[error("{0} brokers are active and {1} replicas in sync, long after all nodes have started")]
+    LifecycleError(usize, LifecycleError),
+    #[error("the cluster did not heal: {0} brokers are active and {1} replicas are in sync")]
     DoesNotHeal(usize, usize),
-    #[error("clients do not come to an end in a healthy cluster")]
+    #[error("clients do not finish in a healthy cluster")]
     ClientsDoNotFinish,
-    #[error("the audit does not come to an end in a healthy cluster")]
+    #[error("the audit does not finish in a healthy cluster")]
     AuditDoesNotFinish,
     #[error("the topic cannot be created")]
     NoTopic,
-    #[error("the partition cannot be moved in a healthy cluster")]
-    NoMove,
+    #[error("the partition cannot be reassigned in a healthy cluster")]
+    ReassignmentFailed,
 }
 
 /// A fault that the driver injects.
@@ -67,17 +64,17 @@ enum Step {
     /// All nodes lose power.
     Blackout,
     /// One node loses power, and all others are killed before it has caught up.
-    Strand { node: usize },
+    CrashDuringCatchUp { node: usize },
     /// A node is killed, and its disk is damaged before it restarts.
-    Harm { node: usize, harm: Harm },
+    DamageDisk { node: usize, damage: DiskDamage },
     /// A node shuts down cleanly.
     Stop { node: usize },
     /// A node's connections are reset.
     Reset { node: usize },
     /// A node's disk is slow or full, or the network resets connections, for a while.
-    Trouble { node: usize },
+    Degrade { node: usize },
     /// A node is partitioned from some of the others. Clients can still reach every node.
-    Cut { node: usize, ways: Ways },
+    Partition { node: usize, direction: Direction },
     /// A node freezes, and later resumes as if no time had passed.
     Pause { node: usize },
     /// A node's wall clock jumps.
@@ -86,13 +83,13 @@ enum Step {
 
 /// The direction of the traffic that a network partition blocks.
 #[derive(Clone, Copy, Debug)]
-enum Ways {
+enum Direction {
     Out,
     In,
     Both,
 }
 
-struct Life<'a> {
+struct Driver<'a> {
     simulation: &'a Simulation,
     nodes: Vec<Broker<'a>>,
     context: Rc<ClientContext>,
@@ -100,104 +97,109 @@ struct Life<'a> {
     rng: Rng,
     /// Whether the topic has `durability=os`. Only one node at a time loses power in that case, so
     /// acknowledged records must still survive.
-    is_written_enough: bool,
+    is_durability_os: bool,
     /// The host of the client that tracks the leader.
-    guide: Option<NodeHandle>,
+    tracker: Option<NodeHandle>,
     /// The host of the client that reassigns the partition, in runs that have one.
-    mover: Option<NodeHandle>,
+    reassigner: Option<NodeHandle>,
     topic: TopicId,
     /// Whether a disk may still lose synced data. This requires two replicas of every record, and
     /// happens once per run.
-    may_harm: bool,
+    may_damage: bool,
 }
 
 /// Executes a cluster run.
-pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[3, 3, 3, 5]);
     let nodes = Broker::cluster(&simulation, count, &mut rng);
     let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
-    let context = Rc::new(ClientContext::of_cluster(brokers));
-    let is_written_enough = rng.percent(25);
-    let mut life = Life {
+    let context = Rc::new(ClientContext::for_cluster(brokers));
+    let is_durability_os = rng.percent(25);
+    let mut driver = Driver {
         simulation: &simulation,
         nodes,
         context: Rc::clone(&context),
         view: Rc::default(),
         rng,
-        is_written_enough,
-        guide: None,
-        mover: None,
+        is_durability_os,
+        tracker: None,
+        reassigner: None,
         topic: TopicId::ZERO,
-        may_harm: !is_written_enough,
+        may_damage: !is_durability_os,
     };
-    if let Err(cut) = life.run() {
-        context.unexpected(cut.to_string());
+    if let Err(error) = driver.run() {
+        context.unexpected(error.to_string());
     }
     let history = context.take_history();
-    if telling == Telling::History {
+    if verbosity == Verbosity::History {
         history.print();
     }
-    let outcome = Outcome::judge(&history, simulation.trace_hash(), simulation.now());
-    life.end();
+    let outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
+    driver.end();
     outcome
 }
 
-impl Life<'_> {
-    fn run(&mut self) -> Result<(), Cut> {
-        self.context.note(Event::ClusterBegan);
-        self.start_guide();
+impl Driver<'_> {
+    fn run(&mut self) -> Result<(), RunError> {
+        self.context.record_event(Event::ClusterBegan);
+        self.start_tracker();
         for node in 0..self.nodes.len() {
             self.start(node);
         }
         let view = Rc::clone(&self.view);
-        let are_there = || view.brokers.get() == self.nodes.len();
-        let reached = self.simulation.run_until(START_MAX, are_there);
+        let have_all_joined = || view.brokers.get() == self.nodes.len();
+        let reached = self.simulation.run_until(START_TIMEOUT, have_all_joined);
         reached.map_err(|_| self.unhealthy())?;
         self.start_clients()?;
-        if !self.is_written_enough && self.rng.percent(35) {
-            self.start_mover();
+        if !self.is_durability_os && self.rng.percent(35) {
+            self.start_reassigner();
         }
         for _ in 0..self.rng.between(2, 8) {
-            let calm_us = self.rng.between(1_000, 800_000);
-            self.simulation.run_for(Duration::from_micros(calm_us));
+            let quiet_us = self.rng.between(1_000, 800_000);
+            self.simulation.run_for(Duration::from_micros(quiet_us));
             let step = self.draw();
-            self.context.note(Event::Driven(format!("{step:?}")));
+            self.context
+                .record_event(Event::Action(format!("{step:?}")));
             self.take(step)?;
         }
         self.conclude()
     }
 
-    fn start_guide(&mut self) {
+    fn start_tracker(&mut self) {
         let (context, view) = (Rc::clone(&self.context), Rc::clone(&self.view));
         let rng = self.rng.fork();
         let main = move |_: Mesh<(), ()>| {
             let (context, view) = (Rc::clone(&context), Rc::clone(&view));
-            guide::look(context, view, rng.clone())
+            cluster_clients::track_leader(context, view, rng.clone())
         };
-        self.guide = Some(self.simulation.spawn_node("guide", 1, main));
+        self.tracker = Some(self.simulation.spawn_node("guide", 1, main));
     }
 
-    fn start_mover(&mut self) {
-        self.may_harm = self.rng.percent(50);
-        let fewest = if self.may_harm { 2 } else { 1 };
+    fn start_reassigner(&mut self) {
+        self.may_damage = self.rng.percent(50);
+        let fewest = if self.may_damage { 2 } else { 1 };
         let (context, rng) = (Rc::clone(&self.context), self.rng.fork());
-        let main = move |_: Mesh<(), ()>| mover::run(Rc::clone(&context), fewest, rng.clone());
-        self.mover = Some(self.simulation.spawn_node("mover", 1, main));
+        let main = move |_: Mesh<(), ()>| {
+            cluster_clients::reassign_forever(Rc::clone(&context), fewest, rng.clone())
+        };
+        self.reassigner = Some(self.simulation.spawn_node("mover", 1, main));
     }
 
     /// Stops the reassignments and restores a replica on every broker.
-    fn end_moves(&mut self) -> Result<(), Cut> {
-        let Some(mover) = self.mover.take() else {
+    fn stop_reassigning(&mut self) -> Result<(), RunError> {
+        let Some(reassigner) = self.reassigner.take() else {
             return Ok(());
         };
-        self.simulation.crash(&mover, Crash::Process);
+        self.simulation.crash(&reassigner, Crash::Process);
         // Its last request may still be in flight.
         self.simulation.run_for(Duration::from_secs(2));
-        let restore = mover::restore(Admin::new(&self.context, self.rng.fork()));
-        let restored = runtime::timeout(HEALING_MAX, Box::pin(restore));
-        self.simulation.block_on(restored).map_err(|_| Cut::NoMove)
+        let restore = cluster_clients::restore_replicas(Admin::new(&self.context, self.rng.fork()));
+        let restored = runtime::timeout(HEALING_TIMEOUT, Box::pin(restore));
+        self.simulation
+            .block_on(restored)
+            .map_err(|_| RunError::ReassignmentFailed)
     }
 
     /// Kills every process, because one that is still running would keep the whole simulation in
@@ -207,26 +209,22 @@ impl Life<'_> {
             .nodes
             .iter()
             .map(|it| &it.node)
-            .chain(&self.guide)
-            .chain(&self.mover)
+            .chain(&self.tracker)
+            .chain(&self.reassigner)
         {
             self.simulation.crash(node, Crash::Process);
         }
     }
 
-    fn start_clients(&mut self) -> Result<(), Cut> {
+    fn start_clients(&mut self) -> Result<(), RunError> {
         let mut admin = Admin::new(&self.context, self.rng.fork());
-        let durability = if self.is_written_enough {
-            "os"
-        } else {
-            "group"
-        };
+        let durability = if self.is_durability_os { "os" } else { "group" };
         let configs = [("segment.bytes", "1048576"), ("durability", durability)];
         let created = admin.create_topic(TOPIC, 1, &configs);
-        let id = self.simulation.block_on(created).ok_or(Cut::NoTopic)?;
+        let id = self.simulation.block_on(created).ok_or(RunError::NoTopic)?;
         self.topic = id;
         let durability = Durability::Group;
-        self.context.note(Event::TopicCreated {
+        self.context.record_event(Event::TopicCreated {
             topic: id,
             partitions: 1,
             durability,
@@ -268,19 +266,19 @@ impl Life<'_> {
     fn start_group(&mut self, topic: &Rc<Topic>) {
         let rng = &mut self.rng;
         let group = (self.context).open_group(|number| Group::new(number, topic, rng));
-        let commits = [(); 3].map(|()| self.rng.fork());
-        let looks = self.rng.fork();
+        let committer_rngs = [(); 3].map(|()| self.rng.fork());
+        let reader_rng = self.rng.fork();
         let context = Rc::clone(&self.context);
         context.begin();
         let main = move |_: Mesh<(), ()>| {
             let (context, group) = (Rc::clone(&context), Rc::clone(&group));
             let users = TaskGroup::new();
-            for rng in commits.clone() {
+            for rng in committer_rngs.clone() {
                 let committing = committer::run(Rc::clone(&context), Rc::clone(&group), rng);
                 users.spawn(Queue::Latency, committing);
             }
-            let looking = witness::run(Rc::clone(&context), group, looks.clone());
-            users.spawn(Queue::Latency, looking);
+            let reading = committer::read_offsets(Rc::clone(&context), group, reader_rng.clone());
+            users.spawn(Queue::Latency, reading);
             async move {
                 users.join_all().await;
                 context.end();
@@ -296,20 +294,24 @@ impl Life<'_> {
             _ => self.rng.index(self.nodes.len()),
         };
         match self.rng.between(1, 19) {
-            17..=19 if std::mem::take(&mut self.may_harm) => Step::Harm {
+            17..=19 if std::mem::take(&mut self.may_damage) => Step::DamageDisk {
                 node,
-                harm: self.rng.pick(&[Harm::Replaced, Harm::Damaged]),
+                damage: self
+                    .rng
+                    .pick(&[DiskDamage::Replaced, DiskDamage::Corrupted]),
             },
-            11..=13 => Step::Cut {
+            11..=13 => Step::Partition {
                 node,
-                ways: self.rng.pick(&[Ways::Out, Ways::In, Ways::Both]),
+                direction: self
+                    .rng
+                    .pick(&[Direction::Out, Direction::In, Direction::Both]),
             },
             14..=15 => Step::Pause { node },
             16 => Step::Jump {
                 node,
                 by_ms: self.rng.pick(&[-60_000, -1_000, 1_000, 60_000]),
             },
-            4..=6 if self.is_written_enough => Step::Strand { node },
+            4..=6 if self.is_durability_os => Step::CrashDuringCatchUp { node },
             1..=3 => Step::Crash {
                 node,
                 crash: Crash::Process,
@@ -321,14 +323,14 @@ impl Life<'_> {
             6 => Step::Blackout,
             7 => Step::Stop { node },
             8 => Step::Reset { node },
-            _ => Step::Trouble { node },
+            _ => Step::Degrade { node },
         }
     }
 
-    fn take(&mut self, step: Step) -> Result<(), Cut> {
+    fn take(&mut self, step: Step) -> Result<(), RunError> {
         match step {
             Step::Crash { node, crash } => {
-                self.context.note(Event::Failed(match crash {
+                self.context.record_event(Event::Failed(match crash {
                     Crash::Process => Fault::Kill,
                     Crash::Power => Fault::PowerFailure,
                 }));
@@ -337,7 +339,8 @@ impl Life<'_> {
                 self.start(node);
             }
             Step::Blackout => {
-                self.context.note(Event::Failed(Fault::PowerFailure));
+                self.context
+                    .record_event(Event::Failed(Fault::PowerFailure));
                 for node in &self.nodes {
                     node.crash(Crash::Power);
                 }
@@ -346,9 +349,9 @@ impl Life<'_> {
                     self.start(node);
                 }
             }
-            Step::Strand { node } => {
+            Step::CrashDuringCatchUp { node } => {
                 self.heal()?;
-                self.context.note(Event::Failed(Fault::Kill));
+                self.context.record_event(Event::Failed(Fault::Kill));
                 self.nodes[node].crash(Crash::Power);
                 self.start(node);
                 self.wait(30);
@@ -363,19 +366,19 @@ impl Life<'_> {
                 }
                 self.heal()?;
             }
-            Step::Harm { node, harm } => self.harm(node, harm)?,
+            Step::DamageDisk { node, damage } => self.damage_disk(node, damage)?,
             Step::Stop { node } => {
-                self.nodes[node].ask_to_stop();
+                self.nodes[node].request_stop();
                 let stopped = self.nodes[node].wait_stopped();
-                stopped.map_err(|stuck| Cut::Stuck(node, stuck))?;
+                stopped.map_err(|error| RunError::LifecycleError(node, error))?;
                 self.wait(500);
                 self.start(node);
             }
             Step::Reset { node } => {
                 self.simulation.reset_connections(&self.nodes[node].node);
             }
-            Step::Trouble { node } => self.trouble(node),
-            Step::Cut { node, ways } => self.cut(node, ways),
+            Step::Degrade { node } => self.degrade(node),
+            Step::Partition { node, direction } => self.partition(node, direction),
             Step::Pause { node } => {
                 let node = self.nodes[node].node.clone();
                 self.simulation.pause(&node);
@@ -387,17 +390,17 @@ impl Life<'_> {
         Ok(())
     }
 
-    fn harm(&mut self, node: usize, harm: Harm) -> Result<(), Cut> {
+    fn damage_disk(&mut self, node: usize, damage: DiskDamage) -> Result<(), RunError> {
         // A new cluster has a single voter until its first node is ready.
         let ready = self.nodes[node].wait_ready();
-        ready.map_err(|stuck| Cut::Stuck(node, stuck))?;
-        self.context.note(Event::Failed(Fault::Kill));
-        self.context.has_damage.set(harm == Harm::Damaged);
+        ready.map_err(|error| RunError::LifecycleError(node, error))?;
+        self.context.record_event(Event::Failed(Fault::Kill));
+        self.context.has_damage.set(damage == DiskDamage::Corrupted);
         self.nodes[node].crash(Crash::Process);
         let (topic, rng) = (self.topic, self.rng.fork());
         let main = move |_: Mesh<(), ()>| {
-            let harmed = vandal::harm(harm, topic, rng.clone());
-            async { harmed.await.expect("the disk works") }
+            let damaged = disk_damage::apply(damage, topic, rng.clone());
+            async { damaged.await.expect("the disk works") }
         };
         let host = &self.nodes[node].node;
         host.set_shards(1);
@@ -409,30 +412,30 @@ impl Life<'_> {
     }
 
     /// Injects a disk fault on one node, or a network fault on all nodes, for a while.
-    fn trouble(&mut self, node: usize) {
-        let trouble = match self.rng.between(1, 3) {
-            1 => Trouble::SlowDisk,
-            2 => Trouble::Resets,
-            _ => Trouble::FullDisk {
+    fn degrade(&mut self, node: usize) {
+        let fault = match self.rng.between(1, 3) {
+            1 => InjectedFault::SlowDisk,
+            2 => InjectedFault::Resets,
+            _ => InjectedFault::FullDisk {
                 capacity: ByteCount::kib(self.rng.between(100, 10_000)),
             },
         };
-        self.simulation.set_network(trouble.network());
-        self.nodes[node].node.set_disk(trouble.disk());
+        self.simulation.set_network(fault.network());
+        self.nodes[node].node.set_disk(fault.disk());
         self.wait(1_000);
         self.simulation.set_network(NetworkPlan::default());
         self.nodes[node].node.set_disk(DiskPlan::default());
-        if matches!(trouble, Trouble::FullDisk { .. }) && !self.nodes[node].is_ready() {
+        if matches!(fault, InjectedFault::FullDisk { .. }) && !self.nodes[node].is_ready() {
             // Startup fails if recovery runs out of disk space, so restart the node as an operator
             // would.
-            self.context.note(Event::Failed(Fault::Kill));
+            self.context.record_event(Event::Failed(Fault::Kill));
             self.nodes[node].crash(Crash::Process);
             self.start(node);
         }
     }
 
     /// Partitions a node from at least one of the others for a while.
-    fn cut(&mut self, node: usize, ways: Ways) {
+    fn partition(&mut self, node: usize, direction: Direction) {
         let others = (0..self.nodes.len()).filter(|&it| it != node);
         let mut others: Vec<usize> = others.collect();
         if self.rng.percent(40) {
@@ -442,10 +445,10 @@ impl Life<'_> {
         let node = &self.nodes[node].node;
         let mut pairs = Vec::new();
         for other in others.into_iter().map(|other| &self.nodes[other].node) {
-            if !matches!(ways, Ways::In) {
+            if !matches!(direction, Direction::In) {
                 pairs.push((node.clone(), other.clone()));
             }
-            if !matches!(ways, Ways::Out) {
+            if !matches!(direction, Direction::Out) {
                 pairs.push((other.clone(), node.clone()));
             }
         }
@@ -468,17 +471,17 @@ impl Life<'_> {
         self.nodes[node].start(shards);
     }
 
-    fn unhealthy(&self) -> Cut {
+    fn unhealthy(&self) -> RunError {
         let failures = self.nodes.iter().map(Broker::failure).enumerate();
         for (node, failure) in failures {
             if let Some(failure) = failure {
-                return Cut::Stuck(node, Stuck::DoesNotStart(failure));
+                return RunError::LifecycleError(node, LifecycleError::DoesNotStart(failure));
             }
         }
-        Cut::DoesNotHeal(self.view.brokers.get(), self.view.in_sync.get())
+        RunError::DoesNotHeal(self.view.brokers.get(), self.view.in_sync.get())
     }
 
-    fn heal(&self) -> Result<(), Cut> {
+    fn heal(&self) -> Result<(), RunError> {
         let view = &self.view;
         let count = self.nodes.len();
         let is_healthy = || {
@@ -488,38 +491,38 @@ impl Life<'_> {
             }
             view.brokers.get() == count && view.in_sync.get() == count
         };
-        let healed = self.simulation.run_until(HEALING_MAX, is_healthy);
+        let healed = self.simulation.run_until(HEALING_TIMEOUT, is_healthy);
         healed.map_err(|_| self.unhealthy())
     }
 
     /// Lets the clients finish in a healthy cluster, then audits the partition under two successive
     /// leaders.
-    fn conclude(&mut self) -> Result<(), Cut> {
-        self.end_moves()?;
+    fn conclude(&mut self) -> Result<(), RunError> {
+        self.stop_reassigning()?;
         self.heal()?;
         self.context.finish();
         let is_idle = || self.context.is_idle();
-        let finished = self.simulation.run_until(FINISH_MAX, is_idle);
-        finished.map_err(|_| Cut::ClientsDoNotFinish)?;
+        let finished = self.simulation.run_until(FINISH_TIMEOUT, is_idle);
+        finished.map_err(|_| RunError::ClientsDoNotFinish)?;
         self.heal()?;
         self.audit()?;
         if let Some(leader) = self.view.leader.get() {
-            self.context.note(Event::Failed(Fault::Kill));
+            self.context.record_event(Event::Failed(Fault::Kill));
             self.nodes[leader].crash(Crash::Process);
             let view = Rc::clone(&self.view);
             let is_over = || view.leader.get().is_some_and(|it| it != leader);
-            let elected = self.simulation.run_until(HEALING_MAX, is_over);
+            let elected = self.simulation.run_until(HEALING_TIMEOUT, is_over);
             elected.map_err(|_| self.unhealthy())?;
             self.audit()?;
         }
         Ok(())
     }
 
-    fn audit(&mut self) -> Result<(), Cut> {
+    fn audit(&mut self) -> Result<(), RunError> {
         let audit = audit(Rc::clone(&self.context), self.rng.fork());
         let audited = self
             .simulation
-            .block_on(runtime::timeout(FINISH_MAX, Box::pin(audit)));
-        audited.map_err(|_| Cut::AuditDoesNotFinish)
+            .block_on(runtime::timeout(FINISH_TIMEOUT, Box::pin(audit)));
+        audited.map_err(|_| RunError::AuditDoesNotFinish)
     }
 }

@@ -6,11 +6,9 @@ use std::rc::Rc;
 use client::admin;
 use types::ErrorCode;
 
-use super::context::ClientContext;
-use super::coordinator;
-use super::error_codes::{error_name, is_transient};
+use super::context::{ClientContext, error_name, is_transient};
 use super::group::Group;
-use super::link::{COMMIT_VERSIONS_MAX, Link, Lost, pause};
+use super::link::{COMMIT_VERSIONS_MAX, Link, LinkError, pause};
 use super::offsets;
 use crate::history::GroupEvent;
 use crate::rng::Rng;
@@ -47,24 +45,24 @@ impl Committer {
         self.context.is_finishing() || self.group.is_over()
     }
 
-    async fn dial(&mut self, version_max: i16) -> Result<Link, Lost> {
+    async fn dial(&mut self, version_max: i16) -> Result<Link, LinkError> {
         if self.context.is_cluster() {
             let (context, group) = (&self.context, &self.group);
-            return coordinator::dial(context, group, version_max, &mut self.rng).await;
+            return offsets::dial_coordinator(context, group, version_max, &mut self.rng).await;
         }
         Link::dial(&self.context, version_max).await
     }
 
-    async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
-        let mut is_there = false;
+    async fn serve(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        let mut has_coordinator = false;
         while !self.is_done() {
-            if is_there {
-                is_there = self.commit(link).await?;
-                if !is_there && self.context.is_cluster() {
-                    return Err(Lost::Elsewhere);
+            if has_coordinator {
+                has_coordinator = self.commit(link).await?;
+                if !has_coordinator && self.context.is_cluster() {
+                    return Err(LinkError::WrongBroker);
                 }
             } else {
-                is_there = self.find_coordinator(link).await?;
+                has_coordinator = self.find_coordinator(link).await?;
             }
             pause(&mut self.rng, 1, 30).await;
         }
@@ -73,50 +71,81 @@ impl Committer {
 
     /// Sends FindCoordinator, which also creates the offsets topic. Returns whether a coordinator
     /// was found.
-    async fn find_coordinator(&mut self, link: &mut Link) -> Result<bool, Lost> {
+    async fn find_coordinator(&mut self, link: &mut Link) -> Result<bool, LinkError> {
         let request = admin::find_coordinator(&self.group.name(), link.version_max());
         let response = link.call(&self.context, &request).await?;
         let found = admin::coordinator_found(response);
         let code = found.map_or_else(|refusal| refusal.code, |_| 0);
-        self.judge("FindCoordinator", code);
+        self.check_error("FindCoordinator", code);
         Ok(code == 0)
     }
 
     /// Commits an offset for one or two partitions. Returns whether the broker is still the
     /// coordinator.
-    async fn commit(&mut self, link: &mut Link) -> Result<bool, Lost> {
+    async fn commit(&mut self, link: &mut Link) -> Result<bool, LinkError> {
         let commit = self.context.next_commit();
-        let mut reached = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for _ in 0..self.rng.between(1, 2) {
             let partition = self.rng.between(0, self.group.partition_last());
             let partition = i32::try_from(partition).unwrap_or(0);
-            let place = (self.group.topic.name.clone(), partition);
-            reached.insert(place, offsets::committed(self.next, commit));
+            let key = (self.group.topic.name.clone(), partition);
+            positions.insert(key, offsets::committed(self.next, commit));
         }
         self.next += 1;
-        let request = admin::commit_offsets(&self.group.name(), &reached);
+        let request = admin::commit_offsets(&self.group.name(), &positions);
         if let Some((_, sent)) = offsets::sent(&request) {
-            self.context.note_group(&self.group, sent);
+            self.context.record_group_event(&self.group, sent);
         }
         let response = link.call(&self.context, &request).await?;
-        let mut is_there = true;
+        let mut has_coordinator = true;
         for ((_, partition), result) in admin::offsets_committed(response) {
             let code = result.map_or_else(|refusal| refusal.code, |()| 0);
-            self.judge("OffsetCommit", code);
-            is_there &= code != ErrorCode::NotCoordinator.code();
+            self.check_error("OffsetCommit", code);
+            has_coordinator &= code != ErrorCode::NotCoordinator.code();
             if code == 0 {
                 let acknowledged = GroupEvent::CommitAcknowledged { commit, partition };
-                self.context.note_group(&self.group, acknowledged);
+                self.context.record_group_event(&self.group, acknowledged);
             }
         }
-        Ok(is_there)
+        Ok(has_coordinator)
     }
 
-    fn judge(&self, what: &str, code: i16) {
+    fn check_error(&self, what: &str, code: i16) {
         if code != 0 && !is_transient(code) && !self.group.topic.is_doomed() {
             let (group, code) = (self.group.name(), error_name(code));
             self.context
                 .unexpected(format!("{what} of {group}: {code}"));
         }
     }
+}
+
+/// The most OffsetFetch requests to one coordinator before it is looked up again.
+const READS_MAX: u64 = 20;
+
+/// Reads a group's offsets concurrently with its committers, from any broker that claims to be the
+/// coordinator, until the run finishes.
+pub(super) async fn read_offsets(context: Rc<ClientContext>, group: Rc<Group>, mut rng: Rng) {
+    while !context.is_finishing() {
+        // After any error, the next iteration looks up the coordinator again.
+        let _lost = read_from_coordinator(&context, &group, &mut rng)
+            .await
+            .err();
+        pause(&mut rng, 1, 30).await;
+    }
+}
+
+async fn read_from_coordinator(
+    context: &ClientContext,
+    group: &Group,
+    rng: &mut Rng,
+) -> Result<(), LinkError> {
+    let version_max = rng.pick(COMMIT_VERSIONS_MAX);
+    let mut link = offsets::dial_coordinator(context, group, version_max, rng).await?;
+    for _ in 0..rng.between(1, READS_MAX) {
+        if context.is_finishing() || !offsets::observe(context, group, &mut link).await? {
+            break;
+        }
+        pause(rng, 1, 30).await;
+    }
+    Ok(())
 }

@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
+use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
 
-use super::context::ClientContext;
-use super::error_codes::{error_name, is_transient};
-use super::fetched;
-use super::link::{DATA_VERSIONS_MAX, Link, Lost, pause};
+use super::context::{ClientContext, error_name, is_transient};
+use super::link::{DATA_VERSIONS_MAX, Link, LinkError, pause};
 use super::topic::Topic;
-use crate::history::{Durability, Event, Mark};
+use crate::history::{Durability, Event, Mark, Seen};
+use crate::payload;
 use crate::rng::Rng;
 
 /// The percentage of fetches after which the consumer seeks back.
@@ -18,18 +18,18 @@ const SEEK_PERCENT: u64 = 4;
 
 /// The fetch position in one partition.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Position {
     partition: i32,
     next: i64,
     log_start: i64,
-    is_lost: bool,
+    is_out_of_range: bool,
 }
 
 pub(super) struct Consumer {
     context: Rc<ClientContext>,
     topic: Rc<Topic>,
     rng: Rng,
-    places: Vec<Place>,
+    positions: Vec<Position>,
     wait_max_ms: i32,
     partition_max_bytes: i32,
     gave_up: bool,
@@ -37,21 +37,21 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn new(context: &Rc<ClientContext>, topic: &Rc<Topic>, mut rng: Rng) -> Self {
-        let mut places = Vec::new();
-        for partition in 0..topic.partitions_first {
-            if places.is_empty() || rng.percent(60) {
-                places.push(Place {
+        let mut positions = Vec::new();
+        for partition in 0..topic.initial_partitions {
+            if positions.is_empty() || rng.percent(60) {
+                positions.push(Position {
                     partition,
                     next: 0,
                     log_start: 0,
-                    is_lost: false,
+                    is_out_of_range: false,
                 });
             }
         }
         Self {
             context: Rc::clone(context),
             topic: Rc::clone(topic),
-            places,
+            positions,
             wait_max_ms: rng.pick(&[5, 50, 400]),
             partition_max_bytes: rng.pick(&[1, 3_000, 50_000, 1_000_000]),
             gave_up: false,
@@ -68,7 +68,7 @@ impl Consumer {
                 continue;
             };
             // The next iteration reconnects.
-            if let Err(Lost::Elsewhere) = self.serve(&mut link).await {
+            if let Err(LinkError::WrongBroker) = self.serve(&mut link).await {
                 pause(&mut self.rng, 2, 50).await;
             }
         }
@@ -78,28 +78,28 @@ impl Consumer {
         self.gave_up || self.context.is_finishing() || self.topic.is_doomed()
     }
 
-    async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
+    async fn serve(&mut self, link: &mut Link) -> Result<(), LinkError> {
         while !self.is_done() {
-            self.find_starts(link).await?;
-            let asked = self.context.mark();
+            self.reset_positions(link).await?;
+            let requested_at = self.context.mark();
             let request = self.request();
             let response = link.call(&self.context, &request).await?;
             if response.error_code != 0 {
                 self.unexpected("a fetch", response.error_code);
                 continue;
             }
-            let answers = response
+            let results = response
                 .responses
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
-            let mut is_calm = true;
-            for answer in answers {
-                if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
-                    return Err(Lost::Elsewhere);
+            let mut all_succeeded = true;
+            for result in results {
+                if result.error_code == ErrorCode::NotLeaderOrFollower.code() {
+                    return Err(LinkError::WrongBroker);
                 }
-                is_calm &= self.take(asked, &answer);
+                all_succeeded &= self.handle_partition(requested_at, &result);
             }
-            if !is_calm {
+            if !all_succeeded {
                 pause(&mut self.rng, 5, 50).await;
             }
             self.seek();
@@ -110,15 +110,15 @@ impl Consumer {
     fn request(&mut self) -> fetch::Request {
         // Rotate the partitions, because the first ones are served first from the response's size
         // limit.
-        let turn = self.rng.index(self.places.len());
-        self.places.rotate_left(turn);
-        let asked = |place: &Place| fetch::Partition {
-            partition: place.partition,
-            fetch_offset: place.next,
+        let shift = self.rng.index(self.positions.len());
+        self.positions.rotate_left(shift);
+        let to_request = |position: &Position| fetch::Partition {
+            partition: position.partition,
+            fetch_offset: position.next,
             partition_max_bytes: self.partition_max_bytes,
             ..fetch::Partition::default()
         };
-        let partitions = self.places.iter().map(asked).collect();
+        let partitions = self.positions.iter().map(to_request).collect();
         fetch::Request {
             max_wait_ms: self.wait_max_ms,
             min_bytes: 1,
@@ -133,23 +133,23 @@ impl Consumer {
     }
 
     /// Handles the response for one partition. Returns whether it was successful.
-    fn take(&mut self, asked: Mark, answer: &fetch::PartitionResponse) -> bool {
+    fn handle_partition(&mut self, requested_at: Mark, result: &fetch::PartitionResponse) -> bool {
         let known = self
-            .places
+            .positions
             .iter()
-            .position(|it| it.partition == answer.partition_index);
+            .position(|it| it.partition == result.partition_index);
         let Some(index) = known else {
-            let partition = answer.partition_index;
+            let partition = result.partition_index;
             self.context
-                .unexpected(format!("partition {partition} was not asked for"));
+                .unexpected(format!("partition {partition} was not requested"));
             return false;
         };
-        if answer.error_code != 0 {
-            self.take_error(index, answer.error_code);
+        if result.error_code != 0 {
+            self.handle_error(index, result.error_code);
             return false;
         }
-        let log = self.topic.log(answer.partition_index);
-        let records = match fetched::records(answer) {
+        let log = self.topic.log(result.partition_index);
+        let records = match decode_records(result) {
             Ok(records) => records,
             Err(what) => {
                 self.context.unexpected(format!("{log} returned {what}"));
@@ -157,31 +157,31 @@ impl Consumer {
                 return false;
             }
         };
-        let place = &mut self.places[index];
-        let from = place.next;
-        place.log_start = answer.log_start_offset;
-        place.next = records.last().map_or(from, |last| last.offset + 1);
-        self.context.note(Event::Read {
+        let position = &mut self.positions[index];
+        let from = position.next;
+        position.log_start = result.log_start_offset;
+        position.next = records.last().map_or(from, |last| last.offset + 1);
+        self.context.record_event(Event::Read {
             log,
-            asked,
+            requested_at,
             from,
-            log_start: answer.log_start_offset,
-            high_watermark: answer.high_watermark,
+            log_start: result.log_start_offset,
+            high_watermark: result.high_watermark,
             records,
         });
         true
     }
 
-    fn take_error(&mut self, index: usize, code: i16) {
-        let Place {
+    fn handle_error(&mut self, index: usize, code: i16) {
+        let Position {
             partition, next, ..
-        } = self.places[index];
+        } = self.positions[index];
         let out_of_range = code == ErrorCode::OffsetOutOfRange.code();
         // The records may have been deleted, or lost in a power failure before they were synced.
         let may_be_gone =
             next < self.topic.deleted_below(partition) || self.topic.durability == Durability::Os;
         if out_of_range && may_be_gone {
-            self.places[index].is_lost = true;
+            self.positions[index].is_out_of_range = true;
         } else if !self.context.may_read_later(code) && !self.topic.is_doomed() {
             self.unexpected(
                 &format!("a fetch of partition {partition} from {next}"),
@@ -191,13 +191,13 @@ impl Consumer {
     }
 
     /// Resets each position that is out of range to the log start offset.
-    async fn find_starts(&mut self, link: &mut Link) -> Result<(), Lost> {
-        for index in 0..self.places.len() {
-            if !self.places[index].is_lost {
+    async fn reset_positions(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        for index in 0..self.positions.len() {
+            if !self.positions[index].is_out_of_range {
                 continue;
             }
-            let asked = list_offsets::Partition {
-                partition_index: self.places[index].partition,
+            let partition = list_offsets::Partition {
+                partition_index: self.positions[index].partition,
                 timestamp: list_offsets::EARLIEST,
                 ..list_offsets::Partition::default()
             };
@@ -205,25 +205,25 @@ impl Consumer {
                 replica_id: -1,
                 topics: vec![list_offsets::Topic {
                     name: self.topic.name.clone(),
-                    partitions: vec![asked],
+                    partitions: vec![partition],
                 }],
                 ..list_offsets::Request::default()
             };
             let response = link.call(&self.context, &request).await?;
-            let mut answers = response
+            let mut results = response
                 .topics
                 .into_iter()
                 .flat_map(|topic| topic.partitions);
-            match answers.next() {
-                Some(answer) if answer.error_code == 0 => {
-                    self.places[index].next = answer.offset;
-                    self.places[index].is_lost = false;
+            match results.next() {
+                Some(result) if result.error_code == 0 => {
+                    self.positions[index].next = result.offset;
+                    self.positions[index].is_out_of_range = false;
                 }
-                Some(answer) if is_transient(answer.error_code) || self.topic.is_doomed() => {
+                Some(result) if is_transient(result.error_code) || self.topic.is_doomed() => {
                     pause(&mut self.rng, 5, 50).await;
                 }
-                answer => {
-                    self.unexpected("ListOffsets", answer.map_or(0, |answer| answer.error_code));
+                result => {
+                    self.unexpected("ListOffsets", result.map_or(0, |result| result.error_code));
                 }
             }
         }
@@ -232,13 +232,13 @@ impl Consumer {
 
     fn seek(&mut self) {
         if self.rng.percent(SEEK_PERCENT) {
-            let index = self.rng.index(self.places.len());
-            let place = &mut self.places[index];
-            let (start, next) = (place.log_start.max(0), place.next.max(0));
+            let index = self.rng.index(self.positions.len());
+            let position = &mut self.positions[index];
+            let (start, next) = (position.log_start.max(0), position.next.max(0));
             let to = self
                 .rng
                 .between(start.min(next).cast_unsigned(), next.cast_unsigned());
-            place.next = to.cast_signed();
+            position.next = to.cast_signed();
         }
     }
 
@@ -247,5 +247,32 @@ impl Consumer {
         self.context
             .unexpected(format!("{what} of {topic}: {}", error_name(code)));
         self.gave_up = true;
+    }
+}
+
+/// Decodes the records of one partition in a Fetch response. A partial batch is an error, because
+/// riverrun sends only whole batches.
+pub(super) fn decode_records(partition: &fetch::PartitionResponse) -> Result<Vec<Seen>, String> {
+    let bytes = partition.records.clone().unwrap_or_default();
+    let mut batches = Batches::new(&bytes);
+    let mut seen = Vec::new();
+    for batch in &mut batches {
+        let batch = batch.map_err(|error| error.to_string())?;
+        let batch = check_stored(batch).map_err(|error| error.to_string())?;
+        let body =
+            decompress(&batch.batch(), DECOMPRESSED_SIZE_MAX).map_err(|error| error.to_string())?;
+        for record in Records::new(batch.header(), &body) {
+            let record = record.map_err(|error| error.to_string())?;
+            let (key, value) = (record.key, record.value);
+            seen.push(Seen {
+                offset: record.offset.get(),
+                record: value.and_then(payload::identify),
+                fingerprint: payload::fingerprint(key, value, record.timestamp.0),
+            });
+        }
+    }
+    match batches.remainder().len() {
+        0 => Ok(seen),
+        size => Err(format!("a partial batch of {size} bytes")),
     }
 }

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use types::ErrorCode;
 
-use super::error_codes::is_transient;
 use super::group::Group;
 use crate::history::{
     CommitNumber, Delivery, Event, GroupEvent, GroupNumber, History, LogName, Mark, StreamId,
@@ -51,7 +50,7 @@ impl ClientContext {
         }
     }
 
-    pub(super) fn of_cluster(brokers: Vec<SocketAddr>) -> Self {
+    pub(super) fn for_cluster(brokers: Vec<SocketAddr>) -> Self {
         Self {
             address: Cell::new(brokers[0]),
             brokers,
@@ -69,18 +68,18 @@ impl ClientContext {
     }
 
     /// Appends an event to the history.
-    pub(super) fn note(&self, event: Event) {
+    pub(super) fn record_event(&self, event: Event) {
         self.history.borrow_mut().push(event);
     }
 
     /// Appends a group event to the history.
-    pub(super) fn note_group(&self, group: &Group, event: GroupEvent) {
-        self.note(Event::Group(group.number, event));
+    pub(super) fn record_group_event(&self, group: &Group, event: GroupEvent) {
+        self.record_event(Event::Group(group.number, event));
     }
 
     /// Records something that no injected fault explains, which fails the run.
     pub(super) fn unexpected(&self, what: impl Into<String>) {
-        self.note(Event::Unexpected(what.into()));
+        self.record_event(Event::Unexpected(what.into()));
     }
 
     /// Returns the current point in the history.
@@ -91,7 +90,7 @@ impl ClientContext {
     pub(super) fn open_stream(&self, log: LogName, delivery: Delivery) -> StreamId {
         let stream = StreamId(self.streams.get());
         self.streams.set(stream.0 + 1);
-        self.note(Event::StreamOpened {
+        self.record_event(Event::StreamOpened {
             stream,
             log,
             delivery,
@@ -101,11 +100,11 @@ impl ClientContext {
 
     pub(super) fn open_group(&self, make: impl FnOnce(GroupNumber) -> Group) -> Rc<Group> {
         let mut groups = self.groups.borrow_mut();
-        let number = u32::try_from(groups.len()).expect("a life has few groups");
+        let number = u32::try_from(groups.len()).expect("a run has few groups");
         let group = Rc::new(make(GroupNumber(number)));
         groups.push(Rc::clone(&group));
         let topic = group.topic.id;
-        self.note_group(&group, GroupEvent::Opened { topic });
+        self.record_group_event(&group, GroupEvent::Opened { topic });
         group
     }
 
@@ -143,4 +142,26 @@ impl ClientContext {
     pub(super) fn take_history(&self) -> History {
         self.history.take()
     }
+}
+
+pub(super) fn error_name(code: i16) -> String {
+    match ErrorCode::from_wire(code) {
+        Some(code) => code.name().to_owned(),
+        None => format!("error code {code}"),
+    }
+}
+
+/// Returns whether an error is retriable. Unknown topics and corrupt records are excluded, although
+/// Kafka's clients retry them, because here they indicate a bug.
+pub(super) fn is_transient(code: i16) -> bool {
+    let code = ErrorCode::from_wire(code);
+    let indicates_bug = matches!(
+        code,
+        Some(
+            ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::CorruptMessage
+        )
+    );
+    !indicates_bug && code.is_some_and(ErrorCode::is_retriable)
 }

@@ -61,7 +61,7 @@ impl Group {
 
     /// Returns the highest partition index that the topic was created with.
     pub(super) fn partition_last(&self) -> u64 {
-        u64::try_from(self.topic.partitions_first - 1).unwrap_or(0)
+        u64::try_from(self.topic.initial_partitions - 1).unwrap_or(0)
     }
 
     /// Sets the number of members that the group should have.
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Returns whether all members are in the same generation and every partition is assigned.
-    pub(super) fn has_settled(&self) -> bool {
+    pub(super) fn is_stable(&self) -> bool {
         let assignments = self.assignments.borrow();
         let generations: BTreeSet<i32> = assignments.values().map(|it| it.generation).collect();
         let owned: BTreeSet<i32> = assignments
@@ -92,7 +92,7 @@ impl Group {
             .flat_map(|it| &it.partitions)
             .copied()
             .collect();
-        let all = 0..self.topic.partitions_first;
+        let all = 0..self.topic.initial_partitions;
         assignments.len() == self.slots.get()
             && generations.len() == 1
             && all.into_iter().all(|it| owned.contains(&it))

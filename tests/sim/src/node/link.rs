@@ -15,19 +15,19 @@ use super::context::ClientContext;
 use crate::rng::Rng;
 
 /// The default time after which a client gives up on a response and drops the connection.
-const PATIENCE: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The reason why a connection must be dropped. Pending requests may or may not have been executed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Lost {
+pub(super) enum LinkError {
     #[error("the connection failed")]
-    Broken(#[from] io::Error),
-    #[error("no answer in time")]
-    Silent(#[from] Elapsed),
-    #[error("an answer that makes no sense: {0}")]
-    Nonsense(#[from] client::Error),
-    #[error("another broker leads")]
-    Elsewhere,
+    Io(#[from] io::Error),
+    #[error("the request timed out")]
+    TimedOut(#[from] Elapsed),
+    #[error("an invalid response: {0}")]
+    Protocol(#[from] client::Error),
+    #[error("another broker is the leader or coordinator")]
+    WrongBroker,
 }
 
 /// The API version limits of producers and consumers: topics by ID, topics by name, and the last
@@ -47,14 +47,14 @@ pub(super) struct Link {
     writer: ChunkWriter,
     /// The highest API version to use for any request.
     version_max: i16,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
 impl Link {
     /// Connects to the broker and negotiates API versions, up to `version_max`.
     ///
     /// Like the other methods, it records protocol errors in the history.
-    pub(super) async fn dial(context: &ClientContext, version_max: i16) -> Result<Self, Lost> {
+    pub(super) async fn dial(context: &ClientContext, version_max: i16) -> Result<Self, LinkError> {
         Self::dial_at(context, context.address.get(), version_max).await
     }
 
@@ -63,13 +63,13 @@ impl Link {
         context: &ClientContext,
         address: SocketAddr,
         version_max: i16,
-    ) -> Result<Self, Lost> {
-        let dialled = Self::dial_and_greet(address, version_max).await;
-        dialled.inspect_err(|lost| tell(context, lost))
+    ) -> Result<Self, LinkError> {
+        let dialled = Self::dial_and_negotiate(address, version_max).await;
+        dialled.inspect_err(|error| report(context, error))
     }
 
     /// Retries [`Self::dial`] until it succeeds.
-    pub(super) async fn dial_patiently(
+    pub(super) async fn dial_until_connected(
         context: &ClientContext,
         rng: &mut Rng,
         version_max: i16,
@@ -82,30 +82,30 @@ impl Link {
         }
     }
 
-    async fn dial_and_greet(address: SocketAddr, version_max: i16) -> Result<Self, Lost> {
-        let connection = runtime::timeout(PATIENCE, runtime::connect(address));
+    async fn dial_and_negotiate(address: SocketAddr, version_max: i16) -> Result<Self, LinkError> {
+        let connection = runtime::timeout(REQUEST_TIMEOUT, runtime::connect(address));
         let (reader, writer) = connection.await??.split();
         let mut protocol = Connection::new("sim");
-        let greeting = protocol.start_negotiation()?;
+        let negotiation = protocol.start_negotiation()?;
         let mut link = Self {
             protocol,
             reader,
             writer,
             version_max,
-            patience: PATIENCE,
+            request_timeout: REQUEST_TIMEOUT,
         };
-        link.write(greeting).await?;
+        link.write(negotiation).await?;
         loop {
             let frame = link.read().await?;
             match link.protocol.continue_negotiation(&frame)? {
-                Negotiation::Retry(greeting) => link.write(greeting).await?,
+                Negotiation::Retry(negotiation) => link.write(negotiation).await?,
                 Negotiation::Ready => return Ok(link),
             }
         }
     }
 
-    pub(super) fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    pub(super) fn set_request_timeout(&mut self, request_timeout: Duration) {
+        self.request_timeout = request_timeout;
     }
 
     pub(super) fn version_max(&self) -> i16 {
@@ -117,7 +117,7 @@ impl Link {
         &mut self,
         context: &ClientContext,
         request: &C,
-    ) -> Result<C::Response, Lost> {
+    ) -> Result<C::Response, LinkError> {
         self.call_at_most(context, request, i16::MAX).await
     }
 
@@ -127,20 +127,20 @@ impl Link {
         context: &ClientContext,
         request: &C,
         version_max: i16,
-    ) -> Result<C::Response, Lost> {
+    ) -> Result<C::Response, LinkError> {
         self.send_at_most(context, request, version_max).await?;
         self.receive::<C>(context).await
     }
 
     /// Sends a group member's request and waits for its response.
-    pub(super) async fn carry(
+    pub(super) async fn call_group(
         &mut self,
         context: &ClientContext,
-        order: &GroupRequest,
-    ) -> Result<ClientResponse, Lost> {
-        let version_max = self.version_max.min(order.version_max);
-        let carried = async {
-            let outgoing = match &order.body {
+        request: &GroupRequest,
+    ) -> Result<ClientResponse, LinkError> {
+        let version_max = self.version_max.min(request.version_max);
+        let exchange = async {
+            let outgoing = match &request.body {
                 RequestBody::FindCoordinator(it) => self.protocol.request_at_most(it, version_max),
                 RequestBody::JoinGroup(it) => self.protocol.request_at_most(it, version_max),
                 RequestBody::SyncGroup(it) => self.protocol.request_at_most(it, version_max),
@@ -153,7 +153,7 @@ impl Link {
             let frame = self.read().await?;
             Ok(self.protocol.handle_response(&frame)?)
         };
-        carried.await.inspect_err(|lost| tell(context, lost))
+        exchange.await.inspect_err(|error| report(context, error))
     }
 
     /// Sends a request without waiting for its response.
@@ -161,7 +161,7 @@ impl Link {
         &mut self,
         context: &ClientContext,
         request: &C,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), LinkError> {
         self.send_at_most(context, request, i16::MAX).await
     }
 
@@ -170,51 +170,52 @@ impl Link {
         context: &ClientContext,
         request: &C,
         version_max: i16,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), LinkError> {
         let version_max = self.version_max.min(version_max);
         let sent = async {
             let outgoing = self.protocol.request_at_most(request, version_max)?;
             self.write(outgoing).await
         };
-        sent.await.inspect_err(|lost| tell(context, lost))
+        sent.await.inspect_err(|error| report(context, error))
     }
 
     /// Sends a request that has no response, such as a Produce with `acks=0`.
-    pub(super) async fn send_unanswered<C: Call>(
+    pub(super) async fn send_without_response<C: Call>(
         &mut self,
         context: &ClientContext,
         request: &C,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), LinkError> {
         let sent = async {
             let outgoing = self
                 .protocol
                 .request_without_response(request, self.version_max)?;
             self.write(outgoing).await
         };
-        sent.await.inspect_err(|lost| tell(context, lost))
+        sent.await.inspect_err(|error| report(context, error))
     }
 
     /// Waits for the response to the oldest request in flight.
     pub(super) async fn receive<C: Call>(
         &mut self,
         context: &ClientContext,
-    ) -> Result<C::Response, Lost> {
+    ) -> Result<C::Response, LinkError> {
         let received = async {
             let frame = self.read().await?;
             Ok(self.protocol.handle_response(&frame)?.decode::<C>()?)
         };
-        received.await.inspect_err(|lost| tell(context, lost))
+        received.await.inspect_err(|error| report(context, error))
     }
 
-    async fn write(&mut self, outgoing: Outgoing) -> Result<(), Lost> {
+    async fn write(&mut self, outgoing: Outgoing) -> Result<(), LinkError> {
         for piece in outgoing.pieces {
             self.writer.queue(Chunk::Memory(piece));
         }
-        Ok(runtime::timeout(self.patience, self.writer.flush()).await??)
+        Ok(runtime::timeout(self.request_timeout, self.writer.flush()).await??)
     }
 
-    async fn read(&mut self) -> Result<Bytes, Lost> {
-        let frame = runtime::timeout(self.patience, self.reader.frame(FRAME_SIZE_MAX)).await??;
+    async fn read(&mut self) -> Result<Bytes, LinkError> {
+        let frame =
+            runtime::timeout(self.request_timeout, self.reader.frame(FRAME_SIZE_MAX)).await??;
         let ended = || io::Error::from(io::ErrorKind::UnexpectedEof);
         Ok(frame.ok_or_else(ended)?)
     }
@@ -222,13 +223,13 @@ impl Link {
 
 /// Records malformed frames and responses as unexpected. Faults can break a connection, but never
 /// corrupt its data.
-fn tell(context: &ClientContext, lost: &Lost) {
-    match lost {
-        Lost::Nonsense(_) => context.unexpected(lost.to_string()),
-        Lost::Broken(error) if error.kind() == io::ErrorKind::InvalidData => {
-            context.unexpected(format!("a frame that cannot be one: {error}"));
+fn report(context: &ClientContext, error: &LinkError) {
+    match error {
+        LinkError::Protocol(_) => context.unexpected(error.to_string()),
+        LinkError::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
+            context.unexpected(format!("an invalid frame: {error}"));
         }
-        Lost::Broken(_) | Lost::Silent(_) | Lost::Elsewhere => {}
+        LinkError::Io(_) | LinkError::TimedOut(_) | LinkError::WrongBroker => {}
     }
 }
 

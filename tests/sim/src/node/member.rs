@@ -20,10 +20,9 @@ use types::{ErrorCode, Monotonic};
 use wire::consumer_protocol::Assignment;
 use wire::messages::{heartbeat, join_group, leave_group, offset_commit, offset_fetch, sync_group};
 
-use super::context::ClientContext;
-use super::error_codes::{error_name, is_transient};
+use super::context::{ClientContext, error_name, is_transient};
 use super::group::{Group, MemberAssignment};
-use super::link::{Link, Lost, pause};
+use super::link::{Link, LinkError, pause};
 use super::offsets;
 use crate::history::{GroupEvent, Mark};
 use crate::rng::Rng;
@@ -40,14 +39,14 @@ const STEP_MAX: u64 = 20;
 
 /// A member's action while it has no request to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whim {
+enum Action {
     Commit,
     /// Sends LeaveGroup.
     Leave,
     /// Disappears without LeaveGroup.
     Vanish,
     /// Stalls for longer than the session timeout, then continues.
-    Oversleep,
+    Stall,
     Nothing,
 }
 
@@ -63,10 +62,10 @@ pub(super) struct MemberSlot {
     /// The position in each assigned partition.
     positions: BTreeMap<PartitionKey, i64>,
     /// Whether a response on this connection has shown that the coordinator has loaded its log.
-    is_read: bool,
+    is_loaded: bool,
     /// The send time of the last successful heartbeat on this connection since the coordinator was
     /// loaded. Only such a heartbeat is certain to extend the session.
-    well: Option<Monotonic>,
+    last_heartbeat: Option<Monotonic>,
 }
 
 impl MemberSlot {
@@ -86,23 +85,23 @@ impl MemberSlot {
             link: None,
             metadata: Metadata::default(),
             positions: BTreeMap::new(),
-            is_read: false,
-            well: None,
+            is_loaded: false,
+            last_heartbeat: None,
         }
     }
 
     /// Keeps the slot filled until the group ends.
     pub(super) async fn run(mut self) {
         while !self.group.is_over() {
-            self.live().await;
+            self.run_member().await;
             self.clear();
             let absence_ms = self.rng.pick(&[5, 50, 500]);
             let until = runtime::now().after(Duration::from_millis(absence_ms));
-            while runtime::now() < until && !self.goes_on() && !self.group.is_over() {
+            while runtime::now() < until && !self.is_finishing() && !self.group.is_over() {
                 pause(&mut self.rng, 1, 10).await;
             }
             // Some members never return, so their sessions must expire.
-            if self.goes_on() && self.number > 0 && self.rng.percent(70) {
+            if self.is_finishing() && self.number > 0 && self.rng.percent(70) {
                 self.group.vacate();
                 return;
             }
@@ -110,7 +109,7 @@ impl MemberSlot {
     }
 
     /// Returns whether the run is finishing, in which case members no longer leave.
-    fn goes_on(&self) -> bool {
+    fn is_finishing(&self) -> bool {
         self.context.is_finishing()
     }
 
@@ -118,11 +117,11 @@ impl MemberSlot {
         self.group.assign(self.number, None);
         self.positions.clear();
         self.link = None;
-        (self.is_read, self.well) = (false, None);
+        (self.is_loaded, self.last_heartbeat) = (false, None);
     }
 
     /// Runs one member until it leaves or vanishes.
-    async fn live(&mut self) {
+    async fn run_member(&mut self) {
         let mut member = Member::new(self.options());
         let versions = match self.instance_id {
             Some(_) => STATIC_VERSIONS_MAX,
@@ -135,20 +134,20 @@ impl MemberSlot {
                 member.leave();
                 self.take_events(&mut member);
             }
-            if !self.learn(&member).await {
+            if !self.refresh_metadata(&member).await {
                 continue;
             }
-            if let Some(mut order) = member.poll(runtime::now(), &self.metadata) {
-                order.version_max = order.version_max.min(version_max);
-                self.carry(&mut member, &order).await;
+            if let Some(mut outgoing) = member.poll(runtime::now(), &self.metadata) {
+                outgoing.version_max = outgoing.version_max.min(version_max);
+                self.send(&mut member, &outgoing).await;
                 continue;
             }
-            match self.whim() {
-                Whim::Commit => self.commit(&mut member),
-                Whim::Leave => member.leave(),
-                Whim::Vanish => return,
-                Whim::Oversleep => runtime::sleep(self.group.session * 3 / 2).await,
-                Whim::Nothing => pause(&mut self.rng, 2, 12).await,
+            match self.draw_action() {
+                Action::Commit => self.commit(&mut member),
+                Action::Leave => member.leave(),
+                Action::Vanish => return,
+                Action::Stall => runtime::sleep(self.group.session * 3 / 2).await,
+                Action::Nothing => pause(&mut self.rng, 2, 12).await,
             }
         }
     }
@@ -165,43 +164,43 @@ impl MemberSlot {
         }
     }
 
-    fn whim(&mut self) -> Whim {
+    fn draw_action(&mut self) -> Action {
         if self.group.is_over() {
-            return Whim::Nothing;
+            return Action::Nothing;
         }
         let drawn = self.rng.between(1, 200);
         match drawn {
-            1..=60 => Whim::Commit,
-            61..=63 if !self.goes_on() => Whim::Leave,
-            64..=66 if !self.goes_on() => Whim::Vanish,
-            67..=68 if !self.goes_on() => Whim::Oversleep,
-            _ => Whim::Nothing,
+            1..=60 => Action::Commit,
+            61..=63 if !self.is_finishing() => Action::Leave,
+            64..=66 if !self.is_finishing() => Action::Vanish,
+            67..=68 if !self.is_finishing() => Action::Stall,
+            _ => Action::Nothing,
         }
     }
 
     fn take_events(&mut self, member: &mut Member) {
         while let Some(event) = member.next_event() {
             match event {
-                MemberEvent::Assigned(places) => {
+                MemberEvent::Assigned(assigned) => {
                     let position = |committed: Option<Committed>| {
                         committed.map_or(0, |committed| committed.offset.get())
                     };
-                    let places = places.into_iter();
-                    self.positions = places.map(|(it, at)| (it, position(at))).collect();
+                    let assigned = assigned.into_iter();
+                    self.positions = assigned.map(|(it, at)| (it, position(at))).collect();
                 }
                 MemberEvent::Revoked(_) => {
                     if self.rng.percent(50) {
                         self.commit(member);
                     }
-                    self.let_go();
+                    self.drop_assignment();
                 }
-                MemberEvent::Lost(_) | MemberEvent::Failed(_) => self.let_go(),
+                MemberEvent::Lost(_) | MemberEvent::Failed(_) => self.drop_assignment(),
                 MemberEvent::Committed(_) => {}
             }
         }
     }
 
-    fn let_go(&mut self) {
+    fn drop_assignment(&mut self) {
         self.positions.clear();
         self.group.assign(self.number, None);
     }
@@ -210,9 +209,9 @@ impl MemberSlot {
     fn commit(&mut self, member: &mut Member) {
         let mut reached = BTreeMap::new();
         let commit = self.context.next_commit();
-        for (place, position) in &mut self.positions {
+        for (key, position) in &mut self.positions {
             *position += self.rng.between(0, STEP_MAX).cast_signed();
-            reached.insert(place.clone(), offsets::committed(*position, commit));
+            reached.insert(key.clone(), offsets::committed(*position, commit));
         }
         if !reached.is_empty() {
             member.commit(reached);
@@ -221,7 +220,7 @@ impl MemberSlot {
 
     /// Fetches the metadata that a group leader needs to assign partitions. Returns `false` if that
     /// failed.
-    async fn learn(&mut self, member: &Member) -> bool {
+    async fn refresh_metadata(&mut self, member: &Member) -> bool {
         let topics = member.topics_to_assign();
         if topics.is_empty() {
             return true;
@@ -241,11 +240,11 @@ impl MemberSlot {
     }
 
     /// Takes the connection, or opens a new one. The caller puts it back unless it fails.
-    async fn take_link(&mut self) -> Result<Link, Lost> {
+    async fn take_link(&mut self) -> Result<Link, LinkError> {
         if let Some(link) = self.link.take() {
             return Ok(link);
         }
-        (self.is_read, self.well) = (false, None);
+        (self.is_loaded, self.last_heartbeat) = (false, None);
         let dialled = Link::dial(&self.context, i16::MAX).await;
         if dialled.is_err() {
             pause(&mut self.rng, 2, 30).await;
@@ -253,76 +252,80 @@ impl MemberSlot {
         dialled
     }
 
-    async fn carry(&mut self, member: &mut Member, order: &GroupRequest) {
+    async fn send(&mut self, member: &mut Member, outgoing: &GroupRequest) {
         let Ok(mut link) = self.take_link().await else {
-            member.handle_failure(runtime::now(), order.id);
+            member.handle_failure(runtime::now(), outgoing.id);
             return;
         };
-        let (asked, sent) = (self.context.mark(), runtime::now());
-        if let RequestBody::OffsetCommit(request) = &order.body
+        let (requested_at, sent) = (self.context.mark(), runtime::now());
+        if let RequestBody::OffsetCommit(request) = &outgoing.body
             && let Some((_, sent)) = offsets::sent(request)
         {
-            self.context.note_group(&self.group, sent);
+            self.context.record_group_event(&self.group, sent);
         }
-        let Ok(answer) = link.carry(&self.context, order).await else {
-            member.handle_failure(runtime::now(), order.id);
+        let Ok(reply) = link.call_group(&self.context, outgoing).await else {
+            member.handle_failure(runtime::now(), outgoing.id);
             return;
         };
         self.link = Some(link);
-        let heard = self.hear(order, &answer, asked, sent);
-        let heard = heard.and_then(|()| member.handle_response(runtime::now(), order.id, &answer));
-        if let Err(error) = heard {
+        let handled = self.record_response(outgoing, &reply, requested_at, sent);
+        let handled =
+            handled.and_then(|()| member.handle_response(runtime::now(), outgoing.id, &reply));
+        if let Err(error) = handled {
             self.context
-                .unexpected(format!("an answer that makes no sense: {error}"));
+                .unexpected(format!("an invalid response: {error}"));
         }
     }
 
     /// Checks a response and records it in the history.
-    fn hear(
+    fn record_response(
         &mut self,
-        order: &GroupRequest,
-        answer: &ClientResponse,
-        asked: Mark,
+        outgoing: &GroupRequest,
+        reply: &ClientResponse,
+        requested_at: Mark,
         sent: Monotonic,
     ) -> Result<(), client::Error> {
-        match &order.body {
+        match &outgoing.body {
             RequestBody::FindCoordinator(_) => {}
             RequestBody::JoinGroup(_) => {
-                let response = answer.decode::<join_group::Request>()?;
-                self.judge("JoinGroup", response.error_code);
+                let response = reply.decode::<join_group::Request>()?;
+                self.check_error("JoinGroup", response.error_code);
                 if response.error_code == 0 {
                     let generation = response.generation_id;
-                    let joined = GroupEvent::Joined { asked, generation };
-                    self.context.note_group(&self.group, joined);
+                    let joined = GroupEvent::Joined {
+                        requested_at,
+                        generation,
+                    };
+                    self.context.record_group_event(&self.group, joined);
                 }
             }
             RequestBody::SyncGroup(request) => {
-                let response = answer.decode::<sync_group::Request>()?;
-                self.judge("SyncGroup", response.error_code);
+                let response = reply.decode::<sync_group::Request>()?;
+                self.check_error("SyncGroup", response.error_code);
                 if response.error_code == 0 {
-                    self.take_assignment(request, &response, asked);
+                    self.take_assignment(request, &response, requested_at);
                 }
             }
             RequestBody::OffsetFetch(request) => {
-                let response = answer.decode::<offset_fetch::Request>()?;
-                self.see_offsets(request, response, asked);
+                let response = reply.decode::<offset_fetch::Request>()?;
+                self.record_offsets(request, response, requested_at);
             }
             RequestBody::OffsetCommit(request) => {
-                let response = answer.decode::<offset_commit::Request>()?;
-                self.see_commit(request, response);
+                let response = reply.decode::<offset_commit::Request>()?;
+                self.record_commit(request, response);
             }
             RequestBody::Heartbeat(_) => {
-                let response = answer.decode::<heartbeat::Request>()?;
+                let response = reply.decode::<heartbeat::Request>()?;
                 if response.error_code != 0 {
-                    self.judge("Heartbeat", response.error_code);
-                } else if self.is_read {
+                    self.check_error("Heartbeat", response.error_code);
+                } else if self.is_loaded {
                     // While the coordinator is loading, it accepts every heartbeat.
-                    self.well = Some(sent);
+                    self.last_heartbeat = Some(sent);
                 }
             }
             RequestBody::LeaveGroup(_) => {
-                let response = answer.decode::<leave_group::Request>()?;
-                self.judge("LeaveGroup", response.error_code);
+                let response = reply.decode::<leave_group::Request>()?;
+                self.check_error("LeaveGroup", response.error_code);
             }
         }
         Ok(())
@@ -332,7 +335,7 @@ impl MemberSlot {
         &mut self,
         request: &sync_group::Request,
         response: &sync_group::Response,
-        asked: Mark,
+        requested_at: Mark,
     ) {
         let assignment = Assignment::decode(&response.assignment).unwrap_or_default();
         let topics = assignment.assigned_partitions.into_iter();
@@ -340,12 +343,12 @@ impl MemberSlot {
         let generation = request.generation_id;
         let owner = self.instance_id.as_ref().unwrap_or(&request.member_id);
         let synced = GroupEvent::Synced {
-            asked,
+            requested_at,
             generation,
             owner: owner.clone(),
             partitions: partitions.clone(),
         };
-        self.context.note_group(&self.group, synced);
+        self.context.record_group_event(&self.group, synced);
         let assignment = MemberAssignment {
             generation,
             partitions,
@@ -353,43 +356,50 @@ impl MemberSlot {
         self.group.assign(self.number, Some(assignment));
     }
 
-    fn see_offsets(
+    fn record_offsets(
         &self,
         request: &offset_fetch::Request,
         response: offset_fetch::Response,
-        asked: Mark,
+        requested_at: Mark,
     ) {
         let found = match offsets::found(response) {
             Ok(found) => found,
-            Err(code) => return self.refused("OffsetFetch", code),
+            Err(code) => return self.report_error("OffsetFetch", code),
         };
         let wanted = request.topics.iter().flatten();
         let wanted = wanted.flat_map(|topic| &topic.partition_indexes);
         let seen = wanted.map(|partition| (*partition, found.get(partition).copied()));
         let offsets = seen.collect();
-        let seen = GroupEvent::OffsetsSeen { asked, offsets };
-        self.context.note_group(&self.group, seen);
+        let seen = GroupEvent::OffsetsSeen {
+            requested_at,
+            offsets,
+        };
+        self.context.record_group_event(&self.group, seen);
     }
 
-    fn see_commit(&mut self, request: &offset_commit::Request, response: offset_commit::Response) {
+    fn record_commit(
+        &mut self,
+        request: &offset_commit::Request,
+        response: offset_commit::Response,
+    ) {
         let Some((commit, _)) = offsets::sent(request) else {
             return;
         };
         for ((_, partition), result) in admin::offsets_committed(response) {
             let code = result.map_or_else(|refusal| refusal.code, |()| 0);
-            self.judge("OffsetCommit", code);
+            self.check_error("OffsetCommit", code);
             if code == 0 {
                 let acknowledged = GroupEvent::CommitAcknowledged { commit, partition };
-                self.context.note_group(&self.group, acknowledged);
+                self.context.record_group_event(&self.group, acknowledged);
             }
         }
     }
 
     /// Reports an error code as unexpected unless the member's history explains it.
-    fn judge(&mut self, what: &str, code: i16) {
+    fn check_error(&mut self, what: &str, code: i16) {
         let known = ErrorCode::from_wire(code);
         match known {
-            Some(ErrorCode::None) => self.is_read = true,
+            Some(ErrorCode::None) => self.is_loaded = true,
             Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
             // The session may have expired, or the group may have moved to a new generation. A join
             // whose connection broke may also have replaced this static member.
@@ -397,26 +407,28 @@ impl MemberSlot {
                 ErrorCode::UnknownMemberId
                 | ErrorCode::IllegalGeneration
                 | ErrorCode::FencedInstanceId,
-            ) if !self.is_well() => {}
-            _ => self.refused(what, code),
+            ) if !self.is_session_alive() => {}
+            _ => self.report_error(what, code),
         }
     }
 
     /// Returns whether the member cannot have been removed, because a heartbeat on this connection
     /// succeeded within both timeouts.
-    fn is_well(&self) -> bool {
-        let patience = self.group.session.min(self.group.rebalance);
-        let well = self.well;
-        well.is_some_and(|well| runtime::now() < well.after(patience))
+    fn is_session_alive(&self) -> bool {
+        let timeout = self.group.session.min(self.group.rebalance);
+        let last_heartbeat = self.last_heartbeat;
+        last_heartbeat.is_some_and(|last_heartbeat| runtime::now() < last_heartbeat.after(timeout))
     }
 
-    fn refused(&self, what: &str, code: i16) {
+    fn report_error(&self, what: &str, code: i16) {
         if !is_transient(code) && !self.group.topic.is_doomed() {
             let (group, slot, code) = (self.group.name(), self.number, error_name(code));
-            let heard = self.well.map(|well| runtime::now().since(well));
+            let age = self
+                .last_heartbeat
+                .map(|last_heartbeat| runtime::now().since(last_heartbeat));
             let times = (self.group.session, self.group.rebalance);
             self.context.unexpected(format!(
-                "{what} of {group}, slot {slot}: {code}; heard of {heard:?} ago, allowed {times:?}"
+                "{what} of {group}, slot {slot}: {code}; last heartbeat {age:?} ago, timeouts {times:?}"
             ));
         }
     }

@@ -7,7 +7,7 @@ use types::TopicId;
 use wire::messages::{list_offsets, metadata};
 
 use super::admin::Admin;
-use super::error_codes::{error_name, is_transient};
+use super::context::{error_name, is_transient};
 use super::link::pause;
 use super::topic::Topic;
 use crate::history::{Event, Mark};
@@ -29,7 +29,7 @@ pub(super) fn config_keys() -> Vec<&'static str> {
 
 /// Operates on a topic until the run finishes or the topic is deleted.
 pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
-    let mut partitions = topic.partitions_first;
+    let mut partitions = topic.initial_partitions;
     loop {
         pause(&mut admin.rng, 5, 120).await;
         if admin.context.is_finishing() || topic.is_doomed() {
@@ -37,15 +37,15 @@ pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
         }
         match admin.rng.between(1, 10) {
             1..=3 => change_config(&mut admin, &topic).await,
-            4 => see_configs(&mut admin, &topic.name, topic.id).await,
+            4 => observe_configs(&mut admin, &topic.name, topic.id).await,
             5..=6 => {
-                see_topics(&mut admin).await;
+                observe_topics(&mut admin).await;
             }
             7..=8 => delete_records(&mut admin, &topic).await,
             9 => {
                 let partition = admin.rng.between(0, partitions.cast_unsigned().into());
                 let partition = i32::try_from(partition).unwrap_or(0).min(partitions - 1);
-                see_ends(&mut admin, &topic, partition).await;
+                observe_ends(&mut admin, &topic, partition).await;
             }
             _ => partitions = grow(&mut admin, &topic, partitions).await,
         }
@@ -60,22 +60,22 @@ async fn change_config(admin: &mut Admin, topic: &Topic) {
         if changed {
             Event::ConfigChanged { topic, key, value }
         } else {
-            Event::ConfigAsked { topic, key, value }
+            Event::ConfigRequested { topic, key, value }
         }
     };
-    admin.context.note(event(false));
+    admin.context.record_event(event(false));
     if admin.set_config(&topic.name, key, value).await {
-        admin.context.note(event(true));
+        admin.context.record_event(event(true));
     }
 }
 
 /// Records the configs of an existing topic in the history.
-pub(super) async fn see_configs(admin: &mut Admin, name: &str, topic: TopicId) {
-    let asked = admin.context.mark();
+pub(super) async fn observe_configs(admin: &mut Admin, name: &str, topic: TopicId) {
+    let requested_at = admin.context.mark();
     for (key, value) in admin.configs(name, &config_keys()).await {
-        admin.context.note(Event::ConfigSeen {
+        admin.context.record_event(Event::ConfigSeen {
             topic,
-            asked,
+            requested_at,
             key,
             value,
         });
@@ -83,15 +83,15 @@ pub(super) async fn see_configs(admin: &mut Admin, name: &str, topic: TopicId) {
 }
 
 /// Lists the topics and records them in the history.
-pub(super) async fn see_topics(admin: &mut Admin) -> Vec<metadata::Topic> {
-    let asked = admin.context.mark();
+pub(super) async fn observe_topics(admin: &mut Admin) -> Vec<metadata::Topic> {
+    let requested_at = admin.context.mark();
     let topics = admin.topics().await;
     let seen = topics.iter().map(|topic| {
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         (topic.topic_id, count)
     });
-    admin.context.note(Event::TopicsSeen {
-        asked,
+    admin.context.record_event(Event::TopicsSeen {
+        requested_at,
         topics: seen.collect(),
     });
     topics
@@ -99,23 +99,29 @@ pub(super) async fn see_topics(admin: &mut Admin) -> Vec<metadata::Topic> {
 
 /// Records and returns a log's start offset and high watermark. Returns `None` if they are
 /// unavailable.
-pub(super) async fn see_ends(
+pub(super) async fn observe_ends(
     admin: &mut Admin,
     topic: &Topic,
     partition: i32,
 ) -> Option<(i64, i64)> {
-    let asked = admin.context.mark();
+    let requested_at = admin.context.mark();
     let log_start = end_of(admin, topic, partition, list_offsets::EARLIEST).await?;
     // Both requests are sent after the mark, so they can share it.
     let high_watermark = end_of(admin, topic, partition, list_offsets::LATEST).await?;
-    note_ends(admin, topic, partition, asked, (log_start, high_watermark));
+    record_ends(
+        admin,
+        topic,
+        partition,
+        requested_at,
+        (log_start, high_watermark),
+    );
     Some((log_start, high_watermark))
 }
 
-fn note_ends(admin: &Admin, topic: &Topic, partition: i32, asked: Mark, ends: (i64, i64)) {
-    admin.context.note(Event::Ends {
+fn record_ends(admin: &Admin, topic: &Topic, partition: i32, requested_at: Mark, ends: (i64, i64)) {
+    admin.context.record_event(Event::Ends {
         log: topic.log(partition),
-        asked,
+        requested_at,
         log_start: ends.0,
         high_watermark: ends.1,
     });
@@ -134,30 +140,30 @@ async fn end_of(admin: &mut Admin, topic: &Topic, partition: i32, which: i64) ->
         }],
         ..list_offsets::Request::default()
     };
-    let response = admin.ask(&request).await;
-    let answer = response
+    let response = admin.call(&request).await;
+    let result = response
         .topics
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()?;
-    if answer.error_code == 0 {
-        return Some(answer.offset);
+    if result.error_code == 0 {
+        return Some(result.offset);
     }
-    if !is_transient(answer.error_code) && !topic.is_doomed() {
+    if !is_transient(result.error_code) && !topic.is_doomed() {
         let log = topic.log(partition);
         admin.context.unexpected(format!(
             "ListOffsets of {log}: {}",
-            error_name(answer.error_code)
+            error_name(result.error_code)
         ));
     }
     None
 }
 
 async fn delete_records(admin: &mut Admin, topic: &Topic) {
-    let last = (topic.partitions_first - 1).cast_unsigned();
+    let last = (topic.initial_partitions - 1).cast_unsigned();
     let partition = admin.rng.between(0, last.into());
     let partition = i32::try_from(partition).unwrap_or(0);
-    let Some((log_start, high_watermark)) = see_ends(admin, topic, partition).await else {
+    let Some((log_start, high_watermark)) = observe_ends(admin, topic, partition).await else {
         return;
     };
     let (lowest, highest) = (
@@ -171,10 +177,12 @@ async fn delete_records(admin: &mut Admin, topic: &Topic) {
     let log = topic.log(partition);
     admin
         .context
-        .note(Event::PrefixDeletionAsked { log, below });
+        .record_event(Event::PrefixDeletionRequested { log, below });
     topic.delete_below(partition, below);
     if let Some(log_start) = admin.delete_below(topic, partition, below).await {
-        admin.context.note(Event::PrefixDeleted { log, log_start });
+        admin
+            .context
+            .record_event(Event::PrefixDeleted { log, log_start });
     }
 }
 
@@ -184,14 +192,14 @@ async fn grow(admin: &mut Admin, topic: &Topic, partitions: i32) -> i32 {
         return partitions;
     }
     let topic_id = topic.id;
-    admin.context.note(Event::PartitionsAsked {
+    admin.context.record_event(Event::PartitionsRequested {
         topic: topic_id,
         count,
     });
     if !admin.grow(&topic.name, count).await {
         return partitions;
     }
-    admin.context.note(Event::PartitionsGrown {
+    admin.context.record_event(Event::PartitionsAdded {
         topic: topic_id,
         count,
     });

@@ -18,23 +18,22 @@ use std::rc::Rc;
 use types::{ErrorCode, ProducerEpoch, ProducerId};
 use wire::messages::{init_producer_id, produce};
 
-use super::context::ClientContext;
-use super::error_codes::{error_name, is_transient};
-use super::link::{DATA_VERSIONS_MAX, Link, Lost, pause};
+use super::context::{ClientContext, error_name, is_transient};
+use super::link::{DATA_VERSIONS_MAX, Link, LinkError, pause};
 use super::stream::{Batch, Stream};
 use super::topic::Topic;
 use crate::history::{Delivery, Durability};
 use crate::rng::Rng;
 
 /// The batches of a request in flight, each as a stream index and the number of its first record.
-type UnderWay = Vec<(usize, u32)>;
+type InFlight = Vec<(usize, u32)>;
 
 /// The result of one or more Produce requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Went {
-    Well,
+enum SendResult {
+    Acknowledged,
     /// At least one batch must be retried.
-    Badly,
+    NeedsRetry,
 }
 
 pub(super) struct Producer {
@@ -45,7 +44,7 @@ pub(super) struct Producer {
     acks: i16,
     identity: Option<(ProducerId, ProducerEpoch)>,
     streams: Vec<Stream>,
-    under_way_max: usize,
+    in_flight_max: usize,
     pause_max_ms: u64,
     batches_left: u64,
     /// Set after an unexpected error, which a retry would only repeat.
@@ -60,17 +59,17 @@ impl Producer {
             // With `acks=1` or `acks=0`, a failover may lose records, so clusters use neither.
             _ if context.is_cluster() => (Delivery::Idempotent, -1),
             8..=9 => (Delivery::AtLeastOnce, 1),
-            _ => (Delivery::Unanswered, 0),
+            _ => (Delivery::FireAndForget, 0),
         };
-        let mut partitions: Vec<i32> = (0..topic.partitions_first).collect();
+        let mut partitions: Vec<i32> = (0..topic.initial_partitions).collect();
         let mut streams = Vec::new();
         for _ in 0..rng.between(1, 4).min(partitions.len() as u64) {
             let partition = partitions.swap_remove(rng.index(partitions.len()));
             streams.push(Stream::open(context, topic.log(partition), delivery));
         }
-        let under_way_max = match delivery {
+        let in_flight_max = match delivery {
             Delivery::Idempotent => rng.pick(&[1, 2, 5]),
-            Delivery::AtLeastOnce | Delivery::Unanswered => 1,
+            Delivery::AtLeastOnce | Delivery::FireAndForget => 1,
         };
         Self {
             context: Rc::clone(context),
@@ -79,7 +78,7 @@ impl Producer {
             acks,
             identity: None,
             streams,
-            under_way_max,
+            in_flight_max,
             pause_max_ms: rng.pick(&[0, 2, 10, 40]),
             batches_left: rng.pick(&[40, 150, 400]),
             gave_up: Cell::new(false),
@@ -102,20 +101,20 @@ impl Producer {
     }
 
     fn is_done(&self) -> bool {
-        let is_owed = self.streams.iter().any(Stream::has_unacknowledged);
-        self.gave_up.get() || self.topic.is_doomed() || (self.makes_no_more() && !is_owed)
+        let has_pending = self.streams.iter().any(Stream::has_unacknowledged);
+        self.gave_up.get() || self.topic.is_doomed() || (self.is_draining() && !has_pending)
     }
 
-    fn makes_no_more(&self) -> bool {
+    fn is_draining(&self) -> bool {
         self.context.is_finishing() || self.batches_left == 0
     }
 
-    async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
+    async fn serve(&mut self, link: &mut Link) -> Result<(), LinkError> {
         if self.delivery == Delivery::Idempotent && self.identity.is_none() {
-            self.identify(link).await?;
+            self.init_producer_id(link).await?;
         }
         while !self.is_done() {
-            if self.repeat(link).await? == Went::Badly {
+            if self.retry(link).await? == SendResult::NeedsRetry {
                 pause(&mut self.rng, 5, 60).await;
                 continue;
             }
@@ -125,7 +124,7 @@ impl Producer {
     }
 
     /// Requests a producer ID.
-    async fn identify(&mut self, link: &mut Link) -> Result<(), Lost> {
+    async fn init_producer_id(&mut self, link: &mut Link) -> Result<(), LinkError> {
         let request = init_producer_id::Request {
             transactional_id: None,
             transaction_timeout_ms: 60_000,
@@ -147,47 +146,52 @@ impl Producer {
     }
 
     /// Resends the oldest unacknowledged batch of each stream until none is left.
-    async fn repeat(&mut self, link: &mut Link) -> Result<Went, Lost> {
+    async fn retry(&mut self, link: &mut Link) -> Result<SendResult, LinkError> {
         loop {
-            let owed = self.streams.iter().enumerate();
-            let owed: Vec<(usize, Batch)> = owed
+            let pending = self.streams.iter().enumerate();
+            let pending: Vec<(usize, Batch)> = pending
                 .filter_map(|(index, it)| Some((index, it.oldest()?.clone())))
                 .collect();
-            if owed.is_empty() || self.is_done() {
-                return Ok(Went::Well);
+            if pending.is_empty() || self.is_done() {
+                return Ok(SendResult::Acknowledged);
             }
-            let under_way = self.send(link, owed).await?;
-            if self.receive(link, under_way, Went::Well).await? == Went::Badly {
-                return Ok(Went::Badly);
+            let in_flight = self.send(link, pending).await?;
+            if self
+                .receive(link, in_flight, SendResult::Acknowledged)
+                .await?
+                == SendResult::NeedsRetry
+            {
+                return Ok(SendResult::NeedsRetry);
             }
         }
     }
 
     /// Sends new batches until one fails or none is left, then waits for all responses.
-    async fn produce(&mut self, link: &mut Link) -> Result<(), Lost> {
-        let mut waiting: VecDeque<UnderWay> = VecDeque::new();
-        let mut went = Went::Well;
+    async fn produce(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        let mut waiting: VecDeque<InFlight> = VecDeque::new();
+        let mut result = SendResult::Acknowledged;
         loop {
-            let may_send = went == Went::Well && !self.makes_no_more() && !self.is_done();
-            if may_send && waiting.len() < self.under_way_max {
+            let may_send =
+                result == SendResult::Acknowledged && !self.is_draining() && !self.is_done();
+            if may_send && waiting.len() < self.in_flight_max {
                 let batches = self.make_batches();
-                let under_way = self.send(link, batches).await?;
-                if self.delivery != Delivery::Unanswered {
-                    waiting.push_back(under_way);
+                let in_flight = self.send(link, batches).await?;
+                if self.delivery != Delivery::FireAndForget {
+                    waiting.push_back(in_flight);
                 }
                 let most = self.pause_max_ms;
                 if most > 0 && self.rng.percent(60) {
                     pause(&mut self.rng, 0, most).await;
                 }
-                if self.delivery == Delivery::Unanswered {
+                if self.delivery == Delivery::FireAndForget {
                     pause(&mut self.rng, 1, 10).await;
                 }
                 continue;
             }
-            let Some(under_way) = waiting.pop_front() else {
+            let Some(in_flight) = waiting.pop_front() else {
                 return Ok(());
             };
-            went = self.receive(link, under_way, went).await?;
+            result = self.receive(link, in_flight, result).await?;
         }
     }
 
@@ -209,11 +213,11 @@ impl Producer {
         &mut self,
         link: &mut Link,
         batches: Vec<(usize, Batch)>,
-    ) -> Result<UnderWay, Lost> {
-        let mut under_way = Vec::new();
+    ) -> Result<InFlight, LinkError> {
+        let mut in_flight = Vec::new();
         let mut partition_data = Vec::new();
         for (index, batch) in batches {
-            under_way.push((index, batch.first));
+            in_flight.push((index, batch.first));
             partition_data.push(produce::PartitionData {
                 index: self.streams[index].partition,
                 records: Some(batch.bytes),
@@ -229,53 +233,65 @@ impl Producer {
                 partition_data,
             }],
         };
-        if self.delivery == Delivery::Unanswered {
-            link.send_unanswered(&self.context, &request).await?;
+        if self.delivery == Delivery::FireAndForget {
+            link.send_without_response(&self.context, &request).await?;
         } else {
             link.send(&self.context, &request).await?;
         }
-        Ok(under_way)
+        Ok(in_flight)
     }
 
     /// Handles the next response. `before` is the result of the preceding requests.
     async fn receive(
         &mut self,
         link: &mut Link,
-        under_way: UnderWay,
-        before: Went,
-    ) -> Result<Went, Lost> {
+        in_flight: InFlight,
+        before: SendResult,
+    ) -> Result<SendResult, LinkError> {
         let response = link.receive::<produce::Request>(&self.context).await?;
-        let mut answers = response
+        let mut partitions = response
             .responses
             .into_iter()
             .flat_map(|topic| topic.partition_responses);
-        let mut went = before;
-        for (index, first) in under_way {
+        let mut result = before;
+        for (index, first) in in_flight {
             let partition = self.streams[index].partition;
-            let Some(answer) = answers.next().filter(|answer| answer.index == partition) else {
-                self.context
-                    .unexpected(format!("no answer about partition {partition}"));
+            let Some(partition_response) = partitions
+                .next()
+                .filter(|partition_response| partition_response.index == partition)
+            else {
+                self.context.unexpected(format!(
+                    "partition {partition} is missing from a Produce response"
+                ));
                 self.gave_up.set(true);
-                return Ok(Went::Badly);
+                return Ok(SendResult::NeedsRetry);
             };
-            if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
-                return Err(Lost::Elsewhere);
+            if partition_response.error_code == ErrorCode::NotLeaderOrFollower.code() {
+                return Err(LinkError::WrongBroker);
             }
-            if answer.error_code == 0 {
-                self.streams[index].acknowledged(&self.context, first, answer.base_offset);
+            if partition_response.error_code == 0 {
+                self.streams[index].acknowledged(
+                    &self.context,
+                    first,
+                    partition_response.base_offset,
+                );
                 continue;
             }
-            self.judge(answer.error_code, answer.error_message, before);
-            went = Went::Badly;
+            self.check_error(
+                partition_response.error_code,
+                partition_response.error_message,
+                before,
+            );
+            result = SendResult::NeedsRetry;
         }
-        Ok(went)
+        Ok(result)
     }
 
     /// Reports a batch's error as unexpected unless something explains it.
-    fn judge(&mut self, code: i16, message: Option<String>, before: Went) {
+    fn check_error(&mut self, code: i16, message: Option<String>, before: SendResult) {
         let out_of_order = code == ErrorCode::OutOfOrderSequenceNumber.code();
         // A failed batch leaves a gap in the sequence numbers, so the next one is out of order.
-        let follows = out_of_order && before == Went::Badly;
+        let follows = out_of_order && before == SendResult::NeedsRetry;
         if is_transient(code) || follows {
             return;
         }

@@ -45,7 +45,7 @@ pub(super) enum Ending {
     /// A clean shutdown.
     Stop,
     /// A clean shutdown that a power failure interrupts.
-    StopCutShort {
+    InterruptedStop {
         /// The time from SIGTERM to the power failure.
         after: Duration,
     },
@@ -53,7 +53,7 @@ pub(super) enum Ending {
 
 /// A fault that is injected while a process runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum InjectedFault {
     None,
     /// Writes and syncs are slow.
     SlowDisk,
@@ -80,7 +80,7 @@ pub(super) struct Epoch {
     pub(super) length: Duration,
     /// The time after which all connections are reset, if any.
     pub(super) reset_after: Option<Duration>,
-    pub(super) trouble: Trouble,
+    pub(super) fault: InjectedFault,
     pub(super) ending: Ending,
 }
 
@@ -100,7 +100,7 @@ fn epoch(rng: &mut Rng, directories: Directories) -> Epoch {
         1..=5 => Ending::PowerFailure,
         6..=7 => Ending::Kill,
         8..=9 => Ending::Stop,
-        _ => Ending::StopCutShort {
+        _ => Ending::InterruptedStop {
             after: Duration::from_micros(rng.between(0, 20_000)),
         },
     };
@@ -110,7 +110,7 @@ fn epoch(rng: &mut Rng, directories: Directories) -> Epoch {
         shards: shards(rng),
         length: Duration::from_micros(length_us),
         reset_after,
-        trouble: trouble(rng, directories),
+        fault: draw_fault(rng, directories),
         ending,
     }
 }
@@ -131,23 +131,23 @@ pub(super) fn shards(rng: &mut Rng) -> u16 {
     rng.pick(&[1, 1, 2, 2, 3, 4])
 }
 
-fn trouble(rng: &mut Rng, directories: Directories) -> Trouble {
+fn draw_fault(rng: &mut Rng, directories: Directories) -> InjectedFault {
     match rng.between(1, 20) {
-        1..=3 => Trouble::SlowDisk,
+        1..=3 => InjectedFault::SlowDisk,
         4..=5 => {
             let operation = rng.pick(&[Operation::Write, Operation::Sync, Operation::Write]);
             let error = rng.pick(&[DiskError::Io, DiskError::Io, DiskError::Short]);
             let after = rng.between(0, 400);
-            Trouble::DiskFault(DiskFault::once(operation, after, error))
+            InjectedFault::DiskFault(DiskFault::once(operation, after, error))
         }
-        6 => Trouble::FullDisk {
+        6 => InjectedFault::FullDisk {
             capacity: ByteCount::kib(rng.between(1_000, 20_000)),
         },
-        7..=9 => Trouble::Resets,
-        14..=15 => Trouble::FewDescriptors {
+        7..=9 => InjectedFault::Resets,
+        14..=15 => InjectedFault::FewDescriptors {
             left: rng.pick(&[0, 1, 4]),
         },
-        10..=13 if directories == Directories::Two => Trouble::FailingDirectory(DiskFault {
+        10..=13 if directories == Directories::Two => InjectedFault::FailingDirectory(DiskFault {
             path_contains: SECOND_DIRECTORY.to_owned(),
             times: u64::MAX,
             ..DiskFault::once(
@@ -156,11 +156,11 @@ fn trouble(rng: &mut Rng, directories: Directories) -> Trouble {
                 DiskError::Io,
             )
         }),
-        _ => Trouble::None,
+        _ => InjectedFault::None,
     }
 }
 
-impl Trouble {
+impl InjectedFault {
     pub(super) fn disk(&self) -> DiskPlan {
         let healthy = DiskPlan::default();
         match self {
@@ -204,12 +204,12 @@ impl Trouble {
     }
 
     /// Returns whether this fault may leave data unflushed at shutdown.
-    pub(super) fn excuses_dirt(&self) -> bool {
-        self.excuses_failure() || self.is_of_one_directory()
+    pub(super) fn excuses_dirty_stop(&self) -> bool {
+        self.excuses_failure() || self.affects_one_directory()
     }
 
     /// Returns whether this fault must affect only the second directory.
-    pub(super) fn is_of_one_directory(&self) -> bool {
+    pub(super) fn affects_one_directory(&self) -> bool {
         matches!(self, Self::FailingDirectory(_))
     }
 }
@@ -229,7 +229,7 @@ pub(super) fn tenants(rng: &mut Rng) -> Vec<TenantPlan> {
             producers: rng.between(1, 2),
             consumers: rng.between(0, 2),
             groups: rng.pick(&[0, 1, 1, 2]),
-            topic_life_ms: (!is_lasting).then(|| rng.between(5, 400)),
+            topic_lifetime_ms: (!is_lasting).then(|| rng.between(5, 400)),
             durability,
         });
     }

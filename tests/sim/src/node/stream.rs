@@ -70,7 +70,7 @@ impl Stream {
             builder = builder.with_producer(Producer {
                 id,
                 epoch,
-                base_sequence: sequence.expect("a life is short"),
+                base_sequence: sequence.expect("sequence numbers do not overflow in a run"),
             });
         }
         let sizes = draw_sizes(rng);
@@ -79,7 +79,7 @@ impl Stream {
             fingerprints.push(self.add(&mut builder, rng, number, size));
             self.number_next = number + 1;
         }
-        context.note(Event::Sent {
+        context.record_event(Event::Sent {
             stream: self.id,
             first,
             fingerprints,
@@ -88,7 +88,7 @@ impl Stream {
             .build()
             .expect("a batch of a few records can be built");
         let batch = Batch { first, bytes };
-        if self.delivery != Delivery::Unanswered {
+        if self.delivery != Delivery::FireAndForget {
             self.unacknowledged.push_back(batch.clone());
         }
         batch
@@ -115,9 +115,7 @@ impl Stream {
             value: Some(&value),
             headers: &[],
         };
-        builder
-            .push(&new)
-            .expect("a batch of a few records has room");
+        builder.push(&new).expect("a few records fit in a batch");
         payload::fingerprint(key, Some(&value), timestamp.0)
     }
 
@@ -142,7 +140,7 @@ impl Stream {
             before,
             "a batch is acknowledged once"
         );
-        context.note(Event::Acknowledged {
+        context.record_event(Event::Acknowledged {
             stream: self.id,
             first,
             base_offset,

@@ -9,12 +9,13 @@ use runtime::{Queue, TaskGroup};
 use super::admin::Admin;
 use super::consumer::Consumer;
 use super::context::ClientContext;
-use super::group_clients;
+use super::group::Group;
 use super::link::pause;
-use super::operator;
+use super::member::MemberSlot;
 use super::producer::Producer;
 use super::topic::Topic;
-use crate::history::{Durability, Event};
+use super::{committer, operator};
+use crate::history::{Durability, Event, GroupEvent};
 use crate::rng::Rng;
 
 /// The workload of a tenant.
@@ -26,12 +27,12 @@ pub(super) struct TenantPlan {
     pub(super) consumers: u64,
     pub(super) groups: u64,
     /// The time until a topic is deleted. `None` keeps it until the end of the run.
-    pub(super) topic_life_ms: Option<u64>,
+    pub(super) topic_lifetime_ms: Option<u64>,
     pub(super) durability: Durability,
 }
 
 /// Runs a tenant until the run finishes.
-pub(super) async fn live(context: Rc<ClientContext>, plan: TenantPlan, mut rng: Rng) {
+pub(super) async fn run(context: Rc<ClientContext>, plan: TenantPlan, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     while !context.is_finishing() {
         let Some(topic) = create(&mut admin, &plan).await else {
@@ -57,7 +58,7 @@ async fn create(admin: &mut Admin, plan: &TenantPlan) -> Option<Rc<Topic>> {
     let id = admin
         .create_topic(&plan.name, plan.partitions, &configs)
         .await?;
-    admin.context.note(Event::TopicCreated {
+    admin.context.record_event(Event::TopicCreated {
         topic: id,
         partitions: plan.partitions,
         durability: plan.durability,
@@ -84,13 +85,13 @@ async fn use_topic(
         users.spawn(Queue::Latency, consumer.run());
     }
     for _ in 0..plan.groups {
-        let keeping = group_clients::run(Rc::clone(context), Rc::clone(topic), rng.fork());
-        users.spawn(Queue::Latency, keeping);
+        let group = run_group(Rc::clone(context), Rc::clone(topic), rng.fork());
+        users.spawn(Queue::Latency, group);
     }
     let operating = Admin::new(context, rng.fork());
     let operating = operator::run(operating, Rc::clone(topic));
     let operating = runtime::spawn(Queue::Latency, operating);
-    let mut left_ms = plan.topic_life_ms.unwrap_or(u64::MAX);
+    let mut left_ms = plan.topic_lifetime_ms.unwrap_or(u64::MAX);
     while left_ms > 0 && !context.is_finishing() {
         let step_ms = left_ms.min(20);
         runtime::sleep(Duration::from_millis(step_ms)).await;
@@ -99,7 +100,7 @@ async fn use_topic(
     let is_over = context.is_finishing();
     if !is_over {
         // From here on, clients expect errors for this topic.
-        context.note(Event::TopicDeletionAsked { topic: topic.id });
+        context.record_event(Event::TopicDeletionRequested { topic: topic.id });
         topic.doom();
     }
     // Wait for the operator, because a topic has only one admin request in flight.
@@ -113,5 +114,62 @@ async fn use_topic(
 
 async fn delete(admin: &mut Admin, topic: &Topic) {
     admin.delete_topic(&topic.name).await;
-    admin.context.note(Event::TopicDeleted { topic: topic.id });
+    admin
+        .context
+        .record_event(Event::TopicDeleted { topic: topic.id });
+}
+
+/// The time that a group may take to stabilize beyond its timeouts. It covers slow responses, retry
+/// backoffs and the initial rebalance delay.
+const SLACK: Duration = Duration::from_millis(500);
+
+/// The longest wait for a group to stabilize.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The interval between checks of whether a group is stable.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Runs the clients of one group, either members or simple committers, until the run finishes or
+/// the topic is deleted.
+pub(super) async fn run_group(context: Rc<ClientContext>, topic: Rc<Topic>, mut rng: Rng) {
+    let group = context.open_group(|number| Group::new(number, &topic, &mut rng));
+    let users = TaskGroup::new();
+    if rng.percent(20) {
+        for _ in 0..rng.between(1, 2) {
+            let committing = committer::run(Rc::clone(&context), Rc::clone(&group), rng.fork());
+            users.spawn(Queue::Latency, committing);
+        }
+    } else {
+        let slots = rng.pick(&[1, 2, 2, 3, 4]);
+        group.open_slots(slots);
+        for number in 0..slots {
+            let slot = MemberSlot::new(&context, &group, number, rng.fork());
+            users.spawn(Queue::Latency, slot.run());
+        }
+        watch(&context, &group).await;
+    }
+    users.join_all().await;
+}
+
+/// Waits for the run to finish, then records how long the group takes to stabilize.
+async fn watch(context: &ClientContext, group: &Group) {
+    while !context.is_finishing() && !group.is_over() {
+        runtime::sleep(10 * POLL_INTERVAL).await;
+    }
+    let began = runtime::now();
+    let watched = runtime::timeout(WATCH_TIMEOUT, async {
+        while !group.is_stable() && !group.is_over() {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+    });
+    let settled = watched.await;
+    if !group.topic.is_doomed() {
+        let took = runtime::now().since(began);
+        // A vanished member's session must expire, and a rebalance waits for slow members. Allow
+        // both twice, because the last member may join in the middle of a rebalance.
+        let allowed = 2 * (group.session + group.rebalance) + SLACK;
+        let took = settled.map_or(WATCH_TIMEOUT, |()| took);
+        context.record_group_event(group, GroupEvent::Settled { took, allowed });
+    }
+    group.end();
 }

@@ -13,7 +13,7 @@ pub(super) struct Topic {
     pub(super) name: String,
     pub(super) id: TopicId,
     /// The number of partitions at creation.
-    pub(super) partitions_first: i32,
+    pub(super) initial_partitions: i32,
     pub(super) durability: Durability,
     doomed: Cell<bool>,
     deleted: RefCell<BTreeMap<i32, i64>>,
@@ -24,7 +24,7 @@ impl Topic {
         Self {
             name: name.to_owned(),
             id,
-            partitions_first: partitions,
+            initial_partitions: partitions,
             durability,
             doomed: Cell::new(false),
             deleted: RefCell::default(),

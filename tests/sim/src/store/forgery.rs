@@ -22,11 +22,13 @@ pub(super) fn fill(value: &mut [u8], kept: usize, generation: u32, rng: &mut Rng
         _ => batch(rng.between(0, 500)),
     };
     let shift = rng.index(8);
-    let places = value.iter_mut().skip(kept + shift);
+    let targets = value.iter_mut().skip(kept + shift);
     let distance = piece.len().next_multiple_of(64) + DISTANCE - 64;
     let bytes = piece.iter().copied().chain(std::iter::repeat(0));
     let pieces = std::iter::repeat_with(|| bytes.clone().take(distance)).flatten();
-    places.zip(pieces).for_each(|(place, byte)| *place = byte);
+    targets
+        .zip(pieces)
+        .for_each(|(target, byte)| *target = byte);
 }
 
 /// Returns the initial value of every journal checksum, without the secret.
@@ -102,8 +104,8 @@ fn batch(first: u64) -> Vec<u8> {
     let first = i64::try_from(first).ok().and_then(Offset::new);
     let first = first.expect("offsets are small here").get();
     // The base offset is the first field, and the CRC does not cover it.
-    let (place, _) = bytes.split_at_mut(8);
-    place.copy_from_slice(&first.to_be_bytes());
+    let (target, _) = bytes.split_at_mut(8);
+    target.copy_from_slice(&first.to_be_bytes());
     assert!(ByteCount::of(&bytes).0 > 61);
     bytes
 }

@@ -16,18 +16,17 @@
 //!         workload: appends, copies, truncates, deletes, reads ──► model of each log
 //! ```
 
+mod driver;
 mod forgery;
-mod hand;
-mod idempotent;
+mod head_damage;
 mod keyed;
-mod life;
 mod model;
 mod replicas;
 mod replicate;
 mod script;
 mod stores;
 mod upkeep;
-mod vandal;
+mod worker;
 mod workload;
 
-pub(crate) use life::live;
+pub(crate) use driver::run;

@@ -74,25 +74,25 @@ pub(super) struct Model {
     batches: Vec<Stored>,
     acknowledged: Offset,
     /// The target offset of a truncation in progress.
-    cutting: Option<Offset>,
+    truncating_to: Option<Offset>,
     /// The number of truncations. A read that overlaps one cannot be checked.
-    pub(super) cuts: u64,
+    pub(super) truncations: u64,
     /// The highest acknowledged log start offset.
     deleted: Offset,
     /// The highest requested log start offset.
-    deletion_asked: Offset,
+    deletion_requested: Offset,
     /// The new start offset of a full truncation in progress.
-    beginning: Option<Offset>,
+    resetting_to: Option<Offset>,
     /// The latest high watermark passed to the log.
-    told: Offset,
+    watermark: Offset,
     /// The end offset of each unacknowledged batch, with the high watermark at the time of its
     /// append.
-    told_before: Vec<(Offset, Offset)>,
+    watermarks_at_append: Vec<(Offset, Offset)>,
     /// The lowest high watermark that a restart may find.
-    told_durably: Offset,
+    durable_watermark: Offset,
     /// Whether a worker has reserved the log. Truncations and deletions run one at a time.
     pub(super) is_busy: bool,
-    pub(super) is_robbed: bool,
+    pub(super) has_missing_files: bool,
     /// Whether retention is in progress. The model cannot predict how much it deletes.
     pub(super) is_retaining: bool,
     /// The idempotent producer's batches that may still be in the log, indexed by sequence number.
@@ -107,20 +107,20 @@ impl Model {
     pub(super) fn new(usage: Usage) -> Self {
         Self {
             usage,
-            beginning: None,
-            told: Offset::ZERO,
-            told_before: Vec::new(),
-            told_durably: Offset::ZERO,
+            resetting_to: None,
+            watermark: Offset::ZERO,
+            watermarks_at_append: Vec::new(),
+            durable_watermark: Offset::ZERO,
             replaced: BTreeSet::new(),
             batches: Vec::new(),
             acknowledged: Offset::ZERO,
-            cutting: None,
-            cuts: 0,
+            truncating_to: None,
+            truncations: 0,
             deleted: Offset::ZERO,
-            deletion_asked: Offset::ZERO,
+            deletion_requested: Offset::ZERO,
             is_busy: false,
             idempotent: Vec::new(),
-            is_robbed: false,
+            has_missing_files: false,
             is_retaining: false,
         }
     }
@@ -134,7 +134,7 @@ impl Model {
     }
 
     pub(super) fn append(&mut self, batch: Stored) {
-        self.told_before.push((batch.end, self.told));
+        self.watermarks_at_append.push((batch.end, self.watermark));
         self.batches.push(batch);
     }
 
@@ -150,23 +150,28 @@ impl Model {
     pub(super) fn acknowledge(&mut self, batch: &Stored) {
         if self.batches.contains(batch) {
             self.acknowledged = self.acknowledged.max(batch.end);
-            let before = self.told_before.iter().filter(|it| it.0 <= batch.end);
-            let told = before.map(|it| it.1).max();
-            self.told_durably = self.told_durably.max(told.unwrap_or(Offset::ZERO));
-            self.told_before.retain(|it| it.0 > batch.end);
+            let before = self
+                .watermarks_at_append
+                .iter()
+                .filter(|it| it.0 <= batch.end);
+            let watermark = before.map(|it| it.1).max();
+            self.durable_watermark = self
+                .durable_watermark
+                .max(watermark.unwrap_or(Offset::ZERO));
+            self.watermarks_at_append.retain(|it| it.0 > batch.end);
         }
     }
 
     /// Records the high watermark passed to a log that ends at `end`, and checks the value that the
     /// log then reports.
-    pub(super) fn tell_watermark(
+    pub(super) fn advance_watermark(
         &mut self,
-        told: Offset,
+        watermark: Offset,
         end: Offset,
         found: Offset,
     ) -> Result<(), String> {
-        self.told = self.told.max(told.min(end));
-        let want = self.told;
+        self.watermark = self.watermark.max(watermark.min(end));
+        let want = self.watermark;
         if found == want {
             Ok(())
         } else {
@@ -174,60 +179,60 @@ impl Model {
         }
     }
 
-    pub(super) fn begin_cut(&mut self, to: Offset) {
-        self.cutting = Some(to);
-        self.cuts += 1;
+    pub(super) fn begin_truncation(&mut self, to: Offset) {
+        self.truncating_to = Some(to);
+        self.truncations += 1;
     }
 
     /// Returns whether a truncation has started and its outcome is still unknown.
-    pub(super) fn is_cutting(&self) -> bool {
-        self.cutting.is_some()
+    pub(super) fn is_truncating(&self) -> bool {
+        self.truncating_to.is_some()
     }
 
-    pub(super) fn end_cut(&mut self) {
-        if let Some(to) = self.cutting.take() {
-            self.cut(to);
+    pub(super) fn end_truncation(&mut self) {
+        if let Some(to) = self.truncating_to.take() {
+            self.truncate(to);
         }
     }
 
     /// Records that the log is about to be emptied and to restart at `first`.
-    pub(super) fn begin_anew(&mut self, first: Offset) {
-        self.beginning = Some(first);
+    pub(super) fn begin_reset(&mut self, first: Offset) {
+        self.resetting_to = Some(first);
     }
 
-    pub(super) fn end_anew(&mut self) {
-        if let Some(first) = self.beginning.take() {
+    pub(super) fn end_reset(&mut self) {
+        if let Some(first) = self.resetting_to.take() {
             self.empty(first);
         }
     }
 
     fn empty(&mut self, first: Offset) {
         self.batches.clear();
-        self.told_before.clear();
+        self.watermarks_at_append.clear();
         for mark in [
             &mut self.acknowledged,
             &mut self.deleted,
-            &mut self.deletion_asked,
-            &mut self.told,
-            &mut self.told_durably,
+            &mut self.deletion_requested,
+            &mut self.watermark,
+            &mut self.durable_watermark,
         ] {
             *mark = first;
         }
     }
 
-    fn cut(&mut self, to: Offset) {
-        let is_cut = |batch: &&Stored| batch.end > to;
-        let cut = self
+    fn truncate(&mut self, to: Offset) {
+        let is_truncated = |batch: &&Stored| batch.end > to;
+        let truncated = self
             .batches
             .iter()
-            .filter(is_cut)
+            .filter(is_truncated)
             .flat_map(|it| &it.records);
-        let cut: Vec<Keyed> = cut.copied().collect();
+        let truncated: Vec<Keyed> = truncated.copied().collect();
         // Compaction in a replicated log ignores uncommitted records, so those cannot have
         // superseded any others.
         if !self.usage.is_replicated {
             let all = self.batches.iter().flat_map(|it| &it.records);
-            let replaced = all.filter(|record| cut.iter().any(|it| it.replaces(record)));
+            let replaced = all.filter(|record| truncated.iter().any(|it| it.replaces(record)));
             self.replaced.extend(replaced.map(|record| record.offset));
         }
         self.batches.retain(|batch| batch.end <= to);
@@ -235,14 +240,14 @@ impl Model {
         self.acknowledged = self.acknowledged.min(end);
         // The truncation may remove the batch that contains the log start offset.
         self.deleted = self.deleted.min(end);
-        self.told = self.told.min(to);
-        self.told_durably = self.told_durably.min(end);
-        self.told_before.retain(|it| it.0 <= to);
+        self.watermark = self.watermark.min(to);
+        self.durable_watermark = self.durable_watermark.min(end);
+        self.watermarks_at_append.retain(|it| it.0 <= to);
     }
 
     /// Records that a prefix is about to be deleted.
     pub(super) fn begin_deletion(&mut self, below: Offset) {
-        self.deletion_asked = self.deletion_asked.max(below);
+        self.deletion_requested = self.deletion_requested.max(below);
     }
 
     /// Records that a prefix was deleted.
@@ -253,7 +258,7 @@ impl Model {
     /// Returns whether a deletion was in progress that the log start offset `start` may not reflect
     /// yet.
     pub(super) fn is_deleting(&self, start: Offset) -> bool {
-        self.is_retaining || start < self.deletion_asked
+        self.is_retaining || start < self.deletion_requested
     }
 
     /// Records the log start offset after retention.
@@ -274,12 +279,12 @@ impl Model {
     }
 
     /// Checks the batches of a read that started at `from` and did not overlap a truncation.
-    pub(super) fn judge_read(&self, from: Offset, found: &[Stored]) -> Result<(), String> {
+    pub(super) fn check_read(&self, from: Offset, found: &[Stored]) -> Result<(), String> {
         let Some(first) = found.first() else {
             return Ok(());
         };
-        let is_there = first.first <= from && from < first.end;
-        if !is_there && (!self.usage.has_gaps() || first.end <= from) {
+        let contains_from = first.first <= from && from < first.end;
+        if !contains_from && (!self.usage.has_gaps() || first.end <= from) {
             return Err(format!("a read from {from} returned {first:?}"));
         }
         let end = found.last().map_or(from, |last| last.end);
@@ -291,19 +296,19 @@ impl Model {
     }
 
     /// Checks the log end offset that a journal replay reports.
-    pub(super) fn judge_end(&self, end: Offset) -> Result<(), String> {
+    pub(super) fn check_end(&self, end: Offset) -> Result<(), String> {
         let acknowledged = self.acknowledged;
-        let is_whole = self.cutting.is_none() && self.beginning.is_none();
-        if is_whole && end < acknowledged {
+        let is_stable = self.truncating_to.is_none() && self.resetting_to.is_none();
+        if is_stable && end < acknowledged {
             return Err(format!(
-                "is said to end at {end}, and {acknowledged} was acknowledged"
+                "ends at {end} after replay, but {acknowledged} was acknowledged"
             ));
         }
         Ok(())
     }
 
     /// Checks the entire log after a restart, and adopts its state.
-    pub(super) fn judge_restart(&mut self, log: Found, found: &[Stored]) -> Result<(), String> {
+    pub(super) fn check_restart(&mut self, log: Found, found: &[Stored]) -> Result<(), String> {
         self.is_busy = false;
         let start = log.start;
         self.end_retention(start);
@@ -313,33 +318,33 @@ impl Model {
         } else {
             found.last().map_or(start, |batch| batch.end)
         };
-        if let Some(first) = self.beginning.take()
+        if let Some(first) = self.resetting_to.take()
             && (start, end) == (first, first)
         {
             self.empty(first);
         }
-        if let Some(to) = self.cutting.take()
+        if let Some(to) = self.truncating_to.take()
             && end <= to
         {
             // Either the truncation reached the journal, or nothing beyond it survived.
-            self.cut(to);
+            self.truncate(to);
         }
-        if start > self.deletion_asked {
-            let asked = self.deletion_asked;
+        if start > self.deletion_requested {
+            let requested = self.deletion_requested;
             return Err(format!(
-                "starts at {start}, and deletion was asked up to {asked}"
+                "starts at {start}, but deletion was requested only up to {requested}"
             ));
         }
         if start < self.deleted.min(end) {
             let deleted = self.deleted;
             return Err(format!(
-                "starts at {start}, and was deleted up to {deleted}"
+                "starts at {start}, but was deleted up to {deleted}"
             ));
         }
         if end < self.acknowledged {
             let acknowledged = self.acknowledged;
             return Err(format!(
-                "ends at {end}, and {acknowledged} was acknowledged"
+                "ends at {end}, but {acknowledged} was acknowledged"
             ));
         }
         let expected = self.batches.iter();
@@ -348,24 +353,27 @@ impl Model {
         self.batches.retain(|batch| batch.end <= end);
         self.acknowledged = end;
         self.deleted = start;
-        self.judge_watermark(log)
+        self.check_watermark(log)
     }
 
     /// Checks the high watermark after a restart, and adopts it.
-    fn judge_watermark(&mut self, log: Found) -> Result<(), String> {
+    fn check_watermark(&mut self, log: Found) -> Result<(), String> {
         let (least, most) = if self.usage.is_replicated {
-            (self.told_durably.max(log.start), self.told.min(log.end))
+            (
+                self.durable_watermark.max(log.start),
+                self.watermark.min(log.end),
+            )
         } else {
             (log.end, log.end)
         };
         let found = log.high_watermark;
         if found < least || most < found {
             return Err(format!(
-                "has its high watermark at {found}, which was told from {least} to {most}"
+                "has its high watermark at {found}, outside the range from {least} to {most}"
             ));
         }
-        (self.told, self.told_durably) = (found, found);
-        self.told_before.clear();
+        (self.watermark, self.durable_watermark) = (found, found);
+        self.watermarks_at_append.clear();
         Ok(())
     }
 
@@ -380,7 +388,7 @@ impl Model {
             for batch in found {
                 let expected = expected.next();
                 if expected != Some(batch) {
-                    return Err(format!("holds {batch:?} where {expected:?} was due"));
+                    return Err(format!("holds {batch:?} where {expected:?} was expected"));
                 }
             }
             return Ok(());
@@ -398,7 +406,7 @@ impl Model {
             let missing = batch.records.iter().filter(|it| !left.contains(it));
             if let Some(lost) = missing
                 .into_iter()
-                .find(|it| !self.may_go(it, &compaction, now))
+                .find(|it| !self.may_be_removed(it, &compaction, now))
             {
                 return Err(format!("has lost {lost:?}"));
             }
@@ -409,8 +417,8 @@ impl Model {
         }
     }
 
-    fn may_go(&self, record: &Keyed, compaction: &Compaction, now: TimestampMs) -> bool {
-        let is_below = record.offset < self.deletion_asked;
+    fn may_be_removed(&self, record: &Keyed, compaction: &Compaction, now: TimestampMs) -> bool {
+        let is_below = record.offset < self.deletion_requested;
         let mut later = self.batches.iter().rev().flat_map(|it| &it.records);
         is_below
             || self.replaced.contains(&record.offset)
@@ -464,11 +472,11 @@ mod tests {
             end,
             high_watermark: end,
         };
-        model.judge_restart(log, &found)
+        model.check_restart(log, &found)
     }
 
     #[test]
-    fn anything_from_the_acknowledged_to_all_may_be_found() {
+    fn a_restart_may_lose_only_unacknowledged_batches() {
         for count in 2..=4 {
             assert_eq!(restart(model(), 0, &ALL[..count]), Ok(()));
         }
@@ -481,12 +489,12 @@ mod tests {
                 .unwrap_err()
                 .contains("was acknowledged")
         );
-        assert_eq!(model().judge_end(offset(4)), Ok(()));
-        assert!(model().judge_end(offset(3)).is_err());
+        assert_eq!(model().check_end(offset(4)), Ok(()));
+        assert!(model().check_end(offset(3)).is_err());
         assert!(
             restart(model(), 0, &[(0, 3), (4, 9)])
                 .unwrap_err()
-                .contains("was due")
+                .contains("was expected")
         );
     }
 
@@ -498,28 +506,28 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_off_must_not_come_back() {
-        let mut cut = model();
-        cut.begin_cut(offset(3));
+    fn truncated_batches_must_not_reappear() {
+        let mut truncated = model();
+        truncated.begin_truncation(offset(3));
         // While the truncation is in progress, a restart may find the state before or after it.
-        assert_eq!(restart(cut.clone(), 0, &ALL), Ok(()));
-        assert_eq!(restart(cut.clone(), 0, &ALL[..1]), Ok(()));
-        cut.end_cut();
-        assert_eq!(restart(cut.clone(), 0, &ALL[..1]), Ok(()));
-        assert!(restart(cut, 0, &ALL[..2]).is_err());
+        assert_eq!(restart(truncated.clone(), 0, &ALL), Ok(()));
+        assert_eq!(restart(truncated.clone(), 0, &ALL[..1]), Ok(()));
+        truncated.end_truncation();
+        assert_eq!(restart(truncated.clone(), 0, &ALL[..1]), Ok(()));
+        assert!(restart(truncated, 0, &ALL[..2]).is_err());
     }
 
     #[test]
-    fn an_acknowledgement_of_what_was_cut_off_binds_nobody() {
-        let mut cut = model();
-        cut.begin_cut(offset(3));
-        cut.end_cut();
-        cut.acknowledge(&batch(3, 4));
-        assert_eq!(restart(cut, 0, &ALL[..1]), Ok(()));
+    fn an_acknowledgement_of_a_truncated_batch_is_ignored() {
+        let mut truncated = model();
+        truncated.begin_truncation(offset(3));
+        truncated.end_truncation();
+        truncated.acknowledge(&batch(3, 4));
+        assert_eq!(restart(truncated, 0, &ALL[..1]), Ok(()));
     }
 
     #[test]
-    fn a_start_beyond_what_was_asked_or_before_what_was_done_is_found() {
+    fn a_start_outside_the_acknowledged_and_requested_offsets_is_found() {
         assert!(restart(model(), 3, &ALL[1..]).is_err());
         let mut deleted = model();
         deleted.begin_deletion(offset(3));
@@ -530,10 +538,10 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_something_else_is_found() {
+    fn a_read_of_the_wrong_batches_is_found() {
         let read = |from: i64, found: &[(i64, i64)]| {
             let found: Vec<Stored> = found.iter().map(|&(a, b)| batch(a, b)).collect();
-            model().judge_read(offset(from), &found)
+            model().check_read(offset(from), &found)
         };
         assert_eq!(read(3, &[(3, 4), (4, 9)]), Ok(()));
         assert_eq!(read(5, &[(4, 9)]), Ok(()));

@@ -4,7 +4,7 @@
 //! ```text
 //!   epoch 3   list 0 leads:       | 0  1  1  3  3        list 1 has copied 0 1 1
 //!   epoch 5   the log leads:      | 0  1  1  5  5  5     list 0 has copied none of epoch 5
-//!   epoch 6   list 0 leads again: | 0  1  1  3  3  6     the log truncates, then gets an older epoch
+//!   epoch 6   list 0 leads again: | 0  1  1  3  3  6     the log truncates and copies epoch 3
 //! ```
 //!
 //! A batch is committed once all in-sync replicas have it, and any replica with all committed
@@ -22,7 +22,7 @@ const LISTS: usize = 2;
 
 /// A batch held by a list.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct ListBatch {
     pub(super) stored: Stored,
     pub(super) bytes: Bytes,
 }
@@ -36,14 +36,14 @@ pub(super) enum Leader {
 
 /// A leader's response to a fetch.
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(super) enum FetchResponse {
     /// The leader's log start offset, which is beyond the follower's log end offset.
-    Overtaken(Offset),
+    OutOfRange(Offset),
     /// The leader's highest epoch that does not exceed the follower's last epoch, and the end
     /// offset of that epoch.
     Diverging(LeaderEpoch, Offset),
     /// The batches after the follower's log end offset.
-    Batches(Vec<Held>),
+    Batches(Vec<ListBatch>),
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct List {
     start: Offset,
     end: Offset,
     /// The batches between `start` and `end` that compaction has left.
-    batches: Vec<Held>,
+    batches: Vec<ListBatch>,
 }
 
 /// The replication state of one log.
@@ -72,13 +72,13 @@ pub(super) struct Replicas {
     /// Whether the log is in the ISR, so that it limits the high watermark and may be elected.
     pub(super) is_in_sync: bool,
     /// A list that is offline during this epoch, and so keeps its diverging batches.
-    away: Option<usize>,
+    offline: Option<usize>,
 }
 
 impl List {
-    fn fetch(&self, end: Offset, last: Option<LeaderEpoch>, count: usize) -> Answer {
+    fn fetch(&self, end: Offset, last: Option<LeaderEpoch>, count: usize) -> FetchResponse {
         if end < self.start {
-            return Answer::Overtaken(self.start);
+            return FetchResponse::OutOfRange(self.start);
         }
         if let Some(last) = last {
             let above = self
@@ -93,11 +93,11 @@ impl List {
                 .and_then(|it| LeaderEpoch::new(it.stored.epoch))
                 .unwrap_or(last);
             if known != last || epoch_end < end {
-                return Answer::Diverging(known, epoch_end);
+                return FetchResponse::Diverging(known, epoch_end);
             }
         }
-        let behind = self.batches.iter().filter(|it| it.stored.end > end);
-        Answer::Batches(behind.take(count).cloned().collect())
+        let after = self.batches.iter().filter(|it| it.stored.end > end);
+        FetchResponse::Batches(after.take(count).cloned().collect())
     }
 
     fn last_epoch(&self) -> Option<LeaderEpoch> {
@@ -111,33 +111,33 @@ impl List {
         above.map_or(self.end, |it| it.stored.first)
     }
 
-    fn cut(&mut self, to: Offset) {
+    fn truncate(&mut self, to: Offset) {
         self.batches.retain(|it| it.stored.end <= to);
         self.end = self.end.min(to);
     }
 
-    fn push(&mut self, batch: Held) {
+    fn push(&mut self, batch: ListBatch) {
         self.end = batch.stored.end;
         self.batches.push(batch);
     }
 
     /// Applies a fetch response. Fails if the response is impossible for a correct leader.
-    fn take(&mut self, answer: Answer, committed: Offset) -> Result<(), String> {
-        match answer {
-            Answer::Overtaken(start) => {
-                return Err(format!("lacks what was committed below {start}"));
+    fn apply(&mut self, response: FetchResponse, committed: Offset) -> Result<(), String> {
+        match response {
+            FetchResponse::OutOfRange(start) => {
+                return Err(format!("lacks committed records below {start}"));
             }
-            Answer::Diverging(epoch, end) => {
+            FetchResponse::Diverging(epoch, end) => {
                 let to = self.end_of(epoch).min(end);
                 if to < committed || to >= self.end {
                     let end = self.end;
                     return Err(format!(
-                        "is to be cut to {to}, and ends at {end} with {committed} committed"
+                        "must truncate to {to}, but ends at {end} with {committed} committed"
                     ));
                 }
-                self.cut(to);
+                self.truncate(to);
             }
-            Answer::Batches(batches) => batches.into_iter().for_each(|it| self.push(it)),
+            FetchResponse::Batches(batches) => batches.into_iter().for_each(|it| self.push(it)),
         }
         Ok(())
     }
@@ -176,7 +176,7 @@ impl Replicas {
             matched: [None; LISTS],
             log_matched: None,
             is_in_sync: true,
-            away: None,
+            offline: None,
         }
     }
 
@@ -195,13 +195,18 @@ impl Replicas {
         };
         self.matched = [None; LISTS];
         self.log_matched = None;
-        self.away = rng.percent(70).then(|| rng.index(LISTS));
+        self.offline = rng.percent(70).then(|| rng.index(LISTS));
     }
 
     /// Serves a fetch from the log under test. The response is empty if that log is the leader.
-    pub(super) fn fetch(&self, end: Offset, last: Option<LeaderEpoch>, count: usize) -> Answer {
+    pub(super) fn fetch(
+        &self,
+        end: Offset,
+        last: Option<LeaderEpoch>,
+        count: usize,
+    ) -> FetchResponse {
         let Leader::List(leader) = self.leader else {
-            return Answer::Batches(Vec::new());
+            return FetchResponse::Batches(Vec::new());
         };
         self.lists[leader].fetch(end, last, count)
     }
@@ -216,7 +221,7 @@ impl Replicas {
         for bytes in batches {
             let mut bytes = BytesMut::from(&bytes[..]);
             record::stamp(&mut bytes, list.end, self.epoch);
-            list.push(held(&bytes.freeze()));
+            list.push(list_batch(&bytes.freeze()));
         }
         if rng.percent(10) {
             list.compact(self.committed, rng);
@@ -240,8 +245,8 @@ impl Replicas {
         };
         for list in self.followers() {
             let count = rng.index(6);
-            let answer = self.lists[leader].fetch(self.end(list), self.last_epoch(list), count);
-            self.take(list, answer)?;
+            let response = self.lists[leader].fetch(self.end(list), self.last_epoch(list), count);
+            self.apply(list, response)?;
         }
         Ok(())
     }
@@ -256,21 +261,21 @@ impl Replicas {
 
     /// Returns the lists that fetch from the leader.
     pub(super) fn followers(&self) -> impl Iterator<Item = usize> + use<> {
-        let (leader, away) = (self.leader, self.away);
-        (0..LISTS).filter(move |&list| leader != Leader::List(list) && away != Some(list))
+        let (leader, offline) = (self.leader, self.offline);
+        (0..LISTS).filter(move |&list| leader != Leader::List(list) && offline != Some(list))
     }
 
     /// Applies the leader's response to a list.
-    pub(super) fn take(&mut self, list: usize, answer: Answer) -> Result<(), String> {
-        let matches = matches!(answer, Answer::Batches(_));
-        self.lists[list].take(answer, self.committed)?;
+    pub(super) fn apply(&mut self, list: usize, response: FetchResponse) -> Result<(), String> {
+        let matches = matches!(response, FetchResponse::Batches(_));
+        self.lists[list].apply(response, self.committed)?;
         self.matched[list] = matches.then_some(self.lists[list].end);
         Ok(())
     }
 
     /// Records the offset up to which the log durably matches the leader, and adds it to the ISR if
     /// it has caught up.
-    pub(super) fn note_log(&mut self, durable: Offset) {
+    pub(super) fn record_log_progress(&mut self, durable: Offset) {
         self.log_matched = Some(durable);
         if durable >= self.committed && durable >= self.epoch_start {
             self.is_in_sync = true;
@@ -288,10 +293,10 @@ impl Replicas {
 }
 
 /// Wraps a batch whose base offset and leader epoch are already set.
-pub(super) fn held(bytes: &Bytes) -> Held {
-    let batch = record::Batch::parse(bytes).expect("it was made or checked here");
-    let batch = record::check_stored(batch).expect("it was made or checked here");
-    Held {
+pub(super) fn list_batch(bytes: &Bytes) -> ListBatch {
+    let batch = record::Batch::parse(bytes).expect("the batch was built or validated earlier");
+    let batch = record::check_stored(batch).expect("the batch was built or validated earlier");
+    ListBatch {
         stored: Stored::read(&batch),
         bytes: bytes.clone(),
     }

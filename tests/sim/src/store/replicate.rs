@@ -8,29 +8,29 @@ use runtime::Chunk;
 use storage::{CopyError, FirstBatch, Log, ReadError, ReadLimits};
 use types::{ByteCount, Offset};
 
-use super::hand::{Hand, SYNC_MAX, append, draw_batch};
 use super::model::{Model, Stored};
-use super::replicas::{Answer, Held, Leader, Replicas, held};
+use super::replicas::{FetchResponse, Leader, ListBatch, Replicas, list_batch};
+use super::worker::{SYNC_TIMEOUT, Worker, append, draw_batch};
 
 /// Repeatedly picks a log and runs a few replication steps on it.
-pub(super) async fn replicate(mut hand: Hand) {
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(1)).await;
-        let Some((number, log)) = hand.take() else {
+pub(super) async fn replicate(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(1)).await;
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
-        for _ in 0..hand.rng.between(1, 8) {
-            if hand.step(number, &log).await.is_none() {
+        for _ in 0..worker.rng.between(1, 8) {
+            if worker.step(number, &log).await.is_none() {
                 return;
             }
         }
-        hand.give_back(number);
+        worker.release_log(number);
     }
 }
 
-impl Hand {
-    fn replicas<T>(&self, number: u64, use_it: impl FnOnce(&mut Replicas) -> T) -> T {
-        self.ledger.replicas(number, use_it)
+impl Worker {
+    fn replicas<T>(&self, number: u64, f: impl FnOnce(&mut Replicas) -> T) -> T {
+        self.ledger.replicas(number, f)
     }
 
     /// Runs one step as the leader or as a follower. Returns `None` if the log no longer accepts
@@ -52,9 +52,9 @@ impl Hand {
                 it.lead(&new, rng);
                 it.follow(rng)
             });
-            self.ledger.judge(number, followed);
-            let is_away = !self.replicas(number, |it| it.is_in_sync);
-            if !is_away || self.rng.percent(30) {
+            self.ledger.report_verdict(number, followed);
+            let is_out_of_sync = !self.replicas(number, |it| it.is_in_sync);
+            if !is_out_of_sync || self.rng.percent(30) {
                 self.follow(number, log).await?;
             }
         }
@@ -74,26 +74,31 @@ impl Hand {
         for list in self.replicas(number, |it| it.followers().collect::<Vec<_>>()) {
             let (end, last) = self.replicas(number, |it| (it.end(list), it.last_epoch(list)));
             let known = match last {
-                Some(last) => self.sound(number, log.epoch_end(last).await)?,
+                Some(last) => self.check_result(number, log.epoch_end(last).await)?,
                 None => None,
             };
-            let answer = match (known, last) {
+            let response = match (known, last) {
                 (Some(known), Some(last)) if known.epoch != last || known.end < end => {
-                    Answer::Diverging(known.epoch, known.end)
+                    FetchResponse::Diverging(known.epoch, known.end)
                 }
-                _ => Answer::Batches(self.read_on(number, log, end).await?),
+                _ => FetchResponse::Batches(self.read_for_follower(number, log, end).await?),
             };
-            let taken = self.replicas(number, |it| it.take(list, answer));
-            self.ledger.judge(number, taken);
+            let applied = self.replicas(number, |it| it.apply(list, response));
+            self.ledger.report_verdict(number, applied);
         }
         let durable = self.sync(number, log).await;
-        self.replicas(number, |it| it.note_log(durable));
-        self.tell_watermark(number, log);
+        self.replicas(number, |it| it.record_log_progress(durable));
+        self.advance_watermark(number, log);
         Some(())
     }
 
     /// Reads the next batches for a follower whose log ends at `end`.
-    async fn read_on(&mut self, number: u64, log: &Log, end: Offset) -> Option<Vec<Held>> {
+    async fn read_for_follower(
+        &mut self,
+        number: u64,
+        log: &Log,
+        end: Offset,
+    ) -> Option<Vec<ListBatch>> {
         let limits = ReadLimits {
             size_max: ByteCount(self.rng.between(1, 30_000)),
             until: log.positions().end,
@@ -101,7 +106,7 @@ impl Hand {
         };
         let mut batches = Vec::new();
         let read = log.read(end, limits).await;
-        for chunk in self.sound(number, read)?.chunks {
+        for chunk in self.check_result(number, read)?.chunks {
             let bytes = match chunk {
                 Chunk::Memory(bytes) => bytes,
                 Chunk::File {
@@ -109,13 +114,13 @@ impl Hand {
                     position,
                     length,
                 } => {
-                    let length = usize::try_from(length).expect("a portion fits memory");
+                    let length = usize::try_from(length).expect("a chunk fits in memory");
                     reader.read_at(position, length).await.ok()?
                 }
             };
             for batch in record::Batches::new(&bytes) {
                 let batch = batch.expect("a read returns whole batches");
-                batches.push(held(&bytes.slice_ref(batch.bytes())));
+                batches.push(list_batch(&bytes.slice_ref(batch.bytes())));
             }
         }
         Some(batches)
@@ -124,37 +129,38 @@ impl Hand {
     /// Fetches from the leader once and applies the response.
     async fn follow(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
         let end = log.positions().end;
-        let last = self.sound(number, log.last_record_epoch().await)?;
+        let last = self.check_result(number, log.last_record_epoch().await)?;
         let count = self.rng.index(6);
         match self.replicas(number, |it| it.fetch(end, last, count)) {
-            Answer::Overtaken(start) => {
-                self.ledger.with(number, |model| model.begin_anew(start));
+            FetchResponse::OutOfRange(start) => {
+                self.ledger.with(number, |model| model.begin_reset(start));
                 log.truncate_fully_and_start_at(start).await.ok()?;
-                self.ledger.with(number, Model::end_anew);
+                self.ledger.with(number, Model::end_reset);
             }
-            Answer::Diverging(epoch, leader_end) => {
-                let own = self.sound(number, log.epoch_end(epoch).await)?;
+            FetchResponse::Diverging(epoch, leader_end) => {
+                let own = self.check_result(number, log.epoch_end(epoch).await)?;
                 let to = own.map_or(end, |own| own.end).min(leader_end);
-                let told = log.positions().high_watermark;
-                if to < told || to >= end {
-                    let what =
-                        format!("ends at {end} and is told to cut to {to}, {told} committed");
-                    self.ledger.judge(number, Err(what));
+                let high_watermark = log.positions().high_watermark;
+                if to < high_watermark || to >= end {
+                    let what = format!(
+                        "ends at {end} and must truncate to {to}, with {high_watermark} committed"
+                    );
+                    self.ledger.report_verdict(number, Err(what));
                     return None;
                 }
-                self.ledger.with(number, |model| model.begin_cut(to));
+                self.ledger.with(number, |model| model.begin_truncation(to));
                 log.truncate(to).await.ok()?;
-                self.ledger.with(number, Model::end_cut);
+                self.ledger.with(number, Model::end_truncation);
             }
-            Answer::Batches(batches) => {
+            FetchResponse::Batches(batches) => {
                 self.copy(number, log, &batches).await?;
                 let (epoch, start) = self.replicas(number, |it| (it.epoch, it.epoch_start));
                 if log.positions().end >= start {
                     log.assign_epoch(epoch, start);
                 }
-                self.tell_watermark(number, log);
+                self.advance_watermark(number, log);
                 let durable = self.sync(number, log).await;
-                self.replicas(number, |it| it.note_log(durable));
+                self.replicas(number, |it| it.record_log_progress(durable));
                 if self.rng.percent(3) {
                     self.replicas(number, |it| it.is_in_sync = false);
                 }
@@ -163,7 +169,7 @@ impl Hand {
         Some(())
     }
 
-    async fn copy(&mut self, number: u64, log: &Log, batches: &[Held]) -> Option<()> {
+    async fn copy(&mut self, number: u64, log: &Log, batches: &[ListBatch]) -> Option<()> {
         let bytes: Vec<u8> = batches.iter().flat_map(|it| &it.bytes).copied().collect();
         let bytes = Bytes::from(bytes);
         loop {
@@ -172,8 +178,10 @@ impl Hand {
                 Err(CopyError::Busy) => log.until_writable().await.ok()?,
                 Err(CopyError::Offline(_) | CopyError::Full) => return None,
                 Err(error) => {
-                    self.ledger
-                        .judge(number, Err(format!("refuses a copy: {error}")));
+                    self.ledger.report_verdict(
+                        number,
+                        Err(format!("rejects replicated batches: {error}")),
+                    );
                     return None;
                 }
             }
@@ -189,7 +197,7 @@ impl Hand {
     async fn sync(&mut self, number: u64, log: &Log) -> Offset {
         if self.rng.percent(70) {
             let end = log.positions().end;
-            let synced = runtime::timeout(SYNC_MAX, log.durable_to(end)).await;
+            let synced = runtime::timeout(SYNC_TIMEOUT, log.durable_to(end)).await;
             if matches!(synced, Ok(Ok(()))) {
                 let last: Option<Stored> = self.ledger.with(number, |model| model.last());
                 if let Some(last) = last {
@@ -201,24 +209,24 @@ impl Hand {
         log.positions().durable
     }
 
-    fn tell_watermark(&self, number: u64, log: &Log) {
+    fn advance_watermark(&self, number: u64, log: &Log) {
         let committed = self.replicas(number, |it| it.committed);
         log.advance_high_watermark(committed);
         let positions = log.positions();
         let (end, found) = (positions.end, positions.high_watermark);
-        let judged = self
-            .ledger
-            .with(number, |model| model.tell_watermark(committed, end, found));
-        self.ledger.judge(number, judged);
+        let verdict = self.ledger.with(number, |model| {
+            model.advance_watermark(committed, end, found)
+        });
+        self.ledger.report_verdict(number, verdict);
     }
 
     /// Unwraps the result of a read. Any error other than a disk failure is a violation.
-    fn sound<T>(&self, number: u64, returned: Result<T, ReadError>) -> Option<T> {
+    fn check_result<T>(&self, number: u64, returned: Result<T, ReadError>) -> Option<T> {
         match returned {
             Ok(returned) => Some(returned),
             Err(ReadError::Offline(_) | ReadError::Io(_)) => None,
             Err(error) => {
-                self.ledger.judge(number, Err(error.to_string()));
+                self.ledger.report_verdict(number, Err(error.to_string()));
                 None
             }
         }

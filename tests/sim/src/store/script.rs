@@ -37,7 +37,7 @@ pub(super) struct Setting {
     /// The number of tasks that append.
     pub(super) writers: u64,
     /// The interval between truncations, if there are any.
-    pub(super) cut_every: Option<Duration>,
+    pub(super) truncate_every: Option<Duration>,
     pub(super) is_replicated: bool,
     /// Whether files are deleted, the disk fills up, and retention runs.
     pub(super) has_upkeep: bool,
@@ -58,7 +58,7 @@ pub(super) struct Epoch {
     /// limited.
     pub(super) descriptors_left: Option<u64>,
     /// Whether a journal head is corrupted before the start.
-    pub(super) spoils: bool,
+    pub(super) corrupts_head: bool,
     pub(super) disk: DiskPlan,
     pub(super) moment: Moment,
     pub(super) ending: Ending,
@@ -86,7 +86,7 @@ pub(super) fn setting(seed: u64, rng: &mut Rng) -> Setting {
         logs: rng.pick(&[1, 3, 8, 24]),
         log,
         writers: rng.pick(&[1, 4, 12]),
-        cut_every: rng
+        truncate_every: rng
             .pick(&[None, Some(1), Some(5), Some(5), Some(20)])
             .map(Duration::from_millis),
         is_replicated,
@@ -114,7 +114,7 @@ fn epoch(rng: &mut Rng, logs: u64) -> Epoch {
         options: options(rng),
         length: Duration::from_micros(length_us),
         descriptors_left: rng.pick(&[None, None, None, Some(0), Some(1), Some(4)]),
-        spoils: rng.percent(25),
+        corrupts_head: rng.percent(25),
         disk,
         moment: rng.pick(&[Moment::Any, Moment::Any, Moment::Any, Moment::Deletion]),
         ending: match rng.between(1, 10) {

@@ -85,12 +85,12 @@ impl Stores {
             opening.spawn(Queue::Latency, async move {
                 let store = open_one(&layout, ShardId(shard), options, logs).await;
                 let pushed = opened.try_push((shard, store));
-                assert!(pushed.is_ok(), "there is room for every store");
+                assert!(pushed.is_ok(), "the queue has capacity for every store");
             });
         }
         let mut stores = BTreeMap::new();
         for _ in 0..count {
-            let (shard, store) = opened.pop().await.expect("nobody closes the queue");
+            let (shard, store) = opened.pop().await.expect("the queue is never closed");
             stores.insert(shard, store?);
         }
         directory.retire_journals(count).await?;
@@ -162,26 +162,26 @@ pub(super) async fn put_back() {
     let (logs, unknown) = (root.join("logs"), root.join(storage::UNKNOWN_LOGS));
     let put_back = async {
         // A crash may have left a log in `logs/` under the name that replay gave it.
-        for folder in [&unknown, &logs] {
-            if !runtime::exists(folder).await? {
+        for directory in [&unknown, &logs] {
+            if !runtime::exists(directory).await? {
                 continue;
             }
             let mut has_moved = false;
-            for entry in runtime::list_dir(folder).await? {
+            for entry in runtime::list_dir(directory).await? {
                 // The journal identifies logs only by incarnation, so that is the only reliable
                 // part of the name.
                 let incarnation = entry.name.rsplit('-').next();
                 let incarnation = incarnation.and_then(|digits| digits.parse::<u64>().ok());
                 let number = incarnation.expect("logs are named for their incarnation") - 1;
-                let (path, place) = (folder.join(&entry.name), directory_of(number));
-                if path != place && !runtime::exists(&place).await? {
-                    runtime::rename(&path, &place).await?;
+                let (path, target) = (directory.join(&entry.name), directory_of(number));
+                if path != target && !runtime::exists(&target).await? {
+                    runtime::rename(&path, &target).await?;
                     has_moved = true;
                 }
             }
-            if has_moved || *folder == unknown {
+            if has_moved || *directory == unknown {
                 runtime::sync_dir(&logs).await?;
-                runtime::sync_dir(folder).await?;
+                runtime::sync_dir(directory).await?;
             }
         }
         Ok(())
@@ -204,8 +204,8 @@ async fn replay(directory: &DataDir, known: &KnownLogs, count: u16) -> Result<Re
     let journals = directory.journals().await?;
     let mut replayed = Replayed::default();
     for shard in 0..count {
-        let turn = |journal: &&ShardId| journal.0 % count == shard;
-        let mine: Vec<ShardId> = journals.iter().filter(turn).copied().collect();
+        let is_mine = |journal: &&ShardId| journal.0 % count == shard;
+        let mine: Vec<ShardId> = journals.iter().filter(is_mine).copied().collect();
         replayed.merge(
             replay_journals(directory.layout(), &mine, known, directory.last_shutdown()).await?,
         );
@@ -232,18 +232,18 @@ pub(super) async fn read(
             until,
             first_batch: FirstBatch::Whole,
         };
-        let portion = match log.read(next, limits).await {
-            Ok(portion) => portion,
+        let result = match log.read(next, limits).await {
+            Ok(result) => result,
             Err(ReadError::Corrupt { .. } | ReadError::Io(_)) if may_fail => break,
             Err(ReadError::Offline(_) | ReadError::Io(_)) => return Ok(None),
             Err(error) => return Err(format!("cannot be read from {next}: {error}")),
         };
-        let portion_end = portion.end;
-        let Some(bytes) = gather(portion.chunks).await else {
+        let result_end = result.end;
+        let Some(bytes) = gather(result.chunks).await else {
             return Ok(None);
         };
         take_batches(&bytes, has_gaps, &mut found)?;
-        next = match portion_end {
+        next = match result_end {
             Some(end) => end,
             // A truncation into a gap has left no batch before the log end offset.
             None if has_gaps => break,
@@ -264,7 +264,7 @@ async fn gather(chunks: Vec<Chunk>) -> Option<Vec<u8>> {
                 position,
                 length,
             } => {
-                let length = usize::try_from(length).expect("a portion fits memory");
+                let length = usize::try_from(length).expect("a chunk fits in memory");
                 all.extend_from_slice(&reader.read_at(position, length).await.ok()?);
             }
         }
@@ -290,6 +290,6 @@ fn take_batches(bytes: &[u8], has_gaps: bool, found: &mut Vec<Stored>) -> Result
     }
     match batches.remainder().len() {
         0 => Ok(()),
-        cut => Err(format!("returned {cut} bytes of a batch that is cut off")),
+        size => Err(format!("returned a partial batch of {size} bytes")),
     }
 }

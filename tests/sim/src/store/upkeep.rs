@@ -15,23 +15,23 @@ use runtime::sim::{DiskPlan, this_node};
 use storage::{FoundBatches, Log, LogConfig};
 use types::{ByteCount, LeaderEpoch, Offset};
 
-use super::hand::{Hand, Ledger};
 use super::stores::{self, Stores};
+use super::worker::{Ledger, Worker};
 use crate::rng::Rng;
 
 /// The most repair attempts. Deletions, compaction and appends can each make one fail.
 const REPAIRS_MAX: usize = 200;
 
 /// The timeout for the stores to accept appends again once the disk has free space.
-const RESUMPTION_MAX: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Durably deletes some or all files of a log.
-pub(super) async fn rob(ledger: &Ledger, number: u64, rng: &mut Rng) -> io::Result<()> {
+pub(super) async fn delete_files(ledger: &Ledger, number: u64, rng: &mut Rng) -> io::Result<()> {
     let directory = stores::directory_of(number);
     let Ok(files) = runtime::list_dir(&directory).await else {
         return Ok(());
     };
-    ledger.with(number, |model| model.is_robbed = true);
+    ledger.with(number, |model| model.has_missing_files = true);
     if rng.percent(15) {
         runtime::remove_dir_all(&directory).await?;
         return runtime::sync_dir(&Path::new(stores::DIRECTORY).join("logs")).await;
@@ -57,7 +57,7 @@ pub(super) async fn repair(ledger: &Ledger, number: u64, log: &Log) -> bool {
             // Replay can leave zeros in a file that it recreated. An unreplicated log detects them
             // only when they are read.
             let (positions, has_gaps) = (log.positions(), ledger.usage.has_gaps());
-            let _judged_later =
+            let _checked_later =
                 stores::read(log, positions.start, positions.durable, has_gaps, true).await;
         }
         let Some(segment) = log.damaged_segment() else {
@@ -95,71 +95,79 @@ fn find(ledger: &Ledger, number: u64, from: Offset, until: Offset) -> FoundBatch
 }
 
 /// Deletes files of logs that are in use, and repairs the logs shortly afterwards.
-pub(super) async fn rob_and_repair(mut hand: Hand) {
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(60)).await;
+pub(super) async fn delete_and_repair(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(60)).await;
         // Reserve the log, so that no truncation is in progress.
-        let Some((number, log)) = hand.take() else {
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
-        let _disk_fails = rob(&hand.ledger, number, &mut hand.rng).await;
-        hand.give_back(number);
-        hand.pause(Duration::from_millis(20)).await;
+        let _disk_fails = delete_files(&worker.ledger, number, &mut worker.rng).await;
+        worker.release_log(number);
+        worker.pause(Duration::from_millis(20)).await;
         // If this repair fails, the next process completes it.
-        repair(&hand.ledger, number, &log).await;
+        repair(&worker.ledger, number, &log).await;
     }
 }
 
 /// Applies size-based retention.
-pub(super) async fn retain(mut hand: Hand) {
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(30)).await;
-        let Some((number, log)) = hand.take() else {
+pub(super) async fn retain(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(30)).await;
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
         log.set_config(LogConfig {
-            retention_size: Some(ByteCount::kib(hand.rng.pick(&[0, 64, 512]))),
+            retention_size: Some(ByteCount::kib(worker.rng.pick(&[0, 64, 512]))),
             ..log.config()
         });
-        hand.ledger.with(number, |model| model.is_retaining = true);
+        worker
+            .ledger
+            .with(number, |model| model.is_retaining = true);
         if log.apply_retention(runtime::wall_clock()).await.is_err() && log.check_online().is_err()
         {
             return;
         }
         let start = log.positions().start;
-        hand.ledger.with(number, |model| model.end_retention(start));
-        hand.give_back(number);
+        worker
+            .ledger
+            .with(number, |model| model.end_retention(start));
+        worker.release_log(number);
     }
 }
 
 /// Fills the disk for a while, and deletes all records of one log in the meantime.
-pub(super) async fn fill_disk(mut hand: Hand, disk: DiskPlan) {
-    hand.pause(Duration::from_millis(60)).await;
+pub(super) async fn fill_disk(mut worker: Worker, disk: DiskPlan) {
+    worker.pause(Duration::from_millis(60)).await;
     let Ok(space) = runtime::disk_space(Path::new("/")).await else {
         return;
     };
-    let left = ByteCount::kib(hand.rng.pick(&[0, 16, 256]));
+    let left = ByteCount::kib(worker.rng.pick(&[0, 16, 256]));
     this_node().set_disk(DiskPlan {
         capacity: ByteCount(space.total.0 - space.free.0 + left.0),
         ..disk.clone()
     });
-    hand.pause(Duration::from_millis(60)).await;
-    let time = Duration::from_millis(hand.rng.pick(&[5, 50, 700, 3_000]));
+    worker.pause(Duration::from_millis(60)).await;
+    let time = Duration::from_millis(worker.rng.pick(&[5, 50, 700, 3_000]));
     let freeing = runtime::spawn(runtime::Queue::Background, async move {
         runtime::sleep(time).await;
         this_node().set_disk(disk);
     });
-    if let Some((number, log)) = hand.take() {
+    if let Some((number, log)) = worker.reserve_log() {
         let end = log.positions().durable;
-        hand.ledger.with(number, |model| model.begin_deletion(end));
+        worker
+            .ledger
+            .with(number, |model| model.begin_deletion(end));
         let deleted = log.delete_prefix(end).await;
         if let Ok(start) = deleted {
-            hand.ledger.with(number, |model| model.end_deletion(start));
-            hand.give_back(number);
+            worker
+                .ledger
+                .with(number, |model| model.end_deletion(start));
+            worker.release_log(number);
         }
     }
     freeing.await;
-    check_resumption(&hand.ledger, &hand.stores).await;
+    check_resumption(&worker.ledger, &worker.stores).await;
 }
 
 async fn check_resumption(ledger: &Ledger, stores: &Stores) {
@@ -168,7 +176,7 @@ async fn check_resumption(ledger: &Ledger, stores: &Stores) {
             runtime::sleep(Duration::from_millis(100)).await;
         }
     };
-    if runtime::timeout(RESUMPTION_MAX, resumed).await.is_err() {
-        ledger.violation("appends are refused although the disk has room again".to_owned());
+    if runtime::timeout(RESUME_TIMEOUT, resumed).await.is_err() {
+        ledger.violation("appends are rejected although the disk has free space again".to_owned());
     }
 }

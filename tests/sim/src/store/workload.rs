@@ -4,17 +4,20 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use record::{Batch, BatchBuilder, Compression, NewRecord, Producer};
 use runtime::sim::DiskPlan;
 use runtime::{Queue, TaskGroup};
-use storage::{Error, Watermark};
-use types::Offset;
+use storage::{AppendContext, AppendError, Duplicate, Error, FirstSequence, Log, Watermark};
+use types::limits::PRODUCER_BATCHES_MAX;
+use types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::hand::{Hand, Ledger, SYNC_MAX, append, draw_batch};
-use super::model::{Found, Model};
+use super::model::{Found, Model, Stored};
 use super::replicate::replicate;
 use super::script::Setting;
 use super::stores::{self, Stores};
-use super::{idempotent, upkeep};
+use super::upkeep;
+use super::worker::{Ledger, SYNC_TIMEOUT, Worker, append, draw_batch};
 use crate::rng::Rng;
 
 /// Compares every log with its model after a restart. Returns whether all logs were readable.
@@ -22,15 +25,15 @@ pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool
     for number in 0..logs {
         let log = stores.log(number);
         // A deletion on a full disk may have removed files before it reached the journal.
-        let is_robbed = ledger.with(number, |model| model.is_robbed);
+        let has_missing_files = ledger.with(number, |model| model.has_missing_files);
         let needs_repair = async || log.inspect_files().await.is_ok() && log.fault().is_some();
         let is_deleting = ledger.with(number, |model| model.is_deleting(log.positions().start));
-        let is_harmed =
-            is_robbed || (ledger.usage.has_upkeep && is_deleting && needs_repair().await);
-        if is_harmed && !upkeep::repair(ledger, number, &log).await {
+        let is_damaged =
+            has_missing_files || (ledger.usage.has_upkeep && is_deleting && needs_repair().await);
+        if is_damaged && !upkeep::repair(ledger, number, &log).await {
             return false;
         }
-        ledger.with(number, |model| model.is_robbed = false);
+        ledger.with(number, |model| model.has_missing_files = false);
         let positions = log.positions();
         let has_gaps = ledger.usage.has_gaps();
         match stores::read(&log, positions.start, positions.durable, has_gaps, false).await {
@@ -41,8 +44,8 @@ pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool
                     end: positions.end,
                     high_watermark: positions.high_watermark,
                 };
-                let judged = ledger.with(number, |it| it.judge_restart(opened, &found));
-                ledger.judge(number, judged);
+                let verdict = ledger.with(number, |it| it.check_restart(opened, &found));
+                ledger.report_verdict(number, verdict);
             }
             Ok(None) => return false,
             Err(what) => ledger.violation(format!("log {number} {what}")),
@@ -53,7 +56,7 @@ pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool
 
 /// Replays the journals while one is corrupt. Replay must either report the damage or lose nothing.
 pub(super) async fn inspect(ledger: &Ledger, count: u16, logs: u64) -> Result<(), Error> {
-    ledger.note_start();
+    ledger.record_start();
     let ends = match stores::inspect(count, logs).await {
         Ok(ends) => ends,
         Err(Error::JournalDamaged { .. }) => return Ok(()),
@@ -61,8 +64,8 @@ pub(super) async fn inspect(ledger: &Ledger, count: u16, logs: u64) -> Result<()
     };
     for (number, end) in (0..logs).zip(ends) {
         let end = end.unwrap_or(Offset::ZERO);
-        let judged = ledger.with(number, |model| model.judge_end(end));
-        ledger.judge(number, judged);
+        let verdict = ledger.with(number, |model| model.check_end(end));
+        ledger.report_verdict(number, verdict);
     }
     Ok(())
 }
@@ -86,7 +89,7 @@ pub(super) async fn work(
         }
     }
     let tasks = TaskGroup::new();
-    let mut hand = || Hand {
+    let mut worker = || Worker {
         ledger: Rc::clone(&ledger),
         stores: Rc::clone(&stores),
         rng: rng.fork(),
@@ -95,103 +98,110 @@ pub(super) async fn work(
     };
     for _ in 0..setting.writers {
         if ledger.usage.is_replicated {
-            tasks.spawn(Queue::Latency, replicate(hand()));
+            tasks.spawn(Queue::Latency, replicate(worker()));
         } else {
-            tasks.spawn(Queue::Latency, write(hand()));
+            tasks.spawn(Queue::Latency, write(worker()));
         }
     }
-    if let Some(every) = setting.cut_every
+    if let Some(every) = setting.truncate_every
         && !ledger.usage.is_replicated
         // After a truncation, a missing segment without indexes is indistinguishable from a gap
         // left by compaction.
         && !(setting.has_upkeep && ledger.usage.has_gaps())
     {
-        tasks.spawn(Queue::Latency, cut(hand(), every));
+        tasks.spawn(Queue::Latency, truncate(worker(), every));
     }
-    tasks.spawn(Queue::Latency, delete(hand()));
-    tasks.spawn(Queue::Latency, read(hand()));
+    tasks.spawn(Queue::Latency, delete(worker()));
+    tasks.spawn(Queue::Latency, read(worker()));
     if setting.log.compaction.is_some() {
-        tasks.spawn(Queue::Background, compact(hand()));
+        tasks.spawn(Queue::Background, compact(worker()));
     }
     if setting.has_producers {
-        tasks.spawn(Queue::Latency, idempotent::produce(hand()));
+        tasks.spawn(Queue::Latency, produce_idempotently(worker()));
     }
     if setting.has_upkeep {
-        tasks.spawn(Queue::Background, upkeep::rob_and_repair(hand()));
-        tasks.spawn(Queue::Background, upkeep::retain(hand()));
-        let mut hand = hand();
-        if hand.rng.percent(40) {
-            tasks.spawn(Queue::Background, upkeep::fill_disk(hand, disk));
+        tasks.spawn(Queue::Background, upkeep::delete_and_repair(worker()));
+        tasks.spawn(Queue::Background, upkeep::retain(worker()));
+        let mut worker = worker();
+        if worker.rng.percent(40) {
+            tasks.spawn(Queue::Background, upkeep::fill_disk(worker, disk));
         }
     }
     tasks.join_all().await;
 }
 
-async fn write(mut hand: Hand) {
-    while !hand.is_over() {
-        let (number, log) = hand.draw_log();
+async fn write(mut worker: Worker) {
+    while !worker.is_over() {
+        let (number, log) = worker.draw_log();
         let has_keys = log.config().compaction.is_some();
-        let bytes = draw_batch(&hand.ledger, &mut hand.rng, has_keys);
-        let Some(sent) = append(&hand.ledger, number, &log, &bytes).await else {
+        let bytes = draw_batch(&worker.ledger, &mut worker.rng, has_keys);
+        let Some(sent) = append(&worker.ledger, number, &log, &bytes).await else {
             return;
         };
         // The wait has a timeout, because a batch that is truncated in the meantime never becomes
         // durable.
-        let synced = runtime::timeout(SYNC_MAX, log.durable_to(sent.end));
-        if hand.rng.percent(70) && matches!(synced.await, Ok(Ok(()))) {
-            hand.ledger.with(number, |model| model.acknowledge(&sent));
-            Ledger::count(&hand.ledger.acknowledged, 1);
+        let synced = runtime::timeout(SYNC_TIMEOUT, log.durable_to(sent.end));
+        if worker.rng.percent(70) && matches!(synced.await, Ok(Ok(()))) {
+            worker.ledger.with(number, |model| model.acknowledge(&sent));
+            Ledger::count(&worker.ledger.acknowledged, 1);
         }
-        if hand.rng.percent(25) {
-            hand.pause(Duration::from_millis(2)).await;
+        if worker.rng.percent(25) {
+            worker.pause(Duration::from_millis(2)).await;
         }
         runtime::yield_if_due().await;
     }
 }
 
 /// Truncates logs at random offsets near their ends, and starts a new leader epoch each time.
-async fn cut(mut hand: Hand, every: Duration) {
-    while !hand.is_over() {
+async fn truncate(mut worker: Worker, every: Duration) {
+    while !worker.is_over() {
         runtime::sleep(every).await;
-        let Some((number, log)) = hand.take() else {
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
-        if hand.ledger.with(number, |model| model.is_robbed) {
+        if worker.ledger.with(number, |model| model.has_missing_files) {
             // A log cannot be truncated within a missing segment.
-            hand.give_back(number);
+            worker.release_log(number);
             continue;
         }
         let positions = log.positions();
         let length = positions.end.since(positions.start).unwrap_or(0);
-        let back = i64::try_from(hand.rng.between(0, length.min(20))).unwrap_or(0);
+        let back = i64::try_from(worker.rng.between(0, length.min(20))).unwrap_or(0);
         let to = Offset::new(positions.end.get() - back).unwrap_or(positions.start);
-        hand.ledger.with(number, |model| model.begin_cut(to));
+        worker
+            .ledger
+            .with(number, |model| model.begin_truncation(to));
         if log.truncate(to).await.is_err() {
             return;
         }
-        hand.ledger.with(number, Model::end_cut);
+        worker.ledger.with(number, Model::end_truncation);
         if log.start_epoch(log.latest_epoch().next()).await.is_err() {
             return;
         }
-        hand.give_back(number);
+        worker.release_log(number);
     }
 }
 
 /// Deletes prefixes of logs.
-async fn delete(mut hand: Hand) {
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(15)).await;
-        let Some((number, log)) = hand.take() else {
+async fn delete(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(15)).await;
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
         let positions = log.positions();
         let most = positions.durable.min(positions.high_watermark);
         let length = most.since(positions.start).unwrap_or(0);
-        let forth = i64::try_from(hand.rng.between(0, length / 2)).unwrap_or(0);
-        let is_all = hand.ledger.usage.has_upkeep && hand.rng.percent(10);
-        let forth = if is_all { length.cast_signed() } else { forth };
-        let below = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
-        hand.ledger
+        let distance = i64::try_from(worker.rng.between(0, length / 2)).unwrap_or(0);
+        let is_all = worker.ledger.usage.has_upkeep && worker.rng.percent(10);
+        let distance = if is_all {
+            length.cast_signed()
+        } else {
+            distance
+        };
+        let below = Offset::new(positions.start.get() + distance).unwrap_or(positions.start);
+        worker
+            .ledger
             .with(number, |model| model.begin_deletion(below));
         // Delete twice concurrently. Each caller may rely on its result, even if the other call
         // started the deletion.
@@ -200,8 +210,10 @@ async fn delete(mut hand: Hand) {
             // No truncation is in progress, so the log must start at `below` or later, whatever the
             // call returned.
             let start = start.max(below);
-            hand.ledger.with(number, |model| model.end_deletion(start));
-            Ledger::count(&hand.ledger.deletions, 1);
+            worker
+                .ledger
+                .with(number, |model| model.end_deletion(start));
+            Ledger::count(&worker.ledger.deletions, 1);
             Some(())
         };
         let done = runtime::join_all(vec![delete(), delete()]).await;
@@ -213,19 +225,19 @@ async fn delete(mut hand: Hand) {
             && log.size().await.is_ok_and(|size| size.0 > 0)
             && log.positions().end == below
         {
-            hand.ledger.violation(format!(
+            worker.ledger.violation(format!(
                 "log {number} keeps bytes, although all records are deleted"
             ));
         }
-        hand.give_back(number);
+        worker.release_log(number);
     }
 }
 
 /// Keeps compacting the logs that have new records.
-async fn compact(mut hand: Hand) {
-    let compactors = hand.stores.compactors();
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(10)).await;
+async fn compact(mut worker: Worker) {
+    let compactors = worker.stores.compactors();
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(10)).await;
         for compactor in &compactors {
             let _offline = compactor.run_next(runtime::wall_clock()).await;
         }
@@ -234,15 +246,15 @@ async fn compact(mut hand: Hand) {
 
 /// Reads logs from random offsets up to the durable end or, like a follower, up to the log end
 /// offset.
-async fn read(mut hand: Hand) {
-    while !hand.is_over() {
-        hand.pause(Duration::from_millis(4)).await;
+async fn read(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(4)).await;
         // Reserve the log, because a read that overlaps a truncation or a deletion cannot be
         // checked.
-        let Some((number, log)) = hand.take() else {
+        let Some((number, log)) = worker.reserve_log() else {
             continue;
         };
-        let usage = hand.ledger.usage;
+        let usage = worker.ledger.usage;
         let positions = log.positions();
         let until = if usage.is_replicated {
             positions.end
@@ -250,20 +262,95 @@ async fn read(mut hand: Hand) {
             positions.durable
         };
         let length = until.since(positions.start).unwrap_or(0);
-        let forth = i64::try_from(hand.rng.between(0, length)).unwrap_or(0);
-        let from = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
-        let is_robbed = hand.ledger.with(number, |model| model.is_robbed);
-        match stores::read(&log, from, until, usage.has_gaps(), is_robbed).await {
+        let distance = i64::try_from(worker.rng.between(0, length)).unwrap_or(0);
+        let from = Offset::new(positions.start.get() + distance).unwrap_or(positions.start);
+        let has_missing_files = worker.ledger.with(number, |model| model.has_missing_files);
+        match stores::read(&log, from, until, usage.has_gaps(), has_missing_files).await {
             Ok(Some(found)) => {
-                Ledger::count(&hand.ledger.read, found.len());
-                let judged = hand
+                Ledger::count(&worker.ledger.read, found.len());
+                let verdict = worker
                     .ledger
-                    .with(number, |model| model.judge_read(from, &found));
-                hand.ledger.judge(number, judged);
+                    .with(number, |model| model.check_read(from, &found));
+                worker.ledger.report_verdict(number, verdict);
             }
             Ok(None) => return,
-            Err(what) => hand.ledger.violation(format!("log {number} {what}")),
+            Err(what) => worker.ledger.violation(format!("log {number} {what}")),
         }
-        hand.give_back(number);
+        worker.release_log(number);
     }
+}
+
+/// Acts as an idempotent producer that retries its last batches and then sends new ones. A log must
+/// recognize the last five batches as duplicates, even after a truncation.
+async fn produce_idempotently(mut worker: Worker) {
+    while !worker.is_over() {
+        worker.pause(Duration::from_millis(3)).await;
+        // Reserve the log, so that it is not truncated in the meantime.
+        let Some((number, log)) = worker.reserve_log() else {
+            continue;
+        };
+        let last: Vec<(Stored, Bytes)> = worker.ledger.with(number, |model| {
+            let newest_first = model.idempotent().iter().rev();
+            newest_first.take(PRODUCER_BATCHES_MAX).cloned().collect()
+        });
+        let start = log.positions().start;
+        for (stored, bytes) in last.iter().filter(|(stored, _)| stored.first >= start) {
+            let Some(verdict) = retry(&log, stored, bytes).await else {
+                return;
+            };
+            worker.ledger.report_verdict(number, verdict);
+        }
+        for _ in 0..worker.rng.between(1, 8) {
+            let sequence = worker.ledger.with(number, |model| model.idempotent().len());
+            let bytes = idempotent_batch(sequence, worker.rng.between(0, u64::from(u32::MAX)));
+            let Some(stored) = append(&worker.ledger, number, &log, &bytes).await else {
+                return;
+            };
+            worker
+                .ledger
+                .with(number, |model| model.idempotent().push((stored, bytes)));
+        }
+        worker.release_log(number);
+    }
+}
+
+/// Retries a batch and checks the result. Returns `None` if the log no longer accepts appends.
+async fn retry(log: &Log, stored: &Stored, bytes: &Bytes) -> Option<Result<(), String>> {
+    let batch = record::check_stored(Batch::parse(bytes).ok()?).ok()?;
+    loop {
+        let context = AppendContext {
+            now: runtime::wall_clock(),
+            leader_epoch: log.latest_epoch(),
+            first_sequence: FirstSequence::Any,
+        };
+        return match log.append(&batch, context) {
+            Err(AppendError::Busy) => {
+                log.until_writable().await.ok()?;
+                continue;
+            }
+            Err(AppendError::Offline(_) | AppendError::Full) => None,
+            Ok(it) if it.duplicate == Duplicate::Yes && it.first == stored.first => Some(Ok(())),
+            other => Some(Err(format!(
+                "responds to a retry of {stored:?} with {other:?}"
+            ))),
+        };
+    }
+}
+
+fn idempotent_batch(sequence: usize, value: u64) -> Bytes {
+    let sequence = i32::try_from(sequence).ok().and_then(Sequence::new);
+    let producer = Producer {
+        id: ProducerId(1),
+        epoch: ProducerEpoch(0),
+        base_sequence: sequence.expect("sequence numbers do not overflow in a run"),
+    };
+    let mut builder = BatchBuilder::new(Compression::None).with_producer(producer);
+    let record = NewRecord {
+        timestamp: runtime::wall_clock(),
+        key: None,
+        value: Some(&value.to_le_bytes()),
+        headers: &[],
+    };
+    builder.push(&record).expect("a record fits a batch");
+    builder.build().expect("a batch of one record can be built")
 }

@@ -13,8 +13,7 @@
 //! ready tasks run, so several seeds show how much the count depends on scheduling.
 
 mod counted;
-mod lane;
-mod machine;
+mod pipeline;
 mod scenario;
 
 pub(crate) use scenario::Scenario;

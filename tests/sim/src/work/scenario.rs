@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use broker::config::NodeConfig;
+use broker::node::{Plan, run_shard};
 use bytes::Bytes;
 use client::admin::{self, Committed, NewTopic};
 use record::{BatchBuilder, Compression, NewRecord};
-use runtime::sim::Simulation;
+use runtime::sim::{DiskPlan, NetworkPlan, Simulation};
 use types::{Offset, TimestampMs, TopicId};
 use wire::messages::{fetch, offset_commit, produce};
 
 use super::counted::counted;
-use super::lane::{Failed, Lane, send_all};
-use super::machine;
+use super::pipeline::{Failed, Pipeline, send_all};
 use crate::history::{RecordId, StreamId};
 use crate::payload;
 
@@ -24,7 +26,7 @@ const GROUP: &str = "workers";
 
 /// The time that the node gets to finish background work from the preparation, such as writing
 /// segments.
-const QUIET: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// A workload that is identical in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,16 +89,16 @@ impl Scenario {
     /// Runs the scenario on a new node.
     pub(crate) fn run(self, seed: u64) -> Result<Done, Failed> {
         let simulation = Simulation::new(seed);
-        let address = machine::start(&simulation);
+        let address = start_node(&simulation);
         let shape = self.shape();
-        let mut lanes = simulation.block_on(self.prepare(address, &shape))?;
-        simulation.run_for(QUIET);
+        let mut pipelines = simulation.block_on(self.prepare(address, &shape))?;
+        simulation.run_for(SETTLE_TIME);
         let start = simulation.now();
-        counted(&simulation, send_all(&mut lanes, shape.in_flight))?;
+        counted(&simulation, send_all(&mut pipelines, shape.in_flight))?;
         let virtual_time = simulation.now().since(start);
         let mut requests = 0;
-        for lane in &mut lanes {
-            requests += self.check(lane)?;
+        for pipeline in &mut pipelines {
+            requests += self.check(pipeline)?;
         }
         Ok(Done {
             requests,
@@ -105,55 +107,55 @@ impl Scenario {
     }
 
     /// Opens the connections and encodes all requests.
-    async fn prepare(self, address: SocketAddr, shape: &Shape) -> Result<Vec<Lane>, Failed> {
-        let mut lanes = Vec::new();
+    async fn prepare(self, address: SocketAddr, shape: &Shape) -> Result<Vec<Pipeline>, Failed> {
+        let mut pipelines = Vec::new();
         for _ in 0..shape.connections {
-            lanes.push(Lane::open(address).await?);
+            pipelines.push(Pipeline::open(address).await?);
         }
         let partitions = i32::try_from(shape.connections).unwrap_or(i32::MAX);
-        let id = create_topic(&mut lanes[0], partitions).await?;
+        let id = create_topic(&mut pipelines[0], partitions).await?;
         let batch = batch(shape);
-        for (partition, lane) in (0..).zip(&mut lanes) {
-            let place = Place { id, partition };
+        for (partition, pipeline) in (0..).zip(&mut pipelines) {
+            let key = PartitionKey { id, partition };
             for number in 0..shape.requests {
                 match self {
                     Self::ProduceBatches | Self::ProduceSingles | Self::FetchBatches => {
-                        lane.prepare(&place.produce(&batch))?;
+                        pipeline.prepare(&key.produce(&batch))?;
                     }
-                    Self::CommitOffsets => lane.prepare(&place.commit(number))?,
+                    Self::CommitOffsets => pipeline.prepare(&key.commit(number))?,
                 }
             }
         }
         match self {
             Self::ProduceBatches | Self::ProduceSingles => {}
             Self::FetchBatches => {
-                send_all(&mut lanes, shape.in_flight).await?;
-                for (partition, lane) in (0..).zip(&mut lanes) {
-                    Self::ProduceBatches.check(lane)?;
-                    let place = Place { id, partition };
+                send_all(&mut pipelines, shape.in_flight).await?;
+                for (partition, pipeline) in (0..).zip(&mut pipelines) {
+                    Self::ProduceBatches.check(pipeline)?;
+                    let key = PartitionKey { id, partition };
                     for number in 0..shape.requests {
                         let offset = number * i64::from(shape.records);
-                        lane.prepare(&place.fetch(offset, batch.len()))?;
+                        pipeline.prepare(&key.fetch(offset, batch.len()))?;
                     }
                 }
             }
-            Self::CommitOffsets => until_coordinated(address, id).await?,
+            Self::CommitOffsets => wait_for_coordinator(address, id).await?,
         }
-        Ok(lanes)
+        Ok(pipelines)
     }
 
     /// Checks the responses of a connection and returns their number.
-    fn check(self, lane: &mut Lane) -> Result<usize, Failed> {
+    fn check(self, pipeline: &mut Pipeline) -> Result<usize, Failed> {
         let codes: Vec<i16> = match self {
             Self::ProduceBatches | Self::ProduceSingles => {
-                let answers = lane.answers::<produce::Request>()?.into_iter();
-                let topics = answers.flat_map(|answer| answer.responses);
+                let responses = pipeline.responses::<produce::Request>()?.into_iter();
+                let topics = responses.flat_map(|response| response.responses);
                 let partitions = topics.flat_map(|topic| topic.partition_responses);
                 partitions.map(|partition| partition.error_code).collect()
             }
             Self::FetchBatches => {
-                let answers = lane.answers::<fetch::Request>()?.into_iter();
-                let topics = answers.flat_map(|answer| answer.responses);
+                let responses = pipeline.responses::<fetch::Request>()?.into_iter();
+                let topics = responses.flat_map(|response| response.responses);
                 let partitions = topics.flat_map(|topic| topic.partitions);
                 let has_records = |it: &fetch::PartitionResponse| {
                     it.error_code != 0 || it.records.as_ref().is_some_and(|all| !all.is_empty())
@@ -162,14 +164,14 @@ impl Scenario {
                 partitions.map(|partition| partition.error_code).collect()
             }
             Self::CommitOffsets => {
-                let answers = lane.answers::<offset_commit::Request>()?.into_iter();
-                let topics = answers.flat_map(|answer| answer.topics);
+                let responses = pipeline.responses::<offset_commit::Request>()?.into_iter();
+                let topics = responses.flat_map(|response| response.topics);
                 let partitions = topics.flat_map(|topic| topic.partitions);
                 partitions.map(|partition| partition.error_code).collect()
             }
         };
         if let Some(&code) = codes.iter().find(|code| **code != 0) {
-            return Err(Failed::Refused(code));
+            return Err(Failed::ErrorResponse(code));
         }
         let want = usize::try_from(self.shape().requests).unwrap_or(usize::MAX);
         let got = codes.len();
@@ -181,12 +183,12 @@ impl Scenario {
     }
 }
 
-struct Place {
+struct PartitionKey {
     id: TopicId,
     partition: i32,
 }
 
-impl Place {
+impl PartitionKey {
     fn produce(&self, batch: &Bytes) -> produce::Request {
         produce::Request {
             transactional_id: None,
@@ -226,8 +228,8 @@ impl Place {
 
     fn commit(&self, offset: i64) -> offset_commit::Request {
         let offset = Offset::new(offset).unwrap_or(Offset::ZERO);
-        let place = (TOPIC.to_owned(), self.partition);
-        let offsets = BTreeMap::from([(place, Committed::at(offset))]);
+        let key = (TOPIC.to_owned(), self.partition);
+        let offsets = BTreeMap::from([(key, Committed::at(offset))]);
         let mut request = admin::commit_offsets(GROUP, &offsets);
         for topic in &mut request.topics {
             topic.topic_id = self.id;
@@ -236,7 +238,7 @@ impl Place {
     }
 }
 
-async fn create_topic(lane: &mut Lane, partitions: i32) -> Result<TopicId, Failed> {
+async fn create_topic(pipeline: &mut Pipeline, partitions: i32) -> Result<TopicId, Failed> {
     let topic = NewTopic {
         name: TOPIC.to_owned(),
         partitions: Some(partitions),
@@ -244,27 +246,29 @@ async fn create_topic(lane: &mut Lane, partitions: i32) -> Result<TopicId, Faile
         configs: BTreeMap::new(),
     };
     let request = admin::create_topics(&[topic], Duration::from_secs(5));
-    let response = lane.call(&request).await?;
+    let response = pipeline.call(&request).await?;
     let topic = response.topics.first();
     let (code, id) = topic.map_or((-1, TopicId::ZERO), |it| (it.error_code, it.topic_id));
     if code == 0 {
         Ok(id)
     } else {
-        Err(Failed::Refused(code))
+        Err(Failed::ErrorResponse(code))
     }
 }
 
 /// Commits over a separate connection until the group's coordinator is available.
-async fn until_coordinated(address: SocketAddr, id: TopicId) -> Result<(), Failed> {
-    let mut lane = Lane::open(address).await?;
-    let place = Place { id, partition: 0 };
+async fn wait_for_coordinator(address: SocketAddr, id: TopicId) -> Result<(), Failed> {
+    let mut pipeline = Pipeline::open(address).await?;
+    let key = PartitionKey { id, partition: 0 };
     loop {
-        lane.call(&admin::find_coordinator(GROUP, i16::MAX)).await?;
-        let response = lane.call(&place.commit(0)).await?;
-        let refused = admin::offsets_committed(response)
+        pipeline
+            .call(&admin::find_coordinator(GROUP, i16::MAX))
+            .await?;
+        let response = pipeline.call(&key.commit(0)).await?;
+        let has_failed = admin::offsets_committed(response)
             .into_iter()
             .any(|(_, result)| result.is_err());
-        if !refused {
+        if !has_failed {
             return Ok(());
         }
         runtime::sleep(Duration::from_millis(10)).await;
@@ -285,7 +289,7 @@ fn batch(shape: &Shape) -> Bytes {
             value: Some(&value),
             headers: &[],
         });
-        pushed.expect("a batch has room for so few records");
+        pushed.expect("the records fit in a batch");
     }
     builder.build().expect("the batch has records")
 }
@@ -317,12 +321,50 @@ impl fmt::Display for Done {
     }
 }
 
+const PORT: u16 = 9092;
+
+/// The fixed latencies of a disk operation, a sync and the network.
+const DISK_LATENCY: Duration = Duration::from_micros(100);
+const SYNC_LATENCY: Duration = Duration::from_micros(200);
+const NETWORK_LATENCY: Duration = Duration::from_micros(20);
+
+/// Starts a node with one shard and an empty disk, on a machine with constant latencies. Returns
+/// its address.
+fn start_node(simulation: &Simulation) -> SocketAddr {
+    simulation.set_network(NetworkPlan {
+        latency: (NETWORK_LATENCY, NETWORK_LATENCY),
+        ..NetworkPlan::default()
+    });
+    let config = NodeConfig::parse("", &["data.dir=/data"]).expect("the setting is valid");
+    let plan = Arc::new(Plan {
+        cluster: None,
+        config: Arc::new(config),
+        listen: vec![([0, 0, 0, 0], PORT).into()],
+        admin: None,
+        announce: Box::new(|_| ()),
+        // The simulator does not use the console.
+        serve_console: Box::new(drop),
+        heartbeat: None,
+        failure: Mutex::default(),
+        log_lines_lost: Arc::default(),
+    });
+    let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
+    let node = simulation.spawn_node("broker", 1, main);
+    node.set_disk(DiskPlan {
+        latency: (DISK_LATENCY, DISK_LATENCY),
+        sync_latency: (SYNC_LATENCY, SYNC_LATENCY),
+        slow_permille: 0,
+        ..DiskPlan::default()
+    });
+    node.address(PORT)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_scenario_is_done_by_its_name_and_again_in_the_same_way() {
+    fn every_scenario_parses_completes_and_is_deterministic() {
         for scenario in Scenario::ALL {
             assert_eq!(scenario.to_string().parse(), Ok(scenario));
             let done = scenario.run(1).unwrap();

@@ -32,7 +32,7 @@ impl Run<'_> {
                         // first fetch returned. A real bug fails the second audit too.
                         verdict = audit_replica(caller, node, &partition).await;
                     }
-                    caller.state.judge(&partition, node, verdict);
+                    caller.state.report_verdict(&partition, node, verdict);
                 }
             }
         })?;
@@ -63,14 +63,14 @@ impl Run<'_> {
                     ))
                 };
                 let before = enforced();
-                let shown = shown_min_isr(caller, node, &topic.plan.name).await;
-                if let (Some((_, value)), Some(shown)) =
-                    (before.filter(|_| before == enforced()), shown)
-                    && shown != value
+                let reported = reported_min_isr(caller, node, &topic.plan.name).await;
+                if let (Some((_, value)), Some(reported)) =
+                    (before.filter(|_| before == enforced()), reported)
+                    && reported != value
                 {
                     let name = &topic.plan.name;
                     let what = format!(
-                        "node {node} shows {MIN_ISR}={shown} for {name}, and enforces {value}"
+                        "node {node} reports {MIN_ISR}={reported} for {name}, but enforces {value}"
                     );
                     caller.state.violate("configs", what);
                 }
@@ -148,12 +148,12 @@ async fn audit_replica(
     }
     let end = partition.ledger.borrow().end();
     Err(format!(
-        "nothing can be read from offset {}, and {end} was committed",
+        "nothing can be read from offset {}, but {end} was committed",
         whole.until
     ))
 }
 
-async fn shown_min_isr(caller: &mut Caller, node: NodeId, topic: &str) -> Option<usize> {
+async fn reported_min_isr(caller: &mut Caller, node: NodeId, topic: &str) -> Option<usize> {
     let request =
         admin::describe_configs(&[ConfigResource::Topic(topic.to_owned())], Some(&[MIN_ISR]));
     let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;

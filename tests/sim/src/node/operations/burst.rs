@@ -1,7 +1,7 @@
 //! Several faults and actions in quick succession, all around one partition.
 //!
-//! Many races need an operation, a replica that misses it and a new leader within a fraction of a second. Independent
-//! steps would take thousands of runs to coincide like that.
+//! Many races need an operation, a replica that misses it and a new leader within a fraction of a
+//! second. Independent steps would take thousands of runs to coincide like that.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -77,8 +77,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lets the leader apply one action and then cuts it off from the controller, so that it keeps serving the follower
-    /// and learns of the next action late and all at once. Returns false if the nodes are not in a state for that.
+    /// Lets the leader apply one action, then partitions it from the controller. It keeps serving
+    /// the follower, and receives the changes of the next action late and all at once. Returns
+    /// `false` if the nodes are unavailable or one of them is the controller.
     fn outdate_leader(
         &mut self,
         action: Action,
@@ -122,8 +123,8 @@ impl Run<'_> {
         });
     }
 
-    /// Runs until the instant at which a node has applied `count` changes of a partition. If it is the active
-    /// controller, other nodes have not applied the last change yet.
+    /// Runs until the instant at which a node has applied `count` changes to a partition. If that
+    /// node is the active controller, the others have not applied the last change yet.
     fn await_changes(&self, node: NodeId, partition: &Partition, count: u64) {
         let shards = self.fleet.shards().remove(&node);
         let Some(controller) = shards.and_then(|it| it[0].try_service::<ControllerDriver>()) else {

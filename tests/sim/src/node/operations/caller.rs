@@ -47,7 +47,7 @@ impl Caller {
                 Some(link) => link,
                 None => Link::dial_at(context, address, i16::MAX).await.ok()?,
             };
-            link.set_patience(timeout);
+            link.set_request_timeout(timeout);
             let response = link.call(context, request).await.ok()?;
             Some((link, response))
         };
@@ -110,13 +110,13 @@ impl Caller {
             && !self.state.context.has_damage.get()
         {
             self.state
-                .judge(partition, node, Err(format!("offset {from} is corrupt")));
+                .report_verdict(partition, node, Err(format!("offset {from} is corrupt")));
         }
         if response.error_code != 0 {
             return None;
         }
         let read = decode(&response, from);
-        read.map_err(|what| self.state.judge(partition, node, Err(what)))
+        read.map_err(|what| self.state.report_verdict(partition, node, Err(what)))
             .ok()
     }
 

@@ -10,7 +10,7 @@ use types::NodeId;
 
 use super::plan::{Cleanup, Step};
 use super::run::{Checked, Repair, Run};
-use crate::node::script::{FIRST_DIRECTORY, Trouble};
+use crate::node::script::{FIRST_DIRECTORY, InjectedFault};
 
 /// A segment file on a node's disk.
 pub(super) struct Segment {
@@ -59,7 +59,9 @@ impl Run<'_> {
     }
 
     pub(super) fn slow_disk(&mut self, node: NodeId) {
-        self.fleet.handle(node).set_disk(Trouble::SlowDisk.disk());
+        self.fleet
+            .handle(node)
+            .set_disk(InjectedFault::SlowDisk.disk());
         self.repair_within(2_000, node, Repair::Disk);
     }
 
@@ -124,14 +126,15 @@ impl Run<'_> {
             return Ok(false);
         }
         self.heal()?;
-        self.state.operators_rest.set(false);
+        self.state.operators_paused.set(false);
         self.wait(500)?;
         let voters = self.voters();
         self.is_degraded = voters.len() >= 3 || !voters.contains(&node);
         Ok(self.is_degraded)
     }
 
-    /// Replaces a node's disk with an empty one, with a backup, or with a backup of its metadata log alone.
+    /// Replaces a node's disk with an empty one, with a backup, or with a backup of its metadata
+    /// log alone.
     pub(super) fn lose_disk(&mut self, node: NodeId, step: Step) -> Checked {
         if !self.can_lose_disk(node)? {
             return Ok(());

@@ -148,14 +148,14 @@ impl Ledger {
         let (start, end) = (whole.log_start, whole.high_watermark);
         if end < self.end() {
             return Err(format!(
-                "it ends at {end}, and {} was committed",
+                "the log ends at {end}, but {} was committed",
                 self.end()
             ));
         }
         if start < self.deletion_acknowledged {
             let deleted = self.deletion_acknowledged;
             return Err(format!(
-                "it starts at {start} after a deletion below {deleted}"
+                "the log starts at {start} after a deletion below {deleted}"
             ));
         }
         let records = whole.records.iter().map(|(_, it)| (it.key, it.value));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_a_replaced_a_duplicate_and_an_invented_record_are_found() {
+    fn lost_replaced_duplicate_and_invented_records_are_found() {
         let mut ledger = ledger(Cleanup::Manual);
         assert_eq!(ledger.audit(&replica(0, &LOG), 0), Ok(()));
         let lost = ledger.read(&replica(0, &[LOG[0], LOG[2]]), 0);

@@ -8,7 +8,7 @@ use types::NodeId;
 use wire::messages::unregister_broker;
 
 use super::operator::Operator;
-use super::run::{Checked, HEALING_MAX, Repair, Run};
+use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use crate::node::link::pause;
 
 /// The timeout for a change to the set of voters or brokers.
@@ -21,13 +21,13 @@ impl Run<'_> {
             return Ok(());
         }
         let voters = self.voters();
-        let votes = voters.contains(&node);
-        if votes && voters.len() <= 2 {
+        let is_voter = voters.contains(&node);
+        if is_voter && voters.len() <= 2 {
             return Ok(());
         }
-        self.trace(&format!("node {node} is to vote: {}", !votes));
+        self.trace(&format!("node {node} should be a voter: {}", !is_voter));
         self.operate(async move |mut operator| {
-            set_vote(&mut operator, node, !votes).await;
+            set_vote(&mut operator, node, !is_voter).await;
         })
     }
 
@@ -155,12 +155,14 @@ impl Run<'_> {
         host.broker.configure(config);
         host.broker.start(1);
         let handle = host.broker.node.clone();
-        self.wait_until(HEALING_MAX / 6, |_| !handle.is_running())?;
+        self.wait_until(HEALING_TIMEOUT / 6, |_| !handle.is_running())?;
         let broker = &self.fleet.host(node).broker;
         if broker.is_ready() || broker.failure().is_none() {
             return self.fail(
                 "nodes",
-                format!("node {node} was started alone, and does not exit with an error"),
+                format!(
+                    "node {node} was started without quorum.voters, but does not exit with an error"
+                ),
             );
         }
         self.start(node);
@@ -169,7 +171,7 @@ impl Run<'_> {
 }
 
 /// Adds or removes a voter, like `riverrun cluster quorum --add` and `--remove`.
-async fn set_vote(operator: &mut Operator, node: NodeId, is_to_vote: bool) -> Option<()> {
+async fn set_vote(operator: &mut Operator, node: NodeId, should_vote: bool) -> Option<()> {
     let caller = &mut operator.caller;
     let broker = caller.any_broker();
     let quorum = caller
@@ -182,7 +184,7 @@ async fn set_vote(operator: &mut Operator, node: NodeId, is_to_vote: bool) -> Op
         .chain(&quorum.observers)
         .find(|it| it.node == node)?;
     for _ in 0..caller.rng.pick(&[1, 1, 2]) {
-        if is_to_vote {
+        if should_vote {
             caller
                 .call(broker, &admin::add_voter(member, TIMEOUT), TIMEOUT)
                 .await;

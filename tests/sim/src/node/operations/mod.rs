@@ -16,7 +16,6 @@ mod burst;
 mod caller;
 mod faults;
 mod fleet;
-mod group;
 mod ledger;
 mod maintenance;
 mod monitor;
@@ -28,4 +27,4 @@ mod scenario;
 mod state;
 mod workload;
 
-pub(crate) use scenario::live;
+pub(crate) use scenario::run_operations;

@@ -1,4 +1,5 @@
-//! Invariants that hold at every instant, checked against the state of the shards between two steps of the simulation.
+//! Invariants that hold at every instant, checked against the state of the shards between two steps
+//! of the simulation.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,7 @@ fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
         state.trace(now, &format!("node {node} is fenced: {}", broker.is_fenced));
         let healthy_since = state.healthy_since.borrow().get(&node).copied();
         if broker.is_fenced && healthy_since.is_some_and(|it| now.since(it) > FENCING_DELAY_MAX) {
-            state.violate("fencing", format!("node {node} is healthy, and was fenced"));
+            state.violate("fencing", format!("node {node} is healthy, but was fenced"));
         }
     }
 }
@@ -168,7 +169,7 @@ fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
         if let Some(node) = healthy.iter().find(|&&it| !is_member(it)) {
             state.violate(
                 "membership",
-                format!("node {node} is healthy, and no member of the quorum"),
+                format!("node {node} is healthy, but is not a member of the quorum"),
             );
         }
     }

@@ -60,7 +60,7 @@ impl Operator {
         let state = Rc::clone(&self.state);
         while let Some(action) = self.caller.pick(&state.plan.actions) {
             pause(&mut self.caller.rng, 1, 900).await;
-            if !state.operators_rest.get() {
+            if !state.operators_paused.get() {
                 self.take(action).await;
             }
         }
@@ -119,13 +119,13 @@ impl Operator {
         self.caller.disconnect();
         if self.caller.rng.percent(12) {
             // Simulate an operator who interrupts the command and repeats it.
-            let patience = Duration::from_millis(self.caller.rng.between(1, 30));
-            self.caller.call(node, request, patience).await;
+            let timeout = Duration::from_millis(self.caller.rng.between(1, 30));
+            self.caller.call(node, request, timeout).await;
         }
         let response = self.caller.call(node, request, RESPONSE_MAX).await;
         let healthy_since = self.state.healthy_since.borrow().get(&node).copied();
         if response.is_none() && healthy_since.is_some_and(|since| since < sent) {
-            let what = format!("node {node} is healthy, and did not respond in time: {what}");
+            let what = format!("node {node} is healthy, but did not respond in time: {what}");
             self.state.violate("operations", what);
         }
         response
@@ -265,7 +265,8 @@ impl Operator {
         Some(())
     }
 
-    /// Marks a broker as drained and starts to move its replicas, as `riverrun cluster drain --no-wait` does.
+    /// Marks a broker as drained and starts to move its replicas, as `riverrun cluster drain
+    /// --no-wait` does.
     pub(super) async fn drain(&mut self, node: NodeId) {
         self.configure(&ConfigResource::Broker(node), DRAINED, Some("true"))
             .await;

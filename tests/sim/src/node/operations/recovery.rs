@@ -11,7 +11,7 @@ use storage::LogId;
 use types::NodeId;
 
 use super::plan::Cleanup;
-use super::run::{Checked, HEALING_MAX, Run};
+use super::run::{Checked, HEALING_TIMEOUT, Run};
 use super::workload::init_producer;
 
 impl Run<'_> {
@@ -59,10 +59,11 @@ impl Run<'_> {
         self.heal()
     }
 
-    /// Lets the cluster create topics, elect leaders and assign producer IDs while one voter is down.
+    /// Lets the cluster create topics, elect leaders and assign producer IDs while one voter is
+    /// down.
     fn advance_without(&mut self, survivor: NodeId) -> Checked {
         self.kill(survivor, Crash::Process);
-        self.state.operators_rest.set(false);
+        self.state.operators_paused.set(false);
         self.wait(1_000)?;
         self.operate(async |mut operator| {
             operator.recreate().await;
@@ -75,7 +76,7 @@ impl Run<'_> {
         self.operate(async |mut operator| {
             init_producer(&mut operator.caller).await;
         })?;
-        self.calm_down()
+        self.quiesce()
     }
 
     fn run_recovery_command(&mut self, survivor: NodeId) -> Checked {
@@ -110,7 +111,7 @@ impl Run<'_> {
             let members = run.fleet.members().into_iter();
             members.filter(|it| !agrees(it)).collect::<Vec<_>>()
         };
-        if !self.wait_until(HEALING_MAX, |run| stragglers(run).is_empty())? {
+        if !self.wait_until(HEALING_TIMEOUT, |run| stragglers(run).is_empty())? {
             let nodes = stragglers(self);
             return self.fail(
                 "recovery",

@@ -26,10 +26,10 @@ use crate::rng::Rng;
 const TICK: Duration = Duration::from_millis(2);
 
 /// The timeout for all replicas to rejoin the ISR under load, once all faults have ended.
-pub(super) const HEALING_MAX: Duration = Duration::from_secs(30);
+pub(super) const HEALING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for a node to exit after SIGTERM, regardless of what it was waiting for.
-const STOP_MAX: Duration = Duration::from_secs(40);
+const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The run has ended with a violation, which is stored in [`State`].
 #[derive(Debug)]
@@ -163,7 +163,7 @@ impl<'a> Run<'a> {
             self.exited(node)?;
         }
         let shards = self.fleet.shards();
-        self.note_health(&shards);
+        self.update_health(&shards);
         self.monitor.check(&self.state, &shards, now);
         self.state.violation().map_or(Ok(()), |_| Err(Violated))
     }
@@ -191,7 +191,7 @@ impl<'a> Run<'a> {
 
     /// Updates `healthy_since`. No node counts as healthy during a network partition, because any
     /// node may be separated from the controller.
-    fn note_health(&self, shards: &Shards) {
+    fn update_health(&self, shards: &Shards) {
         let is_cut = self
             .repairs
             .iter()
@@ -257,33 +257,33 @@ impl<'a> Run<'a> {
         self.state.healthy_since.borrow_mut().remove(&node);
         let host = self.fleet.host(node);
         host.is_started = false;
-        host.broker.ask_to_stop();
+        host.broker.request_stop();
         let handle = host.broker.node.clone();
-        if !self.wait_until(STOP_MAX, |_| !handle.is_running())? {
+        if !self.wait_until(STOP_TIMEOUT, |_| !handle.is_running())? {
             return self.fail("nodes", format!("node {node} ignores SIGTERM"));
         }
         Ok(())
     }
 
     /// Waits until all faults have ended and all operators are idle.
-    pub(super) fn calm_down(&mut self) -> Checked {
-        self.state.operators_rest.set(true);
-        let is_calm = |run: &Self| run.repairs.is_empty() && run.state.operators_busy.get() == 0;
-        let is_calm = self.wait_until(Duration::from_mins(1), is_calm)?;
-        assert!(is_calm, "every fault and every request has an end");
+    pub(super) fn quiesce(&mut self) -> Checked {
+        self.state.operators_paused.set(true);
+        let is_quiet = |run: &Self| run.repairs.is_empty() && run.state.operators_busy.get() == 0;
+        let is_quiet = self.wait_until(Duration::from_mins(1), is_quiet)?;
+        assert!(is_quiet, "all faults and requests end within a minute");
         Ok(())
     }
 
     /// Completes any unfinished operations and waits until the cluster is healthy. Operators stay
     /// paused afterwards.
     pub(super) fn heal(&mut self) -> Checked {
-        self.calm_down()?;
-        let deadline = self.simulation.now().after(HEALING_MAX);
+        self.quiesce()?;
+        let deadline = self.simulation.now().after(HEALING_TIMEOUT);
         while let Some(problem) = self.problem() {
             if self.simulation.now() >= deadline {
                 return self.fail("healing", problem);
             }
-            self.tidy_up()?;
+            self.finish_operations()?;
             self.wait_until(Duration::from_millis(50), |_| false)?;
         }
         self.trace("the cluster is healthy");
@@ -294,7 +294,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn tidy_up(&mut self) -> Checked {
+    fn finish_operations(&mut self) -> Checked {
         let image = self.state.image.borrow().clone();
         for node in self.needed() {
             if !self.fleet.host(node).is_started {

@@ -8,20 +8,23 @@ use types::NodeId;
 use super::fleet::Fleet;
 use super::operator::Operator;
 use super::plan::{Plan, Step};
-use super::run::{Checked, HEALING_MAX, Repair, Run};
+use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::State;
 use super::workload;
+use crate::history::{Durability, Event};
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
-use crate::outcome::Outcome;
-use crate::outcome::Telling;
+use crate::node::group::Group;
+use crate::node::topic::Topic;
+use crate::node::{committer, offsets};
+use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
 /// The driver takes no further step while this many faults are active.
 const FAULTS_MAX: usize = 2;
 
 /// Executes an operations run.
-pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
+pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let plan = Plan::draw(&mut rng);
@@ -29,18 +32,18 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let brokers = fleet
         .hosts()
         .map(|(_, host)| host.broker.node.address(PORT));
-    let context = Rc::new(ClientContext::of_cluster(brokers.collect()));
+    let context = Rc::new(ClientContext::for_cluster(brokers.collect()));
     let state = Rc::new(State::new(plan, Rc::clone(&context)));
     let mut run = Run::new(&simulation, &state, fleet, rng);
     run.trace(&format!("{:?}", state.plan));
-    if run.play().is_err() {
+    if run.execute().is_err() {
         run.trace("a guarantee is violated");
     }
     let history = context.take_history();
-    if telling == Telling::History {
+    if verbosity == Verbosity::History {
         history.print();
     }
-    let mut outcome = Outcome::judge(&history, simulation.trace_hash(), simulation.now());
+    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
     outcome.violations.extend(state.violation());
     state.count(|tally| tally.virtual_ms = outcome.tally.virtual_ms);
     outcome.tally = state.tally.get();
@@ -49,13 +52,13 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
 }
 
 impl Run<'_> {
-    fn play(&mut self) -> Checked {
+    fn execute(&mut self) -> Checked {
         self.add_latency();
         for node in self.fleet.members() {
             self.start(node);
         }
         let is_formed = |run: &Self| run.fleet.shards().len() == run.fleet.members().len();
-        self.wait_until(HEALING_MAX, is_formed)?;
+        self.wait_until(HEALING_TIMEOUT, is_formed)?;
         self.heal()?;
         let load = self.spawn(|it| workload::run(Rc::clone(&it.caller.state), it.caller.rng));
         self.start_group();
@@ -63,10 +66,10 @@ impl Run<'_> {
             self.spawn(Operator::run);
         }
         for _ in 0..self.rng.between(3, 8) {
-            self.state.operators_rest.set(false);
+            self.state.operators_paused.set(false);
             self.take_backups();
             self.wait(1_200)?;
-            self.wait_until(HEALING_MAX, |run| run.repairs.len() < FAULTS_MAX)?;
+            self.wait_until(HEALING_TIMEOUT, |run| run.repairs.len() < FAULTS_MAX)?;
             let step = self.rng.pick(&self.state.plan.steps);
             if let Some(node) = self.draw_node() {
                 self.trace(&format!("{step:?}, node {node}"));
@@ -77,7 +80,7 @@ impl Run<'_> {
         self.heal()?;
         self.audit_configs()?;
         self.state.context.finish();
-        if !self.wait_until(HEALING_MAX, |_| !load.is_running())? {
+        if !self.wait_until(HEALING_TIMEOUT, |_| !load.is_running())? {
             return self.fail(
                 "healing",
                 "a producer gets no acknowledgement from a healthy cluster".to_owned(),
@@ -129,6 +132,47 @@ impl Run<'_> {
             }
             Step::DeleteFiles => self.delete_files(node)?,
             Step::DamageSegment => self.damage_segment(node)?,
+        }
+        Ok(())
+    }
+
+    fn start_group(&mut self) {
+        let mut topics = self.state.live_topics().into_iter();
+        let first = topics.find(|it| it.plan.name == self.state.plan.topics[0].name);
+        let Some(first) = first.filter(|_| self.state.plan.has_group) else {
+            return;
+        };
+        let topic = Rc::new(Topic::new(
+            &first.plan.name,
+            first.id,
+            first.plan.partitions,
+            Durability::Group,
+        ));
+        let (context, rng) = (Rc::clone(&self.state.context), &mut self.rng);
+        let group = context.open_group(|number| Group::new(number, &topic, rng));
+        self.spawn(|it| committer::run(context, group, it.caller.rng));
+    }
+
+    /// Dooms the group's topic, so that the group's offsets are no longer checked.
+    pub(super) fn end_group(&self) {
+        for group in self.state.context.groups() {
+            group.topic.doom();
+            let topic = group.topic.id;
+            self.state
+                .context
+                .record_event(Event::TopicDeletionRequested { topic });
+        }
+    }
+
+    fn audit_group(&mut self) -> Checked {
+        let audit = self.spawn(async |mut it| {
+            offsets::observe_all(&it.caller.state.context, &mut it.caller.rng).await;
+        });
+        if !self.wait_until(HEALING_TIMEOUT, |_| !audit.is_running())? {
+            return self.fail(
+                "healing",
+                "no coordinator returns the committed offsets".to_owned(),
+            );
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ pub(super) struct State {
     pub(super) pending_deletions: RefCell<Vec<(String, i64)>>,
     /// The time since which each node has run without a fault.
     pub(super) healthy_since: RefCell<BTreeMap<NodeId, Monotonic>>,
-    pub(super) operators_rest: Cell<bool>,
+    pub(super) operators_paused: Cell<bool>,
     pub(super) operators_busy: Cell<u32>,
     pub(super) tally: Cell<Tally>,
     producer_ids: RefCell<BTreeSet<i64>>,
@@ -69,7 +69,7 @@ impl State {
             unserved: RefCell::default(),
             pending_deletions: RefCell::default(),
             healthy_since: RefCell::default(),
-            operators_rest: Cell::new(true),
+            operators_paused: Cell::new(true),
             operators_busy: Cell::new(0),
             tally: Cell::default(),
             producer_ids: RefCell::default(),
@@ -81,7 +81,7 @@ impl State {
     pub(super) fn trace(&self, now: Monotonic, text: &str) {
         let line = format!("{} ms: {text}", now.since_start().as_millis());
         tracing::info!("{line}");
-        self.context.note(Event::Driven(line));
+        self.context.record_event(Event::Action(line));
     }
 
     /// Records a violation, unless there is an earlier one.
@@ -96,7 +96,12 @@ impl State {
     }
 
     /// Records a violation if the ledger rejected a node's response, unless the topic is doomed.
-    pub(super) fn judge(&self, partition: &Partition, node: NodeId, verdict: Result<(), String>) {
+    pub(super) fn report_verdict(
+        &self,
+        partition: &Partition,
+        node: NodeId,
+        verdict: Result<(), String>,
+    ) {
         if let Err(what) = verdict
             && !partition.is_doomed.get()
         {
@@ -105,7 +110,7 @@ impl State {
         }
     }
 
-    pub(super) fn note_producer_id(&self, id: i64) {
+    pub(super) fn record_producer_id(&self, id: i64) {
         if !self.producer_ids.borrow_mut().insert(id) {
             self.violate("producer IDs", format!("{id} was assigned twice"));
         }

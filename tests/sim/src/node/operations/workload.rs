@@ -1,4 +1,5 @@
-//! The continuous load: an idempotent producer for each partition, and a consumer that reads from any replica.
+//! The continuous load: an idempotent producer for each partition, and a consumer that reads from
+//! any replica.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,7 +13,7 @@ use wire::messages::{init_producer_id, produce};
 use super::caller::{Caller, REQUEST_TIMEOUT};
 use super::ledger::Record;
 use super::state::{Partition, State};
-use crate::node::error_codes::error_name;
+use crate::node::context::error_name;
 use crate::node::link::pause;
 use crate::rng::Rng;
 
@@ -53,7 +54,7 @@ async fn consume(mut caller: Caller) {
                 .ledger
                 .borrow_mut()
                 .read(&read, runtime::wall_clock().0);
-            state.judge(&partition, node, verdict);
+            state.report_verdict(&partition, node, verdict);
             state.count(|tally| tally.read += read.records.len() as u64);
         }
     }
@@ -70,7 +71,7 @@ pub(super) async fn init_producer(caller: &mut Caller) -> Option<record::Produce
     let broker = caller.any_broker();
     let response = caller.call(broker, &request, REQUEST_TIMEOUT / 3).await;
     let response = response.filter(|it| it.error_code == 0)?;
-    caller.state.note_producer_id(response.producer_id);
+    caller.state.record_producer_id(response.producer_id);
     Some(record::Producer {
         id: ProducerId(response.producer_id),
         epoch: ProducerEpoch(response.producer_epoch),
@@ -176,7 +177,7 @@ impl Producer {
         match ErrorCode::from_wire(response.error_code) {
             Some(ErrorCode::None) => {
                 for (offset, &record) in (response.base_offset..).zip(records) {
-                    state.judge(
+                    state.report_verdict(
                         partition,
                         leader,
                         ledger.commit(offset, record, runtime::wall_clock().0),
@@ -191,7 +192,7 @@ impl Producer {
             Some(code) if code.is_retriable() && code != ErrorCode::CorruptMessage => {}
             _ => {
                 let (code, message) = (error_name(response.error_code), &response.error_message);
-                state.judge(
+                state.report_verdict(
                     partition,
                     leader,
                     Err(format!("Produce failed: {code} {message:?}")),
@@ -212,9 +213,7 @@ fn encode(records: &[Record], producer: record::Producer, timestamp: TimestampMs
             value: value.as_ref().map(<[u8; 4]>::as_slice),
             headers: &[],
         };
-        builder
-            .push(&record)
-            .expect("a batch has room for three records");
+        builder.push(&record).expect("three records fit in a batch");
     }
     builder
         .build()

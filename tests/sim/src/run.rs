@@ -6,7 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::str::FromStr;
 
 use crate::checkers::Violation;
-use crate::outcome::{Outcome, Tally, Telling};
+use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::{node, store};
 
 thread_local! {
@@ -30,7 +30,7 @@ impl Kind {
     pub(crate) const ALL: [Self; 4] = [Self::Node, Self::Storage, Self::Cluster, Self::Operations];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
-    pub(crate) const USUAL: [Self; 2] = [Self::Node, Self::Storage];
+    pub(crate) const DEFAULT: [Self; 2] = [Self::Node, Self::Storage];
 }
 
 impl fmt::Display for Kind {
@@ -57,27 +57,27 @@ impl FromStr for Kind {
 
 /// Identifies a reproducible run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Life {
+pub(crate) struct SimRun {
     pub(crate) kind: Kind,
     pub(crate) seed: u64,
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for SimRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.seed)
     }
 }
 
-impl Life {
+impl SimRun {
     /// Executes the run. A panic in the broker, such as a failed assertion, counts as a violation.
-    pub(crate) fn live(self, telling: Telling) -> Outcome {
-        let lived = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
-            Kind::Node => node::live(self.seed, telling),
-            Kind::Storage => store::live(self.seed, telling),
-            Kind::Cluster => node::live_in_cluster(self.seed, telling),
-            Kind::Operations => node::live_in_operation(self.seed, telling),
+    pub(crate) fn execute(self, verbosity: Verbosity) -> Outcome {
+        let result = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
+            Kind::Node => node::run_single(self.seed, verbosity),
+            Kind::Storage => store::run(self.seed, verbosity),
+            Kind::Cluster => node::run_cluster(self.seed, verbosity),
+            Kind::Operations => node::run_operations(self.seed, verbosity),
         }));
-        lived.unwrap_or_else(|_| Outcome {
+        result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {
                 checker: "panic",
                 what: PANIC.take().unwrap_or_default(),
@@ -88,14 +88,14 @@ impl Life {
     }
 
     /// Executes the run twice and checks that both outcomes are identical.
-    pub(crate) fn live_twice(self, telling: Telling) -> Outcome {
-        self.repeat(self.live(telling))
+    pub(crate) fn execute_twice(self, verbosity: Verbosity) -> Outcome {
+        self.repeat(self.execute(verbosity))
     }
 
     /// Executes the run, and repeats it only if it failed or if it is among the one in eight seeds
     /// that are checked for determinism.
-    pub(crate) fn live_among_many(self) -> Outcome {
-        let outcome = self.live(Telling::Outcome);
+    pub(crate) fn execute_in_campaign(self) -> Outcome {
+        let outcome = self.execute(Verbosity::Outcome);
         // Select blocks of consecutive seeds, so that every worker gets some of them.
         let is_compared = (self.seed / 16).is_multiple_of(8);
         if is_compared || !outcome.violations.is_empty() {
@@ -106,7 +106,7 @@ impl Life {
     }
 
     fn repeat(self, mut outcome: Outcome) -> Outcome {
-        let again = self.live(Telling::Outcome);
+        let again = self.execute(Verbosity::Outcome);
         if again != outcome {
             let what = format!("trace {:016x}, then {:016x}", outcome.hash, again.hash);
             outcome.violations.push(Violation {
@@ -119,7 +119,7 @@ impl Life {
 }
 
 /// Installs a panic hook that saves the message for the outcome instead of printing it.
-pub(crate) fn keep_panics() {
+pub(crate) fn capture_panics() {
     panic::set_hook(Box::new(|info| {
         PANIC.set(Some(info.to_string().replace('\n', " ")));
     }));

@@ -11,16 +11,16 @@ use super::script::FIRST_DIRECTORY;
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Harm {
+pub(super) enum DiskDamage {
     /// The disk is replaced with an empty one.
     Replaced,
     /// A byte is changed or a block is zeroed in one of the topic's segments.
-    Damaged,
+    Corrupted,
 }
 
-pub(super) async fn harm(harm: Harm, topic: TopicId, mut rng: Rng) -> io::Result<()> {
+pub(super) async fn apply(damage: DiskDamage, topic: TopicId, mut rng: Rng) -> io::Result<()> {
     let data = Path::new(FIRST_DIRECTORY);
-    if harm == Harm::Replaced {
+    if damage == DiskDamage::Replaced {
         runtime::remove_dir_all(data).await?;
         return runtime::sync_dir(Path::new("/")).await;
     }

@@ -16,18 +16,18 @@ use crate::rng::Rng;
 const HEAD_SIZE: usize = 4 * 4096;
 
 /// A corrupted head and its original bytes.
-struct Spoiled {
+struct Corrupted {
     path: PathBuf,
     before: Vec<u8>,
 }
 
 /// Remembers the corrupted head, so that it can be restored even after a crash.
 #[derive(Default)]
-pub(super) struct Vandal(RefCell<Option<Spoiled>>);
+pub(super) struct HeadDamage(RefCell<Option<Corrupted>>);
 
-impl Vandal {
+impl HeadDamage {
     /// Corrupts one block or all blocks of the newest head in a random shard's journal.
-    pub(super) async fn spoil(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
+    pub(super) async fn corrupt(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
         if !runtime::exists(directory).await? {
             return Ok(());
         }
@@ -45,20 +45,20 @@ impl Vandal {
         let start = if whole { 0 } else { rng.index(4) * 4096 };
         let end = if whole { HEAD_SIZE } else { start + 4096 };
         after[start..end].iter_mut().for_each(|byte| *byte ^= 0x5A);
-        *self.0.borrow_mut() = Some(Spoiled {
+        *self.0.borrow_mut() = Some(Corrupted {
             path: path.clone(),
             before,
         });
         write(&path, &after).await
     }
 
-    pub(super) fn is_at_work(&self) -> bool {
+    pub(super) fn is_present(&self) -> bool {
         self.0.borrow().is_some()
     }
 
     /// Restores the corrupted head, if there is one.
-    pub(super) async fn heal(&self) -> io::Result<()> {
-        let Some((path, before)) = self.spoiled() else {
+    pub(super) async fn restore(&self) -> io::Result<()> {
+        let Some((path, before)) = self.corrupted() else {
             return Ok(());
         };
         write(&path, &before).await?;
@@ -66,10 +66,10 @@ impl Vandal {
         Ok(())
     }
 
-    fn spoiled(&self) -> Option<(PathBuf, Vec<u8>)> {
-        let spoiled = self.0.borrow();
-        let spoiled = spoiled.as_ref();
-        spoiled.map(|it| (it.path.clone(), it.before.clone()))
+    fn corrupted(&self) -> Option<(PathBuf, Vec<u8>)> {
+        let corrupted = self.0.borrow();
+        let corrupted = corrupted.as_ref();
+        corrupted.map(|it| (it.path.clone(), it.before.clone()))
     }
 }
 
@@ -87,8 +87,8 @@ async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
             continue;
         }
         // Order the files by generation, then by their number within it.
-        let place = (number(&head[16..20]), number(&head[24..32]));
-        newest = newest.max(Some((place, path, head)));
+        let order = (number(&head[16..20]), number(&head[24..32]));
+        newest = newest.max(Some((order, path, head)));
     }
     Ok(newest.map(|(_, path, head)| (path, head)))
 }

@@ -10,11 +10,11 @@ use record::{Batch, BatchBuilder, Compression, NewRecord};
 use storage::{AppendContext, AppendError, FirstSequence, Log};
 
 use super::forgery;
+use super::head_damage::HeadDamage;
 use super::keyed;
 use super::model::{Model, Stored, Usage};
 use super::replicas::Replicas;
 use super::stores::Stores;
-use super::vandal::Vandal;
 use crate::history::{RecordId, StreamId};
 use crate::payload;
 use crate::rng::Rng;
@@ -26,7 +26,7 @@ const SIZES: &[usize] = &[12, 25, 25, 100, 100, 1_000, 4_000, 4_096, 9_000, 24_5
 const LARGE_SIZES: &[usize] = &[40_000, 70_000, 140_000, 300_000];
 
 /// The longest time that a writer waits for its batch to become durable.
-pub(super) const SYNC_MAX: Duration = Duration::from_millis(40);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_millis(40);
 
 /// The state that outlives the processes of a run.
 pub(super) struct Ledger {
@@ -44,7 +44,7 @@ pub(super) struct Ledger {
     batches_made: Cell<u32>,
     /// The number of starts so far, which approximates the journal's generation.
     starts: Cell<u32>,
-    pub(super) vandal: Vandal,
+    pub(super) head_damage: HeadDamage,
     /// The appended batches by CRC. They are kept only if repairs need them.
     pub(super) sent: RefCell<BTreeMap<u32, Bytes>>,
 }
@@ -61,23 +61,23 @@ impl Ledger {
             deletions: Cell::new(0),
             batches_made: Cell::new(0),
             starts: Cell::new(0),
-            vandal: Vandal::default(),
+            head_damage: HeadDamage::default(),
             sent: RefCell::default(),
         }
     }
 
-    pub(super) fn with<T>(&self, number: u64, use_it: impl FnOnce(&mut Model) -> T) -> T {
+    pub(super) fn with<T>(&self, number: u64, f: impl FnOnce(&mut Model) -> T) -> T {
         let index = usize::try_from(number).expect("there are few logs");
-        use_it(&mut self.models.borrow_mut()[index])
+        f(&mut self.models.borrow_mut()[index])
     }
 
-    pub(super) fn replicas<T>(&self, number: u64, use_it: impl FnOnce(&mut Replicas) -> T) -> T {
+    pub(super) fn replicas<T>(&self, number: u64, f: impl FnOnce(&mut Replicas) -> T) -> T {
         let index = usize::try_from(number).expect("there are few logs");
-        use_it(&mut self.replicas.borrow_mut()[index])
+        f(&mut self.replicas.borrow_mut()[index])
     }
 
     /// Records that a process is opening the data directory.
-    pub(super) fn note_start(&self) {
+    pub(super) fn record_start(&self) {
         self.starts.set(self.starts.get() + 1);
     }
 
@@ -85,8 +85,8 @@ impl Ledger {
         self.violations.borrow_mut().push(what);
     }
 
-    pub(super) fn judge(&self, number: u64, judged: Result<(), String>) {
-        if let Err(what) = judged {
+    pub(super) fn report_verdict(&self, number: u64, verdict: Result<(), String>) {
+        if let Err(what) = verdict {
             self.violation(format!("log {number} {what}"));
         }
     }
@@ -97,7 +97,7 @@ impl Ledger {
 }
 
 /// The context of one workload task.
-pub(super) struct Hand {
+pub(super) struct Worker {
     pub(super) ledger: Rc<Ledger>,
     pub(super) stores: Rc<Stores>,
     pub(super) rng: Rng,
@@ -105,7 +105,7 @@ pub(super) struct Hand {
     pub(super) is_over: Rc<Cell<bool>>,
 }
 
-impl Hand {
+impl Worker {
     pub(super) fn is_over(&self) -> bool {
         self.is_over.get() || self.stores.is_offline()
     }
@@ -121,7 +121,7 @@ impl Hand {
     }
 
     /// Reserves a random log for exclusive use. Returns `None` if another worker has reserved it.
-    pub(super) fn take(&mut self) -> Option<(u64, Rc<Log>)> {
+    pub(super) fn reserve_log(&mut self) -> Option<(u64, Rc<Log>)> {
         let (number, log) = self.draw_log();
         let was_busy = self
             .ledger
@@ -129,7 +129,7 @@ impl Hand {
         (!was_busy).then_some((number, log))
     }
 
-    pub(super) fn give_back(&self, number: u64) {
+    pub(super) fn release_log(&self, number: u64) {
         self.ledger.with(number, |model| model.is_busy = false);
     }
 }
@@ -143,7 +143,7 @@ pub(super) async fn append(
     bytes: &Bytes,
 ) -> Option<Stored> {
     let batch = Batch::parse(bytes).expect("the builder makes whole batches");
-    let batch = record::check_stored(batch).expect("the builder makes sound batches");
+    let batch = record::check_stored(batch).expect("the builder makes valid batches");
     loop {
         let epoch = log.latest_epoch();
         let context = AppendContext {
@@ -167,10 +167,10 @@ pub(super) async fn append(
                 return Some(sent);
             }
             Err(AppendError::Busy) => log.until_writable().await.ok()?,
-            Err(AppendError::Full) if ledger.usage.has_upkeep => runtime::sleep(SYNC_MAX).await,
+            Err(AppendError::Full) if ledger.usage.has_upkeep => runtime::sleep(SYNC_TIMEOUT).await,
             Err(AppendError::Offline(_) | AppendError::Full) => return None,
             Err(error) => {
-                ledger.violation(format!("log {number} refuses a sound batch: {error}"));
+                ledger.violation(format!("log {number} rejects a valid batch: {error}"));
                 return None;
             }
         }

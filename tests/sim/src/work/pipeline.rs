@@ -13,57 +13,57 @@ use types::limits::FRAME_SIZE_MAX;
 use wire::Call;
 
 /// The backoff between attempts to connect to a node that is not listening yet.
-const DIAL_AGAIN: Duration = Duration::from_millis(5);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(5);
 
 /// The reason why a scenario failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failed {
     #[error("the connection failed")]
     Connection(#[from] io::Error),
-    #[error("an answer that makes no sense")]
-    Nonsense(#[from] client::Error),
-    #[error("the node refuses: error {0}")]
-    Refused(i16),
-    #[error("{got} answers, {want} requests")]
+    #[error("an invalid response")]
+    Protocol(#[from] client::Error),
+    #[error("the node returned error code {0}")]
+    ErrorResponse(i16),
+    #[error("{got} responses to {want} requests")]
     Count { got: usize, want: usize },
 }
 
-pub(super) struct Lane {
+pub(super) struct Pipeline {
     protocol: Connection,
     reader: FrameReader,
     writer: ChunkWriter,
     prepared: VecDeque<Outgoing>,
-    answers: Vec<Bytes>,
+    responses: Vec<Bytes>,
 }
 
-impl Lane {
+impl Pipeline {
     /// Connects as soon as the node is listening, and negotiates API versions.
     pub(super) async fn open(address: SocketAddr) -> Result<Self, Failed> {
         let connection = loop {
             match runtime::connect(address).await {
                 Ok(connection) => break connection,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    runtime::sleep(DIAL_AGAIN).await;
+                    runtime::sleep(RECONNECT_BACKOFF).await;
                 }
                 Err(error) => return Err(error.into()),
             }
         };
         let (reader, writer) = connection.split();
         let mut protocol = Connection::new("work");
-        let mut greeting = protocol.start_negotiation()?;
-        let mut lane = Self {
+        let mut negotiation = protocol.start_negotiation()?;
+        let mut pipeline = Self {
             protocol,
             reader,
             writer,
             prepared: VecDeque::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         loop {
-            lane.write(greeting).await?;
-            let answer = lane.read().await?;
-            match lane.protocol.continue_negotiation(&answer)? {
-                Negotiation::Retry(next) => greeting = next,
-                Negotiation::Ready => return Ok(lane),
+            pipeline.write(negotiation).await?;
+            let response = pipeline.read().await?;
+            match pipeline.protocol.continue_negotiation(&response)? {
+                Negotiation::Retry(next) => negotiation = next,
+                Negotiation::Ready => return Ok(pipeline),
             }
         }
     }
@@ -72,8 +72,8 @@ impl Lane {
     pub(super) async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, Failed> {
         let outgoing = self.protocol.request(request)?;
         self.write(outgoing).await?;
-        let answer = self.read().await?;
-        Ok(self.protocol.handle_response(&answer)?.decode::<C>()?)
+        let response = self.read().await?;
+        Ok(self.protocol.handle_response(&response)?.decode::<C>()?)
     }
 
     /// Encodes a request to be sent by [`send_all`].
@@ -83,9 +83,10 @@ impl Lane {
     }
 
     /// Decodes the responses to the prepared requests.
-    pub(super) fn answers<C: Call>(&mut self) -> Result<Vec<C::Response>, Failed> {
-        let answers = std::mem::take(&mut self.answers).into_iter();
-        let read = answers.map(|frame| Ok(self.protocol.handle_response(&frame)?.decode::<C>()?));
+    pub(super) fn responses<C: Call>(&mut self) -> Result<Vec<C::Response>, Failed> {
+        let responses = std::mem::take(&mut self.responses).into_iter();
+        let read =
+            responses.map(|frame| Ok(self.protocol.handle_response(&frame)?.decode::<C>()?));
         read.collect()
     }
 
@@ -103,18 +104,22 @@ impl Lane {
 }
 
 /// Sends all prepared requests, `in_flight` at a time on each connection.
-pub(super) async fn send_all(lanes: &mut [Lane], in_flight: usize) -> Result<(), Failed> {
-    while lanes.iter().any(|lane| !lane.prepared.is_empty()) {
-        for lane in lanes.iter_mut() {
-            let count = lane.prepared.len().min(in_flight);
-            for outgoing in lane.prepared.drain(..count).collect::<Vec<_>>() {
-                lane.write(outgoing).await?;
+pub(super) async fn send_all(pipelines: &mut [Pipeline], in_flight: usize) -> Result<(), Failed> {
+    while pipelines
+        .iter()
+        .any(|pipeline| !pipeline.prepared.is_empty())
+    {
+        for pipeline in pipelines.iter_mut() {
+            let count = pipeline.prepared.len().min(in_flight);
+            for outgoing in pipeline.prepared.drain(..count).collect::<Vec<_>>() {
+                pipeline.write(outgoing).await?;
             }
         }
-        for lane in lanes.iter_mut() {
-            while lane.answers.len() + lane.prepared.len() < lane.protocol.in_flight() {
-                let answer = lane.read().await?;
-                lane.answers.push(answer);
+        for pipeline in pipelines.iter_mut() {
+            while pipeline.responses.len() + pipeline.prepared.len() < pipeline.protocol.in_flight()
+            {
+                let response = pipeline.read().await?;
+                pipeline.responses.push(response);
             }
         }
     }

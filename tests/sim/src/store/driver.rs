@@ -8,18 +8,18 @@ use std::time::Duration;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskPlan, NodeHandle, Simulation};
 
-use super::hand::Ledger;
 use super::model::Usage;
 use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
+use super::worker::Ledger;
 use super::{upkeep, workload};
 use crate::checkers::Violation;
-use crate::outcome::Telling;
+use crate::outcome::Verbosity;
 use crate::outcome::{Outcome, Tally};
 use crate::rng::Rng;
 
 /// The timeout for opening, comparing or closing the stores on a healthy disk.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The longest time that a process keeps running if it is scripted to end at a deletion.
 const DELETION_WAIT: Duration = Duration::from_millis(50);
@@ -36,7 +36,7 @@ struct Signals {
 }
 
 /// Executes a storage run.
-pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let setting = script::setting(seed, &mut rng);
@@ -47,18 +47,18 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
         has_upkeep: setting.has_upkeep,
     };
     let ledger = Rc::new(Ledger::new(setting.logs, usage));
-    let mut life = Life {
+    let mut driver = Driver {
         simulation: &simulation,
         ledger: Rc::clone(&ledger),
         setting,
         node: None,
         rng,
-        telling,
+        verbosity,
         failures: 0,
     };
-    life.run(&epochs);
-    let failures = life.failures;
-    drop(life);
+    driver.run(&epochs);
+    let failures = driver.failures;
+    drop(driver);
     let virtual_ms = simulation.now().since_start().as_millis();
     let violation = |what: &String| Violation {
         checker: "model",
@@ -77,20 +77,20 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     }
 }
 
-struct Life<'a> {
+struct Driver<'a> {
     simulation: &'a Simulation,
     ledger: Rc<Ledger>,
     setting: Setting,
     node: Option<NodeHandle>,
     rng: Rng,
-    telling: Telling,
+    verbosity: Verbosity,
     failures: u64,
 }
 
-impl Life<'_> {
+impl Driver<'_> {
     fn run(&mut self, epochs: &[Epoch]) {
         for epoch in epochs {
-            self.tell(&format!("{epoch:?}"));
+            self.print(&format!("{epoch:?}"));
             let is_healthy = epoch.disk.faults.is_empty();
             let (node, signals) = self.start(epoch, is_healthy);
             node.set_disk(epoch.disk.clone());
@@ -146,9 +146,7 @@ impl Life<'_> {
             Ending::Kill => Crash::Process,
             Ending::Close => {
                 signals.close.set(true);
-                let closed = self
-                    .simulation
-                    .run_until(PATIENCE, || signals.is_over.get());
+                let closed = self.simulation.run_until(TIMEOUT, || signals.is_over.get());
                 if closed.is_err() && is_healthy {
                     self.ledger.violation("the stores do not close".to_owned());
                 }
@@ -168,17 +166,15 @@ impl Life<'_> {
             options: script::options(&mut self.rng),
             length: Duration::ZERO,
             descriptors_left: None,
-            spoils: false,
+            corrupts_head: false,
             disk: DiskPlan::default(),
             moment: Moment::Any,
             ending: Ending::Close,
         };
-        self.tell(&format!("last: {epoch:?}"));
+        self.print(&format!("last: {epoch:?}"));
         let (node, signals) = self.start(&epoch, true);
         signals.close.set(true);
-        let compared = self
-            .simulation
-            .run_until(PATIENCE, || signals.is_over.get());
+        let compared = self.simulation.run_until(TIMEOUT, || signals.is_over.get());
         if compared.is_err() || !signals.compared.get() {
             self.ledger
                 .violation("the logs cannot be compared at the end".to_owned());
@@ -186,8 +182,8 @@ impl Life<'_> {
         self.simulation.crash(&node, Crash::Power);
     }
 
-    fn tell(&self, what: &str) {
-        if self.telling == Telling::History {
+    fn print(&self, what: &str) {
+        if self.verbosity == Verbosity::History {
             println!("{:?} {what}", self.simulation.now().since_start());
         }
     }
@@ -215,7 +211,7 @@ impl Process {
     async fn open_work_close(&self, epoch: &Epoch) -> Result<(), storage::Error> {
         let Setting { logs, log, .. } = self.setting;
         let directory = Path::new(stores::DIRECTORY);
-        let vandal = &self.ledger.vandal;
+        let head_damage = &self.ledger.head_damage;
         let failed = |source| storage::Error::Io {
             action: "damage",
             path: directory.into(),
@@ -223,31 +219,31 @@ impl Process {
         };
         // This must precede any replay, which would treat a missing log as deleted.
         stores::put_back().await;
-        if vandal.is_at_work() {
+        if head_damage.is_present() {
             // Finish an interrupted replay before restoring the head. Without the damage, its
             // partial work would look complete.
             workload::inspect(&self.ledger, epoch.stores, logs).await?;
         }
-        vandal.heal().await.map_err(failed)?;
-        if epoch.spoils {
-            let spoiled = vandal.spoil(directory, &mut self.rng.clone()).await;
-            spoiled.map_err(failed)?;
+        head_damage.restore().await.map_err(failed)?;
+        if epoch.corrupts_head {
+            let corrupted = head_damage.corrupt(directory, &mut self.rng.clone()).await;
+            corrupted.map_err(failed)?;
             workload::inspect(&self.ledger, epoch.stores, logs).await?;
-            vandal.heal().await.map_err(failed)?;
+            head_damage.restore().await.map_err(failed)?;
         }
         if let Some(lost) = epoch.lost_log {
-            self.ledger.note_start();
+            self.ledger.record_start();
             Stores::lose_and_find(lost, logs).await?;
         }
         let mut rng = self.rng.clone();
         if self.setting.has_upkeep && rng.percent(50) {
             let number = rng.between(0, logs - 1);
-            if !self.ledger.with(number, |model| model.is_cutting()) {
-                let robbed = upkeep::rob(&self.ledger, number, &mut rng).await;
-                robbed.map_err(failed)?;
+            if !self.ledger.with(number, |model| model.is_truncating()) {
+                let deleted = upkeep::delete_files(&self.ledger, number, &mut rng).await;
+                deleted.map_err(failed)?;
             }
         }
-        self.ledger.note_start();
+        self.ledger.record_start();
         let stores = Stores::open(epoch.stores, epoch.options, logs, log).await?;
         if !workload::compare(&self.ledger, &stores, logs).await {
             if self.is_healthy {
@@ -262,7 +258,7 @@ impl Process {
         let is_over = Rc::clone(&self.signals.close);
         let disk = epoch.disk.clone();
         workload::work(ledger, shared, self.setting, disk, rng, is_over).await;
-        let stores = Rc::into_inner(stores).expect("all who worked with it have ended");
+        let stores = Rc::into_inner(stores).expect("all workers have finished");
         stores.close().await
     }
 }
