@@ -95,21 +95,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_is_cut_at_its_first_equals_sign() {
-        let cut = |text: &str| {
+    fn a_setting_is_split_at_the_first_equals_sign() {
+        let split = |text: &str| {
             let setting: Setting = text.parse().ok()?;
             Some((setting.key, setting.value))
         };
         let both = |key: &str, value: &str| Some((key.to_owned(), value.to_owned()));
-        assert_eq!(cut("a=b"), both("a", "b"));
-        assert_eq!(cut("a=b=c"), both("a", "b=c"));
-        assert_eq!(cut("a="), both("a", ""));
-        assert_eq!(cut("=b"), None);
-        assert_eq!(cut("a"), None);
+        assert_eq!(split("a=b"), both("a", "b"));
+        assert_eq!(split("a=b=c"), both("a", "b=c"));
+        assert_eq!(split("a="), both("a", ""));
+        assert_eq!(split("=b"), None);
+        assert_eq!(split("a"), None);
     }
 
     #[test]
-    fn a_rate_is_a_number() {
+    fn a_quota_value_must_be_a_number() {
         let value = |text: &str| text.parse::<Rate>().map(|rate| rate.value.to_bits());
         assert_eq!(value("producer_byte_rate=1024"), Ok(1024_f64.to_bits()));
         assert_eq!(value("request_percentage=0.5"), Ok(0.5_f64.to_bits()));

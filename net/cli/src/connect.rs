@@ -12,38 +12,38 @@ use client::blocking::{Admin, Cluster, ClusterOptions, Peer};
 use types::{ErrorCode, NodeId};
 
 use crate::args::Bootstrap;
-use crate::failure::{Failure, complain};
+use crate::failure::{Failure, print_stderr};
 
 /// A notice is printed if the first response takes longer than this.
-const QUIET_MAX: Duration = Duration::from_secs(2);
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Connects to the first bootstrap broker that responds.
 pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
     let addresses: Vec<&str> = bootstrap.addresses.iter().map(String::as_str).collect();
-    let (answered, waiting) = mpsc::channel::<()>();
-    let asked = addresses.join(", ");
-    let patience = thread::Builder::new().name("patience".to_owned());
+    let (done, waiting) = mpsc::channel::<()>();
+    let listed = addresses.join(", ");
+    let builder = thread::Builder::new().name("patience".to_owned());
     // If the thread cannot be spawned, only the notice is lost.
-    let _told = patience.spawn(move || {
-        if waiting.recv_timeout(QUIET_MAX) == Err(RecvTimeoutError::Timeout) {
-            complain(&format!(
-                "waiting for {asked}: a node that starts answers when most of the voters run"
+    let _spawned = builder.spawn(move || {
+        if waiting.recv_timeout(NOTICE_DELAY) == Err(RecvTimeoutError::Timeout) {
+            print_stderr(&format!(
+                "waiting for {listed}: a starting node responds once a majority of the voters is running"
             ));
         }
     });
     let connected = Cluster::connect(&addresses, ClusterOptions::default());
-    drop(answered);
+    drop(done);
     connected.map_err(|error| match error {
         Error::Unreachable { .. } => {
-            let (trouble, way_out) = (trouble(&error), way_out(&error));
-            format!("{trouble}; is a broker running there?{way_out}").into()
+            let (reason, hint) = (describe_error(&error), start_hint(&error));
+            format!("{reason}; is a broker running there?{hint}").into()
         }
         Error::InvalidAddress { .. } => format!("{error}, such as localhost:9092").into(),
         other => {
-            let asked = addresses.join(", ");
+            let listed = addresses.join(", ");
             let cause = with_causes(&other);
             format!(
-                "no Kafka broker answers at {asked}: {cause}; is it a Kafka broker without TLS?"
+                "no Kafka broker responded at {listed}: {cause}; is this a Kafka listener without TLS?"
             )
             .into()
         }
@@ -51,7 +51,7 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
 }
 
 /// Formats a client error as one line.
-pub(crate) fn trouble(error: &Error) -> String {
+pub(crate) fn describe_error(error: &Error) -> String {
     let Error::Unreachable { address, source } = error else {
         return with_causes(error);
     };
@@ -64,7 +64,7 @@ pub(crate) fn trouble(error: &Error) -> String {
 }
 
 /// Returns a hint to start a broker if the unreachable address is a loopback address.
-fn way_out(error: &Error) -> &'static str {
+fn start_hint(error: &Error) -> &'static str {
     let Error::Unreachable { address, .. } = error else {
         return "";
     };
@@ -84,7 +84,7 @@ pub(crate) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failur
     }
     let refusal = metadata.refused.get(name).cloned();
     let refusal = refusal.unwrap_or_else(|| ErrorCode::UnknownTopicOrPartition.into());
-    Err(missing(name, Error::refused(name, refusal)))
+    Err(topic_error(name, Error::refused(name, refusal)))
 }
 
 /// Checks that a topic exists and that its partition leaders are reachable.
@@ -97,10 +97,10 @@ pub(crate) fn reach_topic(
     may_create: bool,
 ) -> Result<(), Failure> {
     cluster.refresh(Some(&[name]), may_create)?;
-    let places = places_of(cluster, name);
-    if !places.is_empty() && leaders(cluster, name).is_empty() {
+    let partitions = partitions_of(cluster, name);
+    if !partitions.is_empty() && leaders(cluster, name).is_empty() {
         // There is no point in waiting for a leader if the replicas are faulty.
-        check_faults(cluster, &places)?;
+        check_faults(cluster, &partitions)?;
     }
     reach(cluster, name, |cluster| {
         cluster.await_topic(name, may_create)
@@ -119,15 +119,15 @@ pub(crate) fn reach_leaders(cluster: &mut Cluster, name: &str) -> Result<(), Fai
 fn reach(
     cluster: &mut Cluster,
     name: &str,
-    look: impl Fn(&mut Cluster) -> Result<(), Error>,
+    refresh: impl Fn(&mut Cluster) -> Result<(), Error>,
 ) -> Result<(), Failure> {
-    let mut lost = None;
+    let mut unreachable = None;
     let reached = cluster.with_failover(|cluster| {
-        look(cluster)?;
+        refresh(cluster)?;
         for node in leaders(cluster, name) {
             if let Err(error) = cluster.version(Peer::Node(node), wire::api::ApiKey::Produce) {
                 return if error.is_node_unreachable() {
-                    lost = Some(node);
+                    unreachable = Some(node);
                     Err(error)
                 } else {
                     Ok(Err(error))
@@ -138,12 +138,12 @@ fn reach(
     });
     match reached {
         Ok(reached) => Ok(reached?),
-        Err(error) => Err(match lost {
+        Err(error) => Err(match unreachable {
             Some(node) if error.is_node_unreachable() => {
-                let trouble = trouble(&error);
-                format!("{trouble}, the address that the cluster returns for node {node}").into()
+                let reason = describe_error(&error);
+                format!("{reason} (the advertised address of node {node})").into()
             }
-            _ => missing(name, error),
+            _ => topic_error(name, error),
         }),
     }
 }
@@ -151,17 +151,20 @@ fn reach(
 /// A partition fault, as reported by a broker that has a replica.
 #[derive(Debug, thiserror::Error)]
 #[error("{topic} partition {partition}: {reason}")]
-pub(crate) struct Faulty {
+pub(crate) struct PartitionFault {
     topic: String,
     partition: i32,
     reason: String,
 }
 
 /// Queries the brokers for faults of these partitions, and fails with the first one.
-pub(crate) fn check_faults(cluster: &mut Cluster, places: &[PartitionKey]) -> Result<(), Faulty> {
-    let faults = Admin::new(cluster).partition_faults(places);
+pub(crate) fn check_faults(
+    cluster: &mut Cluster,
+    partitions: &[PartitionKey],
+) -> Result<(), PartitionFault> {
+    let faults = Admin::new(cluster).partition_faults(partitions);
     match faults.into_iter().next() {
-        Some(((topic, partition), reason)) => Err(Faulty {
+        Some(((topic, partition), reason)) => Err(PartitionFault {
             topic,
             partition,
             reason,
@@ -172,7 +175,7 @@ pub(crate) fn check_faults(cluster: &mut Cluster, places: &[PartitionKey]) -> Re
 
 /// Replaces a storage or corruption error with the broker's fault report, if there is one, because
 /// the report names the file and the cause.
-pub(crate) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
+pub(crate) fn with_fault_details(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
     let is_unreadable = match failure.downcast_ref() {
         Some(Error::Refused { refusal, .. }) => matches!(
             refusal.known(),
@@ -183,15 +186,15 @@ pub(crate) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) ->
     if !is_unreadable {
         return failure;
     }
-    let places = places_of(cluster, topic);
-    match check_faults(cluster, &places) {
+    let partitions = partitions_of(cluster, topic);
+    match check_faults(cluster, &partitions) {
         Ok(()) => failure,
         Err(fault) => fault.into(),
     }
 }
 
 /// Adds a hint to the error if it means that the topic does not exist.
-pub(crate) fn missing(name: &str, error: Error) -> Failure {
+pub(crate) fn topic_error(name: &str, error: Error) -> Failure {
     match &error {
         Error::Refused { refusal, .. }
             if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) =>
@@ -203,7 +206,7 @@ pub(crate) fn missing(name: &str, error: Error) -> Failure {
 }
 
 /// Returns the partitions of a topic according to the cached metadata.
-pub(crate) fn places_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey> {
+pub(crate) fn partitions_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey> {
     let known = cluster.metadata().topics.get(topic);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     partitions

@@ -18,7 +18,7 @@ use flate2::write::GzEncoder;
 use crate::args::Bootstrap;
 use crate::config::load;
 use crate::connect::connect;
-use crate::failure::{Failure, complain};
+use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
 use crate::top::admin_addresses;
 use crate::{http, port_owner, web};
@@ -47,13 +47,13 @@ pub(crate) struct Bundle {
 }
 
 const ABOUT: &str = "\
-This was written by `riverrun debug bundle`.
+This archive was created by `riverrun debug bundle`.
 
-Topic names, group names, client addresses and paths are in it; records, secrets and passwords are not. Look through it
-before you pass it on. missing.txt lists what could not be found out, and why.
+It contains topic names, group names, client addresses and paths, but no records, secrets or
+passwords. Review it before sharing it. missing.txt lists what could not be collected, and why.
 
-cluster.json, configs.json, topics.json, groups.json   what the cluster says of itself
-nodes/                                                  the metrics of each node, twice, and its health
+cluster.json, configs.json, topics.json, groups.json    cluster metadata and configuration
+nodes/                                                  each node's health and two metrics samples
 machine/                                                the machine on which the command ran
 ";
 
@@ -68,44 +68,44 @@ pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
     archive.add("about.txt", ABOUT.as_bytes())?;
     archive.add("version.txt", env!("CARGO_PKG_VERSION").as_bytes())?;
     if let Some(config) = &command.config {
-        archive.add_found("machine/config.txt", given(config))?;
+        archive.add_result("machine/config.txt", config_settings(config))?;
     }
-    complain("asking the cluster");
-    for (name, question) in [
+    print_stderr("querying the cluster");
+    for (name, query) in [
         ("cluster.json", ConsoleQuery::Cluster),
         ("configs.json", ConsoleQuery::Configs),
         ("topics.json", ConsoleQuery::Topics),
         ("groups.json", ConsoleQuery::Groups),
     ] {
         let cluster = connect(&command.bootstrap);
-        archive.add_found(
+        archive.add_result(
             name,
-            cluster.and_then(|cluster| document(cluster, &question)),
+            cluster.and_then(|cluster| query_json(cluster, &query)),
         )?;
     }
     match connect(&command.bootstrap) {
         Ok(mut cluster) => add_nodes(&mut archive, &mut cluster)?,
-        Err(error) => archive.add_found("nodes", Err::<&[u8], _>(error))?,
+        Err(error) => archive.add_result("nodes", Err::<&[u8], _>(error))?,
     }
-    complain("looking at this machine");
+    print_stderr("inspecting this machine");
     add_machine(&mut archive, command)?;
     let missing = archive.finish()?;
     let mut stdout = Stdout::open()?;
     if !missing.is_empty() {
-        complain(&format!("not found out:\n{}", missing.trim_end()));
+        print_stderr(&format!("could not collect:\n{}", missing.trim_end()));
     }
     stdout.line(path.display())?;
     Ok(stdout.flush()?)
 }
 
-fn document(cluster: Cluster, question: &ConsoleQuery) -> Result<String, Failure> {
-    let document = web::find_out(cluster, question)?;
+fn query_json(cluster: Cluster, query: &ConsoleQuery) -> Result<String, Failure> {
+    let document = web::execute_query(cluster, query)?;
     Ok(serde_json::to_string_pretty(&document)?)
 }
 
 /// Returns the settings that riverrun uses from a file. The file is not copied, because its ignored
 /// keys may hold passwords.
-fn given(path: &Path) -> Result<String, Failure> {
+fn config_settings(path: &Path) -> Result<String, Failure> {
     let config = load(Some(path), &[])?.config;
     let lines = config
         .all_given()
@@ -147,12 +147,12 @@ impl Archive {
     }
 
     /// Adds a collected item, or records why it is missing.
-    pub(crate) fn add_found(
+    pub(crate) fn add_result(
         &mut self,
         name: &str,
-        found: Result<impl AsRef<[u8]>, Failure>,
+        result: Result<impl AsRef<[u8]>, Failure>,
     ) -> std::io::Result<()> {
-        match found {
+        match result {
             Ok(content) => self.add(name, content.as_ref()),
             Err(error) => {
                 self.missing += &[name, ": ", &with_causes(error.as_ref()), "\n"].concat();
@@ -184,18 +184,18 @@ const LOG_LINES: &str = "20000";
 /// Adds information about the local machine and the node that runs on it.
 fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
     for (name, path) in FILES {
-        let found = std::fs::read(path).map_err(|error| format!("{path}: {error}").into());
-        archive.add_found(&format!("machine/{name}.txt"), found)?;
+        let result = std::fs::read(path).map_err(|error| format!("{path}: {error}").into());
+        archive.add_result(&format!("machine/{name}.txt"), result)?;
     }
     for file in ["limits", "status", "cgroup"] {
-        let found = running(command).and_then(|pid| {
+        let result = node_pid(command).and_then(|pid| {
             let path = format!("/proc/{pid}/{file}");
             std::fs::read(&path).map_err(|error| format!("{path}: {error}").into())
         });
-        archive.add_found(&format!("machine/process-{file}.txt"), found)?;
+        archive.add_result(&format!("machine/process-{file}.txt"), result)?;
     }
     let log = ["--unit", &command.unit, "--no-pager", "--lines", LOG_LINES];
-    archive.add_found("machine/log.txt", output("journalctl", &log))?;
+    archive.add_result("machine/log.txt", output("journalctl", &log))?;
     let mut doctor = vec![
         "doctor".to_owned(),
         "--output".to_owned(),
@@ -205,19 +205,19 @@ fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
         doctor.extend(["--config".to_owned(), config.display().to_string()]);
     }
     let this = std::env::current_exe()?;
-    archive.add_found(
+    archive.add_result(
         "machine/doctor.json",
         output(&this.to_string_lossy(), &doctor),
     )
 }
 
 /// Finds the PID of the local process that listens on the bootstrap port.
-fn running(command: &Bundle) -> Result<u32, Failure> {
+fn node_pid(command: &Bundle) -> Result<u32, Failure> {
     let address = command.bootstrap.addresses.first();
     let port = address.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
     let owner = port.and_then(port_owner::of);
     let owner =
-        owner.ok_or("no process of this machine listens there, or this user may not see it")?;
+        owner.ok_or("no local process that this user can see listens on the bootstrap port")?;
     Ok(owner.pid)
 }
 
@@ -234,22 +234,22 @@ fn output(program: &str, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Result<Ve
 }
 
 /// The time between the two metrics samples, from which rates can be computed.
-const BETWEEN: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Adds the metrics and the health of all nodes.
 fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()> {
     let nodes = match admin_addresses(cluster) {
         Ok(nodes) => nodes,
-        Err(error) => return archive.add_found("nodes", Err::<&[u8], _>(error)),
+        Err(error) => return archive.add_result("nodes", Err::<&[u8], _>(error)),
     };
     let mut add = |pages: &[(&str, &str)]| -> std::io::Result<()> {
         for (node, address) in &nodes {
             for (page, name) in pages {
-                let found = match address {
+                let result = match address {
                     Some(address) => http::get(address, page),
                     None => Err("the node has no admin.listen".into()),
                 };
-                archive.add_found(&format!("nodes/{node}-{name}.txt"), found)?;
+                archive.add_result(&format!("nodes/{node}-{name}.txt"), result)?;
             }
         }
         Ok(())
@@ -259,10 +259,10 @@ fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()
         ("/healthz", "healthz"),
         ("/readyz", "readyz"),
     ])?;
-    let later = cluster.now().after(BETWEEN);
+    let later = cluster.now().after(SAMPLE_INTERVAL);
     while cluster.now() < later {
         // No request is in flight, so this only sleeps.
-        let _nothing = cluster.receive(BETWEEN);
+        let _idle = cluster.receive(SAMPLE_INTERVAL);
     }
     add(&[("/metrics", "metrics-later")])
 }

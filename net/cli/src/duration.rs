@@ -10,14 +10,14 @@ const DAY: u64 = 24 * HOUR;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a duration such as 90s, 15m, 1h30m, 2d, or PT1H30M")]
-pub(crate) struct NoDuration;
+pub(crate) struct InvalidDuration;
 
-pub(crate) fn parse(text: &str) -> Result<Duration, NoDuration> {
-    config::duration(text).ok_or(NoDuration)
+pub(crate) fn parse(text: &str) -> Result<Duration, InvalidDuration> {
+    config::duration(text).ok_or(InvalidDuration)
 }
 
 /// Formats a duration, rounded down to its two largest units: `3d 4h`, `12m 5s`, `0s`.
-pub(crate) fn written(duration: Duration) -> String {
+pub(crate) fn format(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (days, hours) = (seconds / DAY, seconds % DAY / HOUR);
     let (minutes, rest) = (seconds % HOUR / MINUTE, seconds % MINUTE);
@@ -35,13 +35,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_has_a_unit() {
+    fn a_duration_requires_a_unit() {
         assert_eq!(parse("1h30m"), Ok(Duration::from_mins(90)));
-        assert_eq!(parse("90"), Err(NoDuration));
+        assert_eq!(parse("90"), Err(InvalidDuration));
     }
 
     #[test]
-    fn a_duration_is_written_in_its_two_largest_units() {
+    fn a_duration_is_formatted_in_its_two_largest_units() {
         for (seconds, want) in [
             (0, "0s"),
             (59, "59s"),
@@ -49,7 +49,7 @@ mod tests {
             (5430, "1h 30m"),
             (273_700, "3d 4h"),
         ] {
-            assert_eq!(written(Duration::from_secs(seconds)), want);
+            assert_eq!(format(Duration::from_secs(seconds)), want);
         }
     }
 }

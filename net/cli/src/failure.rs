@@ -5,41 +5,41 @@ use std::io::{self, Write as _};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::table::plain;
+use crate::table::escape_control;
 
 /// The longest that one write to standard error may block.
-const UNREAD_TIME_MAX: Timespec = Timespec {
+const WRITE_TIMEOUT: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 500_000_000,
 };
 
 /// The largest write that cannot block on a writable pipe (`PIPE_BUF` in pipe(7)).
-const PIECE_SIZE: usize = 4096;
+const PIPE_BUF: usize = 4096;
 
 /// The error of a command. Format it with [`broker::causes::with_causes`].
 pub(crate) type Failure = Box<dyn Error>;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to standard output")]
-pub(crate) struct OutputFailed(#[from] io::Error);
+pub(crate) struct OutputError(#[from] io::Error);
 
 /// Prints a message to standard error. Write errors are ignored, because they cannot be reported
 /// anywhere.
-pub(crate) fn complain(text: &str) {
-    let _unread = write_in_time(complaint(text).as_bytes());
+pub(crate) fn print_stderr(text: &str) {
+    let _ignored = write_with_timeout(stderr_message(text).as_bytes());
 }
 
 /// Formats a message for standard error, with the program name and a trailing newline.
-pub(crate) fn complaint(text: &str) -> String {
-    let lines: Vec<_> = text.lines().map(plain).collect();
+pub(crate) fn stderr_message(text: &str) -> String {
+    let lines: Vec<_> = text.lines().map(escape_control).collect();
     format!("riverrun: {}\n", lines.join("\n"))
 }
 
-fn write_in_time(text: &[u8]) -> io::Result<()> {
+fn write_with_timeout(text: &[u8]) -> io::Result<()> {
     let stderr = io::stderr();
-    for piece in text.chunks(PIECE_SIZE) {
-        let mut looked_at = [PollFd::new(&stderr, PollFlags::OUT)];
-        if poll(&mut looked_at, Some(&UNREAD_TIME_MAX))? == 0 {
+    for piece in text.chunks(PIPE_BUF) {
+        let mut fds = [PollFd::new(&stderr, PollFlags::OUT)];
+        if poll(&mut fds, Some(&WRITE_TIMEOUT))? == 0 {
             return Err(io::ErrorKind::TimedOut.into());
         }
         (&stderr).write_all(piece)?;
@@ -49,10 +49,10 @@ fn write_in_time(text: &[u8]) -> io::Result<()> {
 
 /// Returns whether the error is a broken pipe on standard output, as in
 /// `riverrun consume t | head`. That counts as success.
-pub(crate) fn is_output_unwanted(error: &(dyn Error + 'static)) -> bool {
+pub(crate) fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
     error
-        .downcast_ref::<OutputFailed>()
-        .is_some_and(|OutputFailed(cause)| cause.kind() == io::ErrorKind::BrokenPipe)
+        .downcast_ref::<OutputError>()
+        .is_some_and(|OutputError(cause)| cause.kind() == io::ErrorKind::BrokenPipe)
 }
 
 #[cfg(test)]
@@ -61,11 +61,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_end_of_our_own_output_is_quiet() {
+    fn only_a_broken_pipe_on_stdout_is_ignored() {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
-        assert!(is_output_unwanted(&OutputFailed(gone())));
-        assert!(!is_output_unwanted(&gone()));
+        assert!(is_broken_pipe(&OutputError(gone())));
+        assert!(!is_broken_pipe(&gone()));
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        assert!(!is_output_unwanted(&OutputFailed(full)));
+        assert!(!is_broken_pipe(&OutputError(full)));
     }
 }

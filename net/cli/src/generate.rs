@@ -13,7 +13,7 @@ pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
     match command {
         Generate::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut shown(&root), "riverrun", &mut script);
+            clap_complete::generate(*shell, &mut without_hidden(&root), "riverrun", &mut script);
             let mut stdout = Stdout::open()?;
             stdout.write(&script)?;
             stdout.flush()?;
@@ -29,11 +29,11 @@ pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
 }
 
 /// Returns the command without its hidden subcommands, which completions would otherwise offer.
-fn shown(all: &Command) -> Command {
-    let shown = all.get_subcommands().filter(|it| !it.is_hide_set());
+fn without_hidden(all: &Command) -> Command {
+    let visible = all.get_subcommands().filter(|it| !it.is_hide_set());
     Command::new("riverrun")
         .version(env!("CARGO_PKG_VERSION"))
-        .subcommands(shown.cloned())
+        .subcommands(visible.cloned())
 }
 
 /// Writes the man pages of a command and its subcommands.

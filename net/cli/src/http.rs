@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::failure::Failure;
 
 /// The timeout for connecting and for each read.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum response size. The metrics of a large cluster take a few dozen MiB.
 const SIZE_MAX: u64 = 512 << 20;
@@ -17,7 +17,7 @@ pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let mut read = || -> std::io::Result<()> {
         let mut stream = connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let host = stream.peer_addr()?.ip();
         write!(
             stream,
@@ -29,7 +29,7 @@ pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
     read().map_err(|error| format!("{address}: {error}"))?;
     match text.split_once("\r\n\r\n") {
         Some((_, body)) => Ok(body.to_owned()),
-        None => Err(format!("{address}: no HTTP").into()),
+        None => Err(format!("{address}: not an HTTP response").into()),
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
 fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut failure = std::io::ErrorKind::AddrNotAvailable.into();
     for resolved in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&resolved, PATIENCE) {
+        match TcpStream::connect_timeout(&resolved, TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,
         }

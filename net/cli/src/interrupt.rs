@@ -11,17 +11,17 @@ use std::{fmt, thread};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
-use crate::failure::complain;
+use crate::failure::print_stderr;
 
 /// A process that is ended by a signal exits with this value plus the signal number.
 const EXIT_CODE_BASE: u8 = 128;
 
 /// The time allowed for a graceful stop. The process exits within two seconds even if a broker
 /// hangs or the output is blocked.
-const ENDING_TIME_MAX: Duration = Duration::from_millis(1800);
+const GRACE_PERIOD: Duration = Duration::from_millis(1800);
 
 /// Produces the progress message that is printed on a forced exit.
-type LastWords = Box<dyn Fn() -> String + Send + Sync>;
+type ExitMessage = Box<dyn Fn() -> String + Send + Sync>;
 
 /// A signal requested a stop. Commands convert this to [`Interrupted`].
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub(crate) struct Stopped;
 pub(crate) struct Interrupt {
     /// The number of the latest signal, or 0 if there was none.
     signal: Arc<AtomicUsize>,
-    last_words: Arc<OnceLock<LastWords>>,
+    exit_message: Arc<OnceLock<ExitMessage>>,
 }
 
 impl fmt::Debug for Interrupt {
@@ -43,9 +43,9 @@ impl fmt::Debug for Interrupt {
 
 /// A signal stopped a command before it finished.
 #[derive(Debug, thiserror::Error)]
-#[error("{told}")]
+#[error("{message}")]
 pub(crate) struct Interrupted {
-    told: String,
+    message: String,
     signal: u8,
 }
 
@@ -60,61 +60,61 @@ impl Interrupt {
     /// Installs handlers for SIGINT and SIGTERM. A second signal exits the process immediately,
     /// with the shell's exit code for that signal.
     pub(crate) fn listen() -> io::Result<Self> {
-        let asked = Arc::new(AtomicBool::new(false));
+        let requested = Arc::new(AtomicBool::new(false));
         let interrupt = Self {
             signal: Arc::new(AtomicUsize::new(0)),
-            last_words: Arc::default(),
+            exit_message: Arc::default(),
         };
-        let (heard, told) = UnixStream::pair()?;
+        let (reader, writer) = UnixStream::pair()?;
         for signal in [SIGINT, SIGTERM] {
             // The order matters: the first signal must test the flag before setting it.
             let exit_code = i32::from(EXIT_CODE_BASE) + signal;
-            flag::register_conditional_shutdown(signal, exit_code, Arc::clone(&asked))?;
-            flag::register(signal, Arc::clone(&asked))?;
+            flag::register_conditional_shutdown(signal, exit_code, Arc::clone(&requested))?;
+            flag::register(signal, Arc::clone(&requested))?;
             let number = usize::try_from(signal).map_err(io::Error::other)?;
             flag::register_usize(signal, Arc::clone(&interrupt.signal), number)?;
-            low_level::pipe::register(signal, told.try_clone()?)?;
+            low_level::pipe::register(signal, writer.try_clone()?)?;
         }
-        let late = Self {
+        let watcher = Self {
             signal: Arc::clone(&interrupt.signal),
-            last_words: Arc::clone(&interrupt.last_words),
+            exit_message: Arc::clone(&interrupt.exit_message),
         };
         let builder = thread::Builder::new().name("interrupt".to_owned());
-        builder.spawn(move || late.end_in_time(heard))?;
+        builder.spawn(move || watcher.exit_after_grace_period(reader))?;
         Ok(interrupt)
     }
 
     /// Returns whether a signal has been received.
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.signal.load(Ordering::Relaxed) != 0
     }
 
     /// Sets the message to print if the command does not stop in time. Panics if called twice.
-    pub(crate) fn set_last_words(&self, words: impl Fn() -> String + Send + Sync + 'static) {
-        let set = self.last_words.set(Box::new(words));
-        assert!(set.is_ok(), "a command has its last words once");
+    pub(crate) fn set_exit_message(&self, describe: impl Fn() -> String + Send + Sync + 'static) {
+        let set = self.exit_message.set(Box::new(describe));
+        assert!(set.is_ok(), "the exit message is set only once");
     }
 
     /// Builds the error for an interrupted command. `message` describes the unfinished work.
-    pub(crate) fn ended(&self, told: String) -> Interrupted {
+    pub(crate) fn ended(&self, message: String) -> Interrupted {
         let signal = u8::try_from(self.signal.load(Ordering::Relaxed)).unwrap_or(0);
-        Interrupted { told, signal }
+        Interrupted { message, signal }
     }
 
     /// Waits for the first signal, then exits the process after [`GRACE_PERIOD`].
-    fn end_in_time(&self, mut heard: UnixStream) {
+    fn exit_after_grace_period(&self, mut reader: UnixStream) {
         let mut signal = [0];
-        let first = heard.read_exact(&mut signal);
-        let limited = first.and_then(|()| heard.set_read_timeout(Some(ENDING_TIME_MAX)));
+        let first = reader.read_exact(&mut signal);
+        let limited = first.and_then(|()| reader.set_read_timeout(Some(GRACE_PERIOD)));
         if limited.is_err() {
             return;
         }
         // This read only waits for the timeout, because a second signal exits the process.
-        let _passed = heard.read_exact(&mut signal);
-        let words = self.last_words.get();
-        let told = words.map_or_else(|| "interrupted".to_owned(), |words| words());
-        let interrupted = self.ended(told);
-        complain(&interrupted.to_string());
+        let _timed_out = reader.read_exact(&mut signal);
+        let describe = self.exit_message.get();
+        let message = describe.map_or_else(|| "interrupted".to_owned(), |describe| describe());
+        let interrupted = self.ended(message);
+        print_stderr(&interrupted.to_string());
         std::process::exit(interrupted.exit_code().into());
     }
 }

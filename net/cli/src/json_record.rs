@@ -23,7 +23,7 @@ use crate::rfc3339;
 
 /// The accepted numeric timestamps, covering the years 1973 to 5138. A current time in seconds,
 /// microseconds or nanoseconds falls outside this range.
-const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
+const TIMESTAMP_RANGE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// Some editors start a file with this, so it can also appear within concatenated files.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -32,9 +32,9 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const KEY: [&str; 2] = ["key", "key_base64"];
 const VALUE: [&str; 2] = ["value", "value_base64"];
 
-pub(crate) struct Printed<'a>(pub(super) &'a ConsumedRecord);
+pub(crate) struct JsonRecord<'a>(pub(super) &'a ConsumedRecord);
 
-impl Serialize for Printed<'_> {
+impl Serialize for JsonRecord<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let record = self.0;
         let mut object = serializer.serialize_map(None)?;
@@ -44,25 +44,25 @@ impl Serialize for Printed<'_> {
         object.serialize_entry("timestamp", &record.timestamp.0)?;
         entry::<S>(&mut object, KEY, record.key.as_deref())?;
         entry::<S>(&mut object, VALUE, record.value.as_deref())?;
-        let headers: Vec<_> = record.headers.iter().map(PrintedHeader::of).collect();
+        let headers: Vec<_> = record.headers.iter().map(JsonHeader::of).collect();
         object.serialize_entry("headers", &headers)?;
         object.end()
     }
 }
 
-struct PrintedHeader<'a> {
+struct JsonHeader<'a> {
     key: &'a [u8],
     value: Option<&'a [u8]>,
 }
 
-impl<'a> PrintedHeader<'a> {
+impl<'a> JsonHeader<'a> {
     fn of((key, value): &'a (bytes::Bytes, Option<bytes::Bytes>)) -> Self {
         let value = value.as_deref();
         Self { key, value }
     }
 }
 
-impl Serialize for PrintedHeader<'_> {
+impl Serialize for JsonHeader<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
         entry::<S>(&mut object, KEY, Some(self.key))?;
@@ -85,7 +85,7 @@ fn entry<S: Serializer>(
 
 /// A record parsed from a line of JSON.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Typed {
+pub(crate) struct InputRecord {
     /// `None` is a null key.
     pub(crate) key: Option<Vec<u8>>,
     /// `None` is a null value.
@@ -98,37 +98,37 @@ pub(crate) struct Typed {
 
 /// The reason why a line is not a valid record.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotARecord {
+pub(crate) enum ParseError {
     /// The line is not JSON, or does not match the schema.
     #[error("{}", without_line(.0))]
     Json(serde_json::Error),
     /// The object continues on the next line, or the line starts an array.
     #[error("expected one JSON object per line; jq -c converts other JSON ('.[]' for an array)")]
-    NotALine,
+    NotOneObject,
     /// Both the text field and the base64 field are present.
     #[error("{0} and {0}_base64 cannot be used together")]
-    Twice(&'static str),
+    ConflictingFields(&'static str),
     #[error("{0} is not base64")]
     NotBase64(&'static str),
     #[error("a header has no key")]
     HeaderWithoutKey,
     /// A numeric timestamp is outside [`TIMESTAMP_RANGE_MS`].
     #[error(
-        "timestamp {0} is not a time in milliseconds since 1970{hint}; or use text: \
-         \"2026-01-31T12:00:00Z\"", hint = in_milliseconds(*.0)
+        "timestamp {0} is not a time in milliseconds since 1970{hint}; or use a string: \
+         \"2026-01-31T12:00:00Z\"", hint = unit_hint(*.0)
     )]
-    ImplausibleTime(i64),
+    TimestampOutOfRange(i64),
     #[error("timestamp {0:?} is not a time such as \"2026-01-31T12:00:00Z\"")]
-    NotATime(String),
+    InvalidTimestamp(String),
     /// The line starts with a UTF-16 byte order mark.
-    #[error("this is UTF-16: save it as UTF-8, or convert it: iconv -f UTF-16 -t UTF-8")]
+    #[error("the input is UTF-16, not UTF-8; to convert it: iconv -f UTF-16 -t UTF-8")]
     Utf16,
 }
 
-impl From<serde_json::Error> for NotARecord {
+impl From<serde_json::Error> for ParseError {
     fn from(error: serde_json::Error) -> Self {
         if error.is_eof() {
-            Self::NotALine
+            Self::NotOneObject
         } else {
             Self::Json(error)
         }
@@ -139,32 +139,32 @@ impl From<serde_json::Error> for NotARecord {
 /// separately.
 fn without_line(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    let told = text
+    let message = text
         .rsplit_once(" at line ")
-        .map_or(&*text, |(told, _)| told);
-    format!("{told}, at column {}", error.column())
+        .map_or(&*text, |(message, _)| message);
+    format!("{message}, at column {}", error.column())
 }
 
 /// Returns a hint with the value in milliseconds, if the timestamp appears to be in another unit.
-fn in_milliseconds(typed: i64) -> String {
-    let in_seconds = typed.checked_mul(1_000);
+fn unit_hint(input: i64) -> String {
+    let in_seconds = input.checked_mul(1_000);
     let units = [
         ("seconds", in_seconds),
-        ("microseconds", Some(typed / 1_000)),
-        ("nanoseconds", Some(typed / 1_000_000)),
+        ("microseconds", Some(input / 1_000)),
+        ("nanoseconds", Some(input / 1_000_000)),
     ];
-    let meant = units.into_iter().find_map(|(unit, time)| {
-        let time = time.filter(|time| PLAUSIBLE_MS.contains(time))?;
+    let hint = units.into_iter().find_map(|(unit, time)| {
+        let time = time.filter(|time| TIMESTAMP_RANGE_MS.contains(time))?;
         Some(format!("; if it is in {unit}, use {time}"))
     });
-    meant.unwrap_or_default()
+    hint.unwrap_or_default()
 }
 
 /// The `timestamp` field of an input record.
 #[derive(Deserialize)]
 #[serde(
     untagged,
-    expecting = "a timestamp must be text, or an integer: milliseconds since 1970"
+    expecting = "a timestamp must be a string, or an integer number of milliseconds since 1970"
 )]
 enum Time {
     Milliseconds(i64),
@@ -174,17 +174,19 @@ enum Time {
 impl Time {
     /// Converts to milliseconds. `is_printed` means that the record has an offset and thus came
     /// from `consume`, so any timestamp is accepted.
-    fn read(self, is_printed: bool) -> Result<i64, NotARecord> {
+    fn read(self, is_printed: bool) -> Result<i64, ParseError> {
         match self {
             Self::Milliseconds(time)
-                if is_printed || time == TimestampMs::NONE.0 || PLAUSIBLE_MS.contains(&time) =>
+                if is_printed
+                    || time == TimestampMs::NONE.0
+                    || TIMESTAMP_RANGE_MS.contains(&time) =>
             {
                 Ok(time)
             }
-            Self::Milliseconds(time) => Err(NotARecord::ImplausibleTime(time)),
+            Self::Milliseconds(time) => Err(ParseError::TimestampOutOfRange(time)),
             Self::Text(text) => match rfc3339::parse(&text) {
                 Some(time) => Ok(time.0),
-                None => Err(NotARecord::NotATime(text)),
+                None => Err(ParseError::InvalidTimestamp(text)),
             },
         }
     }
@@ -217,33 +219,33 @@ struct HeaderObject {
 }
 
 /// Parses one line. Returns `None` if it is blank.
-pub(crate) fn parse(line: &[u8]) -> Result<Option<Typed>, NotARecord> {
+pub(crate) fn parse(line: &[u8]) -> Result<Option<InputRecord>, ParseError> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
-        return Err(NotARecord::Utf16);
+        return Err(ParseError::Utf16);
     }
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
     if line.trim_ascii().is_empty() {
         return Ok(None);
     }
     if line.trim_ascii_start().starts_with(b"[") {
-        return Err(NotARecord::NotALine);
+        return Err(ParseError::NotOneObject);
     }
     let object: Object = serde_json::from_slice(line)?;
     let header = |header: HeaderObject| {
         let key = bytes(KEY, header.key, header.key_base64)?;
         let value = bytes(VALUE, header.value, header.value_base64)?;
-        Ok((key.ok_or(NotARecord::HeaderWithoutKey)?, value))
+        Ok((key.ok_or(ParseError::HeaderWithoutKey)?, value))
     };
     let is_printed = object.offset.is_some();
     let timestamp = object.timestamp.map(|time| time.read(is_printed));
-    Ok(Some(Typed {
+    Ok(Some(InputRecord {
         key: bytes(KEY, object.key, object.key_base64)?,
         value: bytes(VALUE, object.value, object.value_base64)?,
         headers: object
             .headers
             .into_iter()
             .map(header)
-            .collect::<Result<_, NotARecord>>()?,
+            .collect::<Result<_, ParseError>>()?,
         timestamp: timestamp.transpose()?,
     }))
 }
@@ -252,13 +254,13 @@ fn bytes(
     [as_text, as_base64]: [&'static str; 2],
     text: Option<String>,
     encoded: Option<String>,
-) -> Result<Option<Vec<u8>>, NotARecord> {
+) -> Result<Option<Vec<u8>>, ParseError> {
     match (text, encoded) {
-        (Some(_), Some(_)) => Err(NotARecord::Twice(as_text)),
+        (Some(_), Some(_)) => Err(ParseError::ConflictingFields(as_text)),
         (Some(text), None) => Ok(Some(text.into_bytes())),
         (None, Some(encoded)) => {
             let decoded = BASE64_STANDARD.decode(encoded).ok();
-            decoded.map(Some).ok_or(NotARecord::NotBase64(as_base64))
+            decoded.map(Some).ok_or(ParseError::NotBase64(as_base64))
         }
         (None, None) => Ok(None),
     }
@@ -273,69 +275,69 @@ mod tests {
 
     use super::*;
 
-    fn consumed(typed: &Typed) -> ConsumedRecord {
+    fn consumed(input: &InputRecord) -> ConsumedRecord {
         let shared = |bytes: &Vec<u8>| Bytes::from(bytes.clone());
         ConsumedRecord {
             topic: "t".into(),
             partition: 3,
             offset: Offset::new(7).unwrap(),
-            timestamp: TimestampMs(typed.timestamp.unwrap()),
-            key: typed.key.as_ref().map(shared),
-            value: typed.value.as_ref().map(shared),
-            headers: (typed.headers.iter())
+            timestamp: TimestampMs(input.timestamp.unwrap()),
+            key: input.key.as_ref().map(shared),
+            value: input.value.as_ref().map(shared),
+            headers: (input.headers.iter())
                 .map(|(key, value)| (shared(key), value.as_ref().map(shared)))
                 .collect(),
         }
     }
 
-    fn printed(typed: &Typed) -> String {
-        serde_json::to_string(&Printed(&consumed(typed))).unwrap()
+    fn printed(input: &InputRecord) -> String {
+        serde_json::to_string(&JsonRecord(&consumed(input))).unwrap()
     }
 
     #[test]
     fn a_record_is_printed_as_documented() {
-        let typed = Typed {
+        let input = InputRecord {
             key: Some(b"k".to_vec()),
             value: Some(vec![0xff]),
             headers: vec![(b"h".to_vec(), None)],
             timestamp: Some(5),
         };
         assert_eq!(
-            printed(&typed),
+            printed(&input),
             r#"{"topic":"t","partition":3,"offset":7,"timestamp":5,"key":"k","#.to_owned()
                 + r#""value_base64":"/w==","headers":[{"key":"h","value":null}]}"#
         );
     }
 
     #[test]
-    fn everything_may_be_missing() {
-        assert_eq!(parse(b"{}").unwrap(), Some(Typed::default()));
+    fn all_fields_are_optional() {
+        assert_eq!(parse(b"{}").unwrap(), Some(InputRecord::default()));
     }
 
     #[test]
-    fn lines_are_read_as_editors_leave_them() {
+    fn byte_order_marks_and_whitespace_are_ignored() {
         for blank in [&b""[..], b"\r", b" \t", b"\xef\xbb\xbf", b"\xef\xbb\xbf\r"] {
             assert_eq!(parse(blank).unwrap(), None, "{blank:?}");
         }
-        let typed = Typed {
+        let input = InputRecord {
             value: Some(b"a".to_vec()),
-            ..Typed::default()
+            ..InputRecord::default()
         };
         for line in [
             &b"\xef\xbb\xbf{\"value\":\"a\"}"[..],
             b" {\"value\":\"a\"}\r",
         ] {
-            assert_eq!(parse(line).unwrap().as_ref(), Some(&typed));
+            assert_eq!(parse(line).unwrap().as_ref(), Some(&input));
         }
     }
 
     #[test]
-    fn a_time_is_in_milliseconds_or_text_and_never_guessed() {
-        let time = |typed: &str| {
-            let line = format!(r#"{{"timestamp":{typed}}}"#);
+    fn the_unit_of_a_timestamp_is_never_guessed() {
+        let time = |input: &str| {
+            let line = format!(r#"{{"timestamp":{input}}}"#);
             let parsed = parse(line.as_bytes());
             parsed
-                .map(|typed| typed.unwrap().timestamp)
+                .map(|input| input.unwrap().timestamp)
                 .map_err(|error| error.to_string())
         };
         assert_eq!(time("1767225600000"), Ok(Some(1_767_225_600_000)));
@@ -346,7 +348,7 @@ mod tests {
         assert_eq!(time(r#""1970-01-01T00:00:05Z""#), Ok(Some(5_000)));
         assert_eq!(time("-1"), Ok(Some(-1)), "none, as it is printed");
         assert_eq!(time("null"), Ok(None));
-        for (typed, want) in [
+        for (input, want) in [
             ("1767225600", "if it is in seconds, use 1767225600000;"),
             (
                 "1767225600123456",
@@ -357,16 +359,16 @@ mod tests {
                 "if it is in nanoseconds, use 1767225600123;",
             ),
             ("0", "not a time in milliseconds since 1970;"),
-            ("1767225600.5", "an integer: milliseconds since 1970"),
+            ("1767225600.5", "integer number of milliseconds since 1970"),
             (r#""yesterday""#, "\"yesterday\" is not a time such as"),
         ] {
-            let told = time(typed).unwrap_err();
-            assert!(told.contains(want), "{typed}: {told}");
+            let message = time(input).unwrap_err();
+            assert!(message.contains(want), "{input}: {message}");
         }
     }
 
     #[test]
-    fn what_is_no_record_says_why() {
+    fn invalid_lines_have_specific_errors() {
         for (line, want) in [
             ("{", "expected one JSON object per line"),
             ("hello", "expected value, at column 1"),
@@ -381,8 +383,8 @@ mod tests {
             (r#"{"key_base64":"?"}"#, "key_base64 is not base64"),
             (r#"{"headers":[{"value":"x"}]}"#, "a header has no key"),
         ] {
-            let told = parse(line.as_bytes()).unwrap_err().to_string();
-            assert!(told.contains(want), "{line}: {told}");
+            let message = parse(line.as_bytes()).unwrap_err().to_string();
+            assert!(message.contains(want), "{line}: {message}");
         }
     }
 
@@ -392,16 +394,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_printed_is_taken_in_again(
+        fn printed_records_round_trip(
             key in prop::option::of(some_bytes()),
             value in prop::option::of(some_bytes()),
             headers in prop::collection::vec((some_bytes(), prop::option::of(some_bytes())), 0..3),
             timestamp: i64,
         ) {
-            let typed = Typed { key, value, headers, timestamp: Some(timestamp) };
-            let line = printed(&typed);
+            let input = InputRecord { key, value, headers, timestamp: Some(timestamp) };
+            let line = printed(&input);
             prop_assert!(!line.contains('\n'));
-            prop_assert_eq!(parse(line.as_bytes()).unwrap(), Some(typed));
+            prop_assert_eq!(parse(line.as_bytes()).unwrap(), Some(input));
         }
     }
 }

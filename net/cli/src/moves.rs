@@ -12,7 +12,7 @@ use types::{ErrorCode, NodeId};
 
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
-use crate::output::Answer;
+use crate::output::Report;
 use crate::placement::Replicas;
 use crate::progress::{Progress, Unit};
 
@@ -59,7 +59,7 @@ pub(crate) fn replicas_of(
     for _ in 0..READS_MAX {
         let moves = Admin::new(cluster).reassignments()?;
         let later = current_replicas(cluster, names)?;
-        if note_targets(&mut targets, &earlier, &moves, &later) {
+        if add_targets(&mut targets, &earlier, &moves, &later) {
             return Ok(targets);
         }
         earlier = later;
@@ -72,7 +72,7 @@ pub(crate) fn replicas_of(
 /// During a reassignment, Metadata lists both the old and the new replicas. Its list is therefore a
 /// target only if it was the same before and after a moment at which no reassignment was in
 /// progress.
-fn note_targets(
+fn add_targets(
     targets: &mut Replicas,
     earlier: &Replicas,
     moves: &[Reassignment],
@@ -80,13 +80,13 @@ fn note_targets(
 ) -> bool {
     let unchanged = later
         .iter()
-        .filter(|(place, nodes)| earlier.get(*place) == Some(nodes));
-    targets.extend(unchanged.map(|(place, nodes)| (place.clone(), nodes.clone())));
+        .filter(|(key, nodes)| earlier.get(*key) == Some(nodes));
+    targets.extend(unchanged.map(|(key, nodes)| (key.clone(), nodes.clone())));
     targets.extend(moves.iter().map(|it| (it.partition.clone(), it.target())));
-    targets.retain(|place, _| later.contains_key(place));
+    targets.retain(|key, _| later.contains_key(key));
     // Ignore partitions that were created between the two reads.
-    let mut known = later.keys().filter(|place| earlier.contains_key(*place));
-    known.all(|place| targets.contains_key(place))
+    let mut known = later.keys().filter(|key| earlier.contains_key(*key));
+    known.all(|key| targets.contains_key(key))
 }
 
 /// Returns the replicas of each partition as Metadata lists them.
@@ -101,8 +101,8 @@ pub(crate) fn current_replicas(
         topics.filter(|(name, _)| names.is_none_or(|it| it.contains(&name.as_str())))
     {
         for partition in &topic.partitions {
-            let place = (name.clone(), partition.index);
-            replicas.insert(place, partition.replicas.clone());
+            let key = (name.clone(), partition.index);
+            replicas.insert(key, partition.replicas.clone());
         }
     }
     Ok(replicas)
@@ -110,96 +110,95 @@ pub(crate) fn current_replicas(
 
 /// Starts the reassignments that turn `before` into `after`. If `should_wait` is set, waits for
 /// them and for earlier reassignments that match `is_related`.
-pub(crate) fn carry_out(
+pub(crate) fn execute(
     cluster: &mut Cluster,
     before: &Replicas,
     after: &Replicas,
-    is_awaited: bool,
+    should_wait: bool,
     is_related: impl Fn(&Reassignment) -> bool,
-) -> Result<Answer, Failure> {
-    let is_changed =
-        |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| before.get(place) != Some(nodes);
+) -> Result<Report, Failure> {
+    let is_changed = |(key, nodes): &(&PartitionKey, &Vec<NodeId>)| before.get(key) != Some(nodes);
     let changed: Vec<(&PartitionKey, &Vec<NodeId>)> = after.iter().filter(is_changed).collect();
     let targets: Targets = changed
         .iter()
-        .map(|(place, nodes)| ((*place).clone(), Some((*nodes).clone())))
+        .map(|(key, nodes)| ((*key).clone(), Some((*nodes).clone())))
         .collect();
     if !targets.is_empty() {
-        order(cluster, &targets)?;
+        submit(cluster, &targets)?;
     }
-    let mut led = 0;
+    let mut elected = 0;
     let is_ours = |it: &Reassignment| targets.contains_key(&it.partition) || is_related(it);
     let moves = Admin::new(cluster).reassignments()?;
     let moving = moves.iter().filter(|it| is_ours(it)).count();
-    if is_awaited {
+    if should_wait {
         wait_for(cluster, moving, is_ours)?;
-        led = prefer(cluster, after)?;
+        elected = elect_preferred(cluster, after)?;
     }
-    let done = if is_awaited { "moved" } else { "moving" };
+    let done = if should_wait { "moved" } else { "moving" };
     let mut text = match changed.len() {
-        0 if moving == 1 => format!("{done} 1 partition of an earlier request\n"),
-        0 if moving > 1 => format!("{done} {moving} partitions of earlier requests\n"),
-        0 if led > 0 => String::new(),
-        0 => "every partition is where it belongs\n".to_owned(),
+        0 if moving == 1 => format!("{done} 1 partition from an earlier request\n"),
+        0 if moving > 1 => format!("{done} {moving} partitions from earlier requests\n"),
+        0 if elected > 0 => String::new(),
+        0 => "no partitions need to move\n".to_owned(),
         1 => format!("{done} 1 partition\n"),
         count => format!("{done} {count} partitions\n"),
     };
     let mut moves = Vec::new();
-    for (place, nodes) in changed {
-        let (topic, partition) = place;
-        let old = before.get(place).map_or(&[][..], Vec::as_slice);
+    for (key, nodes) in changed {
+        let (topic, partition) = key;
+        let old = before.get(key).map_or(&[][..], Vec::as_slice);
         writeln!(
             text,
             "  {topic} partition {partition}: {} -> {}",
-            listed(old),
-            listed(nodes)
+            format_nodes(old),
+            format_nodes(nodes)
         )?;
         moves.push(json!({
             "topic": topic,
             "partition": partition,
-            "from": numbers(old),
-            "to": numbers(nodes),
+            "from": node_ids(old),
+            "to": node_ids(nodes),
         }));
     }
-    match led {
+    match elected {
         0 => {}
-        1 => text.push_str("1 partition has another leader\n"),
-        count => writeln!(text, "{count} partitions have another leader")?,
+        1 => text.push_str("changed the leader of 1 partition\n"),
+        count => writeln!(text, "changed the leaders of {count} partitions")?,
     }
-    let json = json!({ "done": is_awaited, "moves": moves, "leaders_moved": led });
-    Ok(Answer { text, json })
+    let json = json!({ "done": should_wait, "moves": moves, "leaders_moved": elected });
+    Ok(Report { text, json })
 }
 
 /// Cancels the ongoing reassignments of these partitions.
-pub(crate) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
+pub(crate) fn cancel(cluster: &mut Cluster, keys: &Replicas) -> Result<Report, Failure> {
     let moves = Admin::new(cluster).reassignments()?;
     let moving = moves.into_iter().map(|it| it.partition);
     let targets: Targets = moving
-        .filter(|place| places.contains_key(place))
-        .map(|place| (place, None))
+        .filter(|key| keys.contains_key(key))
+        .map(|key| (key, None))
         .collect();
     if !targets.is_empty() {
-        order(cluster, &targets)?;
+        submit(cluster, &targets)?;
     }
     let text = match targets.len() {
-        0 => "nothing was moving\n".to_owned(),
-        1 => "gave up the move of 1 partition\n".to_owned(),
-        count => format!("gave up the moves of {count} partitions\n"),
+        0 => "no reassignments in progress\n".to_owned(),
+        1 => "cancelled the reassignment of 1 partition\n".to_owned(),
+        count => format!("cancelled the reassignment of {count} partitions\n"),
     };
     let cancelled = targets.keys();
     let cancelled: Vec<Value> = cancelled
         .map(|(topic, partition)| json!({ "topic": topic, "partition": partition }))
         .collect();
     let json = json!({ "cancelled": cancelled });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
-fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
+fn submit(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
     let results = Admin::new(cluster).reassign(targets)?;
     // Ignore topics that were deleted in the meantime.
     let mut refused = results
         .iter()
-        .filter_map(|(place, result)| Some((place, result.as_ref().err()?)))
+        .filter_map(|(key, result)| Some((key, result.as_ref().err()?)))
         .filter(|(_, refusal)| refusal.known() != Some(ErrorCode::UnknownTopicOrPartition));
     let Some(((topic, partition), refusal)) = refused.next() else {
         return Ok(());
@@ -227,34 +226,36 @@ fn wait_for(
     loop {
         let moves = Admin::new(cluster).reassignments()?;
         let moving = moves.iter().filter(|it| is_selected(it));
-        let arrived = total.saturating_sub(u64::try_from(moving.count())?);
-        progress.advance(cluster.now(), arrived.saturating_sub(done));
-        done = arrived.max(done);
-        if arrived == total {
+        let finished = total.saturating_sub(u64::try_from(moving.count())?);
+        progress.advance(cluster.now(), finished.saturating_sub(done));
+        done = finished.max(done);
+        if finished == total {
             return Ok(());
         }
-        if interrupt.is_asked() {
-            let left = total - arrived;
-            let told = format!("interrupted; the cluster goes on to move {left} partitions");
-            return Err(interrupt.ended(told).into());
+        if interrupt.is_requested() {
+            let left = total - finished;
+            let message = format!(
+                "interrupted; the reassignment of {left} partitions continues in the background"
+            );
+            return Err(interrupt.ended(message).into());
         }
         cluster.pause();
     }
 }
 
 /// Runs preferred leader elections where needed, and returns the number of leaders that changed.
-fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> {
+fn elect_preferred(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> {
     let names: BTreeSet<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
     cluster.refresh(Some(&Vec::from_iter(names)), false)?;
     let metadata = cluster.metadata();
-    let is_led_by_another = |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| {
-        metadata.leader(&place.0, place.1) != nodes.first().copied()
+    let is_led_by_another = |(key, nodes): &(&PartitionKey, &Vec<NodeId>)| {
+        metadata.leader(&key.0, key.1) != nodes.first().copied()
     };
     let led = replicas.iter().filter(is_led_by_another);
-    let places: Vec<PartitionKey> = led.map(|(place, _)| place.clone()).collect();
+    let keys: Vec<PartitionKey> = led.map(|(key, _)| key.clone()).collect();
     let mut elected = 0;
-    for places in places.chunks(REQUEST_PARTITIONS_MAX) {
-        let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(places))?;
+    for keys in keys.chunks(REQUEST_PARTITIONS_MAX) {
+        let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(keys))?;
         // The election fails if the preferred replica is not in the ISR yet. The reassignment has
         // still succeeded.
         elected += results.values().filter(|result| result.is_ok()).count();
@@ -262,12 +263,12 @@ fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> 
     Ok(elected)
 }
 
-fn listed(nodes: &[NodeId]) -> String {
+pub(crate) fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     names.join(",")
 }
 
-fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+pub(crate) fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moving_partition_counts_with_its_target_replicas() {
+    fn a_partition_being_reassigned_reports_its_target_replicas() {
         let moves = [Reassignment {
             partition: ("t".to_owned(), 0),
             replicas: nodes(&[4, 2, 1]),
@@ -293,7 +294,7 @@ mod tests {
             removing: nodes(&[1]),
         }];
         let (mut targets, both) = (Replicas::new(), replicas(&[4, 2, 1]));
-        assert!(note_targets(&mut targets, &both, &moves, &both));
+        assert!(add_targets(&mut targets, &both, &moves, &both));
         assert_eq!(targets, replicas(&[4, 2]));
     }
 
@@ -301,9 +302,9 @@ mod tests {
     fn a_move_that_starts_or_ends_between_the_reads_needs_another_read() {
         let (both, after) = (replicas(&[4, 2, 1]), replicas(&[4, 2]));
         let mut targets = Replicas::new();
-        assert!(!note_targets(&mut targets, &replicas(&[1, 2]), &[], &both));
-        assert!(!note_targets(&mut targets, &both, &[], &after));
-        assert!(note_targets(&mut targets, &after, &[], &after));
+        assert!(!add_targets(&mut targets, &replicas(&[1, 2]), &[], &both));
+        assert!(!add_targets(&mut targets, &both, &[], &after));
+        assert!(add_targets(&mut targets, &after, &[], &after));
         assert_eq!(targets, after);
     }
 }

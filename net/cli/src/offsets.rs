@@ -8,7 +8,7 @@ use client::admin::{OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster};
 use types::{ErrorCode, Offset, OffsetRange};
 
-use crate::connect::missing;
+use crate::connect::topic_error;
 use crate::failure::Failure;
 
 /// The time limit for retries while leadership changes.
@@ -18,12 +18,12 @@ const LEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// replicas, the leader never does.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
 
-const LEADERS_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The offsets of a partition could not be listed.
 #[derive(Debug, thiserror::Error)]
 #[error("{topic} partition {partition}")]
-struct Unknown {
+struct ListOffsetsError {
     topic: String,
     partition: i32,
     #[source]
@@ -34,17 +34,17 @@ struct Unknown {
 /// returns an error.
 pub(crate) fn log_ends(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
-    by_partition(all_log_ends(cluster, places)?)
+    by_partition(all_log_ends(cluster, keys)?)
 }
 
 /// Like [`log_ends`], but omits partitions whose leader does not know its high watermark.
 pub(crate) fn known_log_ends(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
-    let mut ends = reported_log_ends(cluster, places)?;
+    let mut ends = reported_log_ends(cluster, keys)?;
     ends.retain(|_, range| !range.as_ref().is_err_and(is_not_known_yet));
     by_partition(ends)
 }
@@ -53,7 +53,7 @@ fn by_partition(
     ends: PartitionResults<OffsetRange>,
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
     let range = |((topic, partition), range): (PartitionKey, Result<OffsetRange, BrokerError>)| {
-        let range = range.map_err(|refusal| unknown((topic, partition), refusal))?;
+        let range = range.map_err(|refusal| offsets_error((topic, partition), refusal))?;
         Ok((partition, range))
     };
     ends.into_iter().map(range).collect()
@@ -62,39 +62,39 @@ fn by_partition(
 /// Returns the log start offset and high watermark of each partition, or its error.
 pub(crate) fn all_log_ends(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
 ) -> Result<PartitionResults<OffsetRange>, Failure> {
-    ranges(cluster, places, LEADERS_WAIT_MAX)
+    ranges(cluster, keys, LEADERS_WAIT_MAX)
 }
 
 /// Like [`all_log_ends`], but with a short wait for unknown high watermarks, because reports are
 /// needed most when a partition is unhealthy.
 pub(crate) fn reported_log_ends(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
 ) -> Result<PartitionResults<OffsetRange>, Failure> {
-    ranges(cluster, places, REPORT_WAIT_MAX)
+    ranges(cluster, keys, REPORT_WAIT_MAX)
 }
 
 fn ranges(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
-    patience: Duration,
+    keys: &[PartitionKey],
+    watermark_timeout: Duration,
 ) -> Result<PartitionResults<OffsetRange>, Failure> {
     // Query the ends first, because retention can move the start in the meantime but not the end.
-    let ends = ask(cluster, places, OffsetQuery::End, patience)?;
-    let told = ends.iter().filter(|(_, end)| end.is_ok());
-    let told: Vec<PartitionKey> = told.map(|(place, _)| place.clone()).collect();
-    let mut starts = offsets(cluster, &told, OffsetQuery::Beginning)?;
-    let mut range = |place: &PartitionKey, end: Option<Offset>| {
-        let start = starts.remove(place).transpose()?.flatten();
+    let ends = list_with_retries(cluster, keys, OffsetQuery::End, watermark_timeout)?;
+    let known = ends.iter().filter(|(_, end)| end.is_ok());
+    let known: Vec<PartitionKey> = known.map(|(key, _)| key.clone()).collect();
+    let mut starts = offsets(cluster, &known, OffsetQuery::Beginning)?;
+    let mut range = |key: &PartitionKey, end: Option<Offset>| {
+        let start = starts.remove(key).transpose()?.flatten();
         let end = end.unwrap_or(Offset::ZERO);
         let start = start.unwrap_or(end);
         Ok(OffsetRange { start, end })
     };
-    let ranges = ends.into_iter().map(|(place, end)| {
-        let range = end.and_then(|end| range(&place, end));
-        (place, range)
+    let ranges = ends.into_iter().map(|(key, end)| {
+        let range = end.and_then(|end| range(&key, end));
+        (key, range)
     });
     Ok(ranges.collect())
 }
@@ -102,51 +102,51 @@ fn ranges(
 /// Sends ListOffsets to the leaders, retrying retriable errors for up to [`LEADERS_WAIT_MAX`].
 pub(crate) fn offsets(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
     query: OffsetQuery,
 ) -> Result<PartitionResults<Option<Offset>>, Failure> {
-    ask(cluster, places, query, LEADERS_WAIT_MAX)
+    list_with_retries(cluster, keys, query, LEADERS_WAIT_MAX)
 }
 
 /// `watermark_timeout` limits the wait for leaders that do not know their high watermark.
-fn ask(
+fn list_with_retries(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
     query: OffsetQuery,
-    patience: Duration,
+    watermark_timeout: Duration,
 ) -> Result<PartitionResults<Option<Offset>>, Failure> {
-    let began = cluster.now();
+    let started = cluster.now();
     loop {
-        let mut found = Admin::new(cluster).offsets(places, query)?;
-        tell_faults(cluster, &mut found);
+        let mut found = Admin::new(cluster).offsets(keys, query)?;
+        attach_faults(cluster, &mut found);
         let mut refusals = found.values().filter_map(|result| result.as_ref().err());
-        let waited = cluster.now().since(began);
-        let stays = |refusal: &BrokerError| {
+        let waited = cluster.now().since(started);
+        let is_settled = |refusal: &BrokerError| {
             is_final(refusal)
                 || refusal.message.is_some()
-                || (is_not_known_yet(refusal) && waited >= patience)
+                || (is_not_known_yet(refusal) && waited >= watermark_timeout)
         };
-        if refusals.all(stays) || waited >= LEADERS_WAIT_MAX {
+        if refusals.all(is_settled) || waited >= LEADERS_WAIT_MAX {
             return Ok(found);
         }
         // No request is in flight, so this only sleeps.
-        let _nothing = cluster.receive(LEADERS_PAUSE);
+        let _idle = cluster.receive(RETRY_BACKOFF);
     }
 }
 
 /// Attaches the faults that brokers report to retriable errors. An error with a fault is not
 /// retried.
-fn tell_faults(cluster: &mut Cluster, found: &mut PartitionResults<Option<Offset>>) {
+fn attach_faults(cluster: &mut Cluster, found: &mut PartitionResults<Option<Offset>>) {
     let refused = found.iter().filter(|(_, result)| {
         let refusal = result.as_ref().err();
         refusal.is_some_and(|refusal| !is_final(refusal))
     });
-    let refused: Vec<PartitionKey> = refused.map(|(place, _)| place.clone()).collect();
+    let refused: Vec<PartitionKey> = refused.map(|(key, _)| key.clone()).collect();
     if refused.is_empty() {
         return;
     }
-    for (place, fault) in Admin::new(cluster).partition_faults(&refused) {
-        if let Some(Err(refusal)) = found.get_mut(&place) {
+    for (key, fault) in Admin::new(cluster).partition_faults(&refused) {
+        if let Some(Err(refusal)) = found.get_mut(&key) {
             refusal.message = Some(fault);
         }
     }
@@ -162,12 +162,12 @@ pub(crate) fn is_final(refusal: &BrokerError) -> bool {
 }
 
 /// Builds the error for a partition whose offsets could not be listed.
-pub(crate) fn unknown((topic, partition): PartitionKey, refusal: BrokerError) -> Failure {
+pub(crate) fn offsets_error((topic, partition): PartitionKey, refusal: BrokerError) -> Failure {
     if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) {
         let subject = topic.clone();
-        return missing(&topic, client::Error::Refused { subject, refusal });
+        return topic_error(&topic, client::Error::Refused { subject, refusal });
     }
-    Unknown {
+    ListOffsetsError {
         topic,
         partition,
         refusal,

@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
 
 use crate::args::OutputFormat;
-use crate::failure::OutputFailed;
+use crate::failure::OutputError;
 
 /// Large enough that a stream of short records costs few system calls.
 const BUFFER_SIZE: usize = 256 * 1024;
@@ -20,7 +20,7 @@ pub(crate) struct Stdout(BufWriter<File>);
 
 impl Stdout {
     /// Duplicates the descriptor to bypass the standard library's line buffering.
-    pub(crate) fn open() -> Result<Self, OutputFailed> {
+    pub(crate) fn open() -> Result<Self, OutputError> {
         let descriptor = io::stdout().as_fd().try_clone_to_owned()?;
         Ok(Self(BufWriter::with_capacity(
             BUFFER_SIZE,
@@ -28,26 +28,26 @@ impl Stdout {
         )))
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), OutputFailed> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), OutputError> {
         Ok(self.0.write_all(bytes)?)
     }
 
     /// Writes text and a newline.
-    pub(crate) fn line(&mut self, text: impl fmt::Display) -> Result<(), OutputFailed> {
+    pub(crate) fn line(&mut self, text: impl fmt::Display) -> Result<(), OutputError> {
         Ok(writeln!(self.0, "{text}")?)
     }
 
-    pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputFailed> {
+    pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputError> {
         Ok(serde_json::to_writer(&mut self.0, value).map_err(io::Error::from)?)
     }
 
     /// Fails with a broken pipe if the reader is gone. Otherwise this would be noticed only at the
     /// next write.
-    pub(crate) fn check_reader(&self) -> Result<(), OutputFailed> {
+    pub(crate) fn check_reader(&self) -> Result<(), OutputError> {
         Ok(check_reader(self.0.get_ref().as_fd())?)
     }
 
-    pub(crate) fn flush(&mut self) -> Result<(), OutputFailed> {
+    pub(crate) fn flush(&mut self) -> Result<(), OutputError> {
         Ok(self.0.flush()?)
     }
 }
@@ -56,10 +56,10 @@ impl Stdout {
 /// for a file.
 fn check_reader(descriptor: BorrowedFd<'_>) -> io::Result<()> {
     // `POLLERR` and `POLLHUP` are reported even if no events are requested.
-    let mut looked_at = [PollFd::from_borrowed_fd(descriptor, PollFlags::empty())];
-    poll(&mut looked_at, Some(&Timespec::default()))?;
+    let mut fds = [PollFd::from_borrowed_fd(descriptor, PollFlags::empty())];
+    poll(&mut fds, Some(&Timespec::default()))?;
     let gone = PollFlags::ERR | PollFlags::HUP;
-    match looked_at {
+    match fds {
         [it] if it.revents().intersects(gone) => Err(io::ErrorKind::BrokenPipe.into()),
         _ => Ok(()),
     }
@@ -67,14 +67,14 @@ fn check_reader(descriptor: BorrowedFd<'_>) -> io::Result<()> {
 
 /// The result of a command in both output formats.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Report {
     /// Complete lines, including the final newline.
     pub(crate) text: String,
     pub(crate) json: Value,
 }
 
-impl Answer {
-    pub(crate) fn print(&self, format: OutputFormat) -> Result<(), OutputFailed> {
+impl Report {
+    pub(crate) fn print(&self, format: OutputFormat) -> Result<(), OutputError> {
         let mut stdout = Stdout::open()?;
         match format {
             OutputFormat::Text => stdout.write(self.text.as_bytes())?,
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_is_gone_is_noticed_without_writing() {
+    fn a_closed_pipe_is_detected_without_writing() {
         let (reader, writer) = io::pipe().unwrap();
         assert!(check_reader(writer.as_fd()).is_ok());
         drop(reader);

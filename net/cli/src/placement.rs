@@ -26,8 +26,8 @@ impl Placement {
             replicas: Replicas::new(),
             counts,
         };
-        for (place, nodes) in replicas {
-            placement.set(place, nodes);
+        for (key, nodes) in replicas {
+            placement.set(key, nodes);
         }
         placement
     }
@@ -39,13 +39,13 @@ impl Placement {
     /// Gives a partition `count` replicas, all on nodes in `allowed`. Existing replicas on those
     /// nodes stay, even if the broker is down, and a new replica takes the list position of the one
     /// it replaces. Returns `false` and changes nothing if there are too few brokers.
-    pub(crate) fn place(
+    pub(crate) fn assign(
         &mut self,
-        place: &PartitionKey,
+        key: &PartitionKey,
         allowed: &BTreeSet<NodeId>,
         count: usize,
     ) -> bool {
-        let Some(mut nodes) = self.replicas.get(place).cloned() else {
+        let Some(mut nodes) = self.replicas.get(key).cloned() else {
             return false;
         };
         // Remove surplus replicas first, starting with those that are not allowed.
@@ -66,26 +66,26 @@ impl Placement {
                 None => nodes.push(chosen),
             }
         }
-        self.set(place.clone(), nodes);
+        self.set(key.clone(), nodes);
         true
     }
 
-    fn set(&mut self, place: PartitionKey, nodes: Vec<NodeId>) {
+    fn set(&mut self, key: PartitionKey, nodes: Vec<NodeId>) {
         for node in &nodes {
             self.counts.entry(*node).and_modify(|count| *count += 1);
         }
-        for node in self.replicas.insert(place, nodes).unwrap_or_default() {
+        for node in self.replicas.insert(key, nodes).unwrap_or_default() {
             self.counts.entry(node).and_modify(|count| *count -= 1);
         }
     }
 
     /// Chooses the broker for a new replica, preferring the least used rack, then the broker with
     /// the fewest replicas.
-    fn choose(&self, allowed: &BTreeSet<NodeId>, holders: &[NodeId]) -> Option<NodeId> {
+    fn choose(&self, allowed: &BTreeSet<NodeId>, assigned: &[NodeId]) -> Option<NodeId> {
         let known = self.brokers.keys().copied();
-        let free = known.filter(|node| allowed.contains(node) && !holders.contains(node));
+        let free = known.filter(|node| allowed.contains(node) && !assigned.contains(node));
         free.min_by_key(|node| {
-            let sharing = holders.iter().filter(|it| self.share_rack(**it, *node));
+            let sharing = assigned.iter().filter(|it| self.share_rack(**it, *node));
             (sharing.count(), self.counts.get(node).copied(), *node)
         })
     }
@@ -103,14 +103,14 @@ impl Placement {
 
     /// Moves one replica at a time from a broker to one that has at least two fewer.
     fn balance_replicas(&mut self) {
-        let places: Vec<PartitionKey> = self.replicas.keys().cloned().collect();
+        let keys: Vec<PartitionKey> = self.replicas.keys().cloned().collect();
         loop {
             let mut is_even = true;
-            for place in &places {
-                while let Some((from, to)) = self.better(place, &self.counts) {
+            for key in &keys {
+                while let Some((from, to)) = self.find_move(key, &self.counts) {
                     let moved = |&node: &NodeId| if node == from { to } else { node };
-                    let nodes = self.replicas[place].iter().map(moved).collect();
-                    self.set(place.clone(), nodes);
+                    let nodes = self.replicas[key].iter().map(moved).collect();
+                    self.set(key.clone(), nodes);
                     is_even = false;
                 }
             }
@@ -121,20 +121,20 @@ impl Placement {
     }
 
     /// Finds a replica move that improves the balance without reducing rack diversity.
-    fn better(
+    fn find_move(
         &self,
-        place: &PartitionKey,
+        key: &PartitionKey,
         counts: &BTreeMap<NodeId, usize>,
     ) -> Option<(NodeId, NodeId)> {
-        let nodes = self.replicas.get(place)?;
+        let nodes = self.replicas.get(key)?;
         let mut from = nodes.clone();
         from.retain(|node| counts.contains_key(node));
         from.sort_by_key(|node| std::cmp::Reverse((counts.get(node), *node)));
         // The most loaded broker may be alone in its rack, so try the others too.
-        (from.into_iter()).find_map(|from| self.better_than(from, nodes, counts))
+        (from.into_iter()).find_map(|from| self.find_move_from(from, nodes, counts))
     }
 
-    fn better_than(
+    fn find_move_from(
         &self,
         from: NodeId,
         nodes: &[NodeId],
@@ -185,7 +185,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn place(partition: i32) -> PartitionKey {
+    fn key(partition: i32) -> PartitionKey {
         ("t".to_owned(), partition)
     }
 
@@ -194,7 +194,7 @@ mod tests {
         let rack = |id: i32| has_racks.then(|| (id % 2).to_string());
         let brokers = (1..=count).map(|id| (NodeId(id), rack(id))).collect();
         let replicas = (0..).zip(replicas);
-        let replicas = replicas.map(|(index, ids)| (place(index), nodes(ids)));
+        let replicas = replicas.map(|(index, ids)| (key(index), nodes(ids)));
         Placement::new(brokers, replicas.collect())
     }
 
@@ -212,36 +212,36 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_takes_the_place_of_one_that_goes() {
+    fn a_new_replica_takes_the_position_of_the_one_it_replaces() {
         let mut placement = placement(4, false, &[&[1, 2, 3], &[4, 1, 2]]);
-        assert!(placement.place(&place(0), &allowed(&[2, 3, 4]), 3));
-        assert_eq!(placement.replicas()[&place(0)], nodes(&[4, 2, 3]));
-        assert_eq!(placement.replicas()[&place(1)], nodes(&[4, 1, 2]));
+        assert!(placement.assign(&key(0), &allowed(&[2, 3, 4]), 3));
+        assert_eq!(placement.replicas()[&key(0)], nodes(&[4, 2, 3]));
+        assert_eq!(placement.replicas()[&key(1)], nodes(&[4, 1, 2]));
     }
 
     #[test]
-    fn replicas_that_are_there_stay() {
+    fn existing_replicas_are_kept() {
         let mut placement = placement(4, false, &[&[1, 2, 3]]);
-        assert!(placement.place(&place(0), &allowed(&[3, 4]), 1));
-        assert_eq!(placement.replicas()[&place(0)], nodes(&[3]));
-        assert!(placement.place(&place(0), &allowed(&[1, 2, 3, 4]), 4));
-        assert_eq!(placement.replicas()[&place(0)], nodes(&[3, 1, 2, 4]));
+        assert!(placement.assign(&key(0), &allowed(&[3, 4]), 1));
+        assert_eq!(placement.replicas()[&key(0)], nodes(&[3]));
+        assert!(placement.assign(&key(0), &allowed(&[1, 2, 3, 4]), 4));
+        assert_eq!(placement.replicas()[&key(0)], nodes(&[3, 1, 2, 4]));
     }
 
     #[test]
     fn too_few_brokers_change_nothing() {
         let mut placement = placement(3, false, &[&[1, 2, 3]]);
-        assert!(!placement.place(&place(0), &allowed(&[1, 2]), 3));
-        assert!(!placement.place(&place(0), &allowed(&[1, 2, 9]), 3));
-        assert_eq!(placement.replicas()[&place(0)], nodes(&[1, 2, 3]));
+        assert!(!placement.assign(&key(0), &allowed(&[1, 2]), 3));
+        assert!(!placement.assign(&key(0), &allowed(&[1, 2, 9]), 3));
+        assert_eq!(placement.replicas()[&key(0)], nodes(&[1, 2, 3]));
     }
 
     #[test]
     fn a_rack_without_a_replica_comes_first() {
         let mut placement = placement(4, true, &[&[1], &[2], &[2], &[4]]);
-        assert!(placement.place(&place(0), &allowed(&[1, 2, 3, 4]), 2));
+        assert!(placement.assign(&key(0), &allowed(&[1, 2, 3, 4]), 2));
         // Broker 3 has no replicas, but shares a rack with broker 1.
-        assert_eq!(placement.replicas()[&place(0)], nodes(&[1, 4]));
+        assert_eq!(placement.replicas()[&key(0)], nodes(&[1, 4]));
     }
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_even_stays() {
+    fn a_balanced_assignment_is_unchanged() {
         let mut placement = placement(3, false, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
         let before = placement.replicas().clone();
         placement.balance();

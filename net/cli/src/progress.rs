@@ -7,10 +7,10 @@ use std::time::Duration;
 use indicatif::{HumanFloatCount, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use types::Monotonic;
 
-use crate::failure::complain;
+use crate::failure::print_stderr;
 
 /// The bar appears only after this delay, so that short operations do not show one.
-const QUIET_TIME: Duration = Duration::from_millis(500);
+const SHOW_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
@@ -27,7 +27,7 @@ pub(crate) struct Progress {
     /// Created at the start and hidden at first, so that its rates cover the whole operation.
     bar: ProgressBar,
     is_shown: bool,
-    is_watched: bool,
+    is_enabled: bool,
 }
 
 impl Progress {
@@ -41,24 +41,24 @@ impl Progress {
             done: 0,
             bar,
             is_shown: false,
-            is_watched: io::stderr().is_terminal(),
+            is_enabled: io::stderr().is_terminal(),
         }
     }
 
     /// Creates a progress counter that never shows a bar.
     pub(crate) fn silent(now: Monotonic) -> Self {
         let mut progress = Self::start(Unit::Records, None, now);
-        progress.is_watched = false;
+        progress.is_enabled = false;
         progress
     }
 
     pub(crate) fn advance(&mut self, now: Monotonic, count: u64) {
         self.done += count;
-        if !self.is_watched {
+        if !self.is_enabled {
             return;
         }
         self.bar.set_position(self.done);
-        if !self.is_shown && now.since(self.started) >= QUIET_TIME {
+        if !self.is_shown && now.since(self.started) >= SHOW_DELAY {
             self.bar.set_draw_target(ProgressDrawTarget::stderr());
             self.is_shown = true;
         }
@@ -66,7 +66,7 @@ impl Progress {
 
     /// Prints a message to standard error, above the bar if it is shown.
     pub(crate) fn note(&self, text: &str) {
-        self.bar.suspend(|| complain(text));
+        self.bar.suspend(|| print_stderr(text));
     }
 }
 
@@ -90,7 +90,7 @@ fn style(unit: Unit, total: Option<u64>) -> ProgressStyle {
         "rate",
         |state: &ProgressState, text: &mut dyn fmt::Write| {
             // Writing to the bar's buffer cannot fail in a way that matters.
-            let _cut_off = write!(text, "{:.0}/s", HumanFloatCount(state.per_sec()));
+            let _ignored = write!(text, "{:.0}/s", HumanFloatCount(state.per_sec()));
         },
     )
 }
@@ -100,20 +100,20 @@ mod tests {
 
     use super::*;
 
-    fn watched(unit: Unit, total: Option<u64>) -> Progress {
+    fn enabled(unit: Unit, total: Option<u64>) -> Progress {
         let mut progress = Progress::start(unit, total, Monotonic::ZERO);
-        progress.is_watched = true;
+        progress.is_enabled = true;
         progress
     }
 
     #[test]
-    fn long_work_shows_a_bar_of_every_kind() {
+    fn a_bar_appears_after_the_delay_for_every_unit() {
         for unit in [Unit::Bytes, Unit::Partitions, Unit::Records] {
             for total in [None, Some(10)] {
-                let mut progress = watched(unit, total);
-                progress.advance(Monotonic::ZERO.after(QUIET_TIME / 2), 4);
+                let mut progress = enabled(unit, total);
+                progress.advance(Monotonic::ZERO.after(SHOW_DELAY / 2), 4);
                 assert!(!progress.is_shown);
-                progress.advance(Monotonic::ZERO.after(QUIET_TIME), 2);
+                progress.advance(Monotonic::ZERO.after(SHOW_DELAY), 2);
                 assert!(progress.is_shown);
                 assert_eq!(progress.bar.position(), 6);
             }
@@ -121,9 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn work_that_nobody_watches_shows_no_bar() {
+    fn silent_progress_shows_no_bar() {
         let mut silent = Progress::silent(Monotonic::ZERO);
-        silent.advance(Monotonic::ZERO.after(QUIET_TIME * 2), 1);
+        silent.advance(Monotonic::ZERO.after(SHOW_DELAY * 2), 1);
         assert!(!silent.is_shown);
     }
 }

@@ -11,14 +11,12 @@ use serde_json::{Value, json};
 use crate::args::{Bootstrap, OutputFormat, Rate};
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::output::Stdout;
-use crate::table::plain;
-
-type Answer = (String, Value);
+use crate::output::Report;
+use crate::table::escape_control;
 
 pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
-    let (text, json) = match &command.action {
+    let report = match &command.action {
         QuotaAction::List => list(&mut cluster)?,
         QuotaAction::Describe { entity } => describe(&mut cluster, &entity_of(entity))?,
         QuotaAction::Set { entity, quotas } => {
@@ -38,21 +36,16 @@ pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
             alter(&mut cluster, &entity, &unset.collect::<Vec<_>>())?
         }
     };
-    let mut stdout = Stdout::open()?;
-    match command.output {
-        OutputFormat::Text => stdout.write(text.as_bytes())?,
-        OutputFormat::Json => stdout.line(&json)?,
-    }
-    Ok(stdout.flush()?)
+    Ok(report.print(command.output)?)
 }
 
 /// Builds the quota entity from the arguments. clap ensures that an IP address is not combined with
 /// other components.
-fn entity_of(typed: &Entity) -> QuotaEntity {
+fn entity_of(args: &Entity) -> QuotaEntity {
     let kinds = [
-        ("user", &typed.user, typed.default_user),
-        ("client-id", &typed.client_id, typed.default_client_id),
-        ("ip", &typed.ip, typed.default_ip),
+        ("user", &args.user, args.default_user),
+        ("client-id", &args.client_id, args.default_client_id),
+        ("ip", &args.ip, args.default_ip),
     ];
     let given = kinds
         .into_iter()
@@ -62,12 +55,12 @@ fn entity_of(typed: &Entity) -> QuotaEntity {
         .collect()
 }
 
-fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
+fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
     let mut all = Admin::new(cluster).quotas(&BTreeMap::new())?;
     all.sort_by(|(left, _), (right, _)| left.cmp(right));
     let named: Vec<(String, &Quotas)> = all
         .iter()
-        .map(|(entity, quotas)| (words(entity), quotas))
+        .map(|(entity, quotas)| (entity_name(entity), quotas))
         .collect();
     let width = named.iter().map(|(name, _)| name.chars().count()).max();
     let width = width.unwrap_or(0).max(6);
@@ -82,8 +75,9 @@ fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
             writeln!(text, "{name:width$}  {key:24}  {value}")?;
         }
     }
-    let rows = all.iter().map(|(entity, quotas)| document(entity, quotas));
-    Ok((text, Value::Array(rows.collect())))
+    let rows = all.iter().map(|(entity, quotas)| to_json(entity, quotas));
+    let json = Value::Array(rows.collect());
+    Ok(Report { text, json })
 }
 
 /// Returns the quotas of exactly this entity.
@@ -126,16 +120,16 @@ fn check_known(
     let is_unknown = |key: &&String| !is_known(key) && !set.contains_key(*key);
     match quotas.iter().find(is_unknown) {
         Some(key) => {
-            let (name, known) = (words(entity), known.join(", "));
+            let (name, known) = (entity_name(entity), known.join(", "));
             Err(format!("{name}: unknown quota {key}; available: {known}").into())
         }
         None => Ok(()),
     }
 }
 
-fn describe(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Answer, Failure> {
+fn describe(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Report, Failure> {
     let quotas = quotas_of(cluster, entity)?;
-    let name = words(entity);
+    let name = entity_name(entity);
     let mut text = String::new();
     if quotas.is_empty() {
         writeln!(text, "{name}: no quotas")?;
@@ -143,15 +137,16 @@ fn describe(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Answer, Failu
     for (key, value) in &quotas {
         writeln!(text, "{name}: {key} = {value}")?;
     }
-    Ok((text, document(entity, &quotas)))
+    let json = to_json(entity, &quotas);
+    Ok(Report { text, json })
 }
 
 fn alter(
     cluster: &mut Cluster,
     entity: &QuotaEntity,
     changes: &[QuotaChange],
-) -> Result<Answer, Failure> {
-    let name = words(entity);
+) -> Result<Report, Failure> {
+    let name = entity_name(entity);
     let altered = Admin::new(cluster).alter_quotas(entity, changes);
     altered.map_err(|error| match error {
         client::Error::Refused { refusal, .. } => Failure::from(format!("{name}: {refusal}")),
@@ -168,16 +163,20 @@ fn alter(
         .iter()
         .map(|change| (change.key.as_str(), change.value))
         .collect();
-    Ok((text, json!({ "entity": entity, "quotas": changed })))
+    let json = json!({ "entity": entity, "quotas": changed });
+    Ok(Report { text, json })
 }
 
-fn document(entity: &QuotaEntity, quotas: &Quotas) -> Value {
+fn to_json(entity: &QuotaEntity, quotas: &Quotas) -> Value {
     json!({ "entity": entity, "quotas": quotas })
 }
 
-fn words(entity: &QuotaEntity) -> String {
+fn entity_name(entity: &QuotaEntity) -> String {
     let part = |(kind, name): (&String, &Option<String>)| {
-        format!("{kind} {}", plain(name.as_deref().unwrap_or("(default)")))
+        format!(
+            "{kind} {}",
+            escape_control(name.as_deref().unwrap_or("(default)"))
+        )
     };
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
@@ -186,16 +185,16 @@ fn words(entity: &QuotaEntity) -> String {
 #[derive(Debug, clap::Args)]
 #[command(
     arg_required_else_help = true,
-    after_help = "Each broker applies quotas by itself:\n  \
+    after_help = "Each broker enforces quotas independently:\n  \
         producer_byte_rate   bytes produced per second\n  \
         consumer_byte_rate   bytes fetched per second\n  \
-        request_percentage   processing time of the broker; 100 is one core\n  \
+        request_percentage   broker processing time; 100 is one core\n  \
         controller_mutation_rate\n                       \
         partitions created and deleted per second\n\n\
         IP addresses (--ip, --default-ip) have only one quota:\n  \
         connection_creation_rate\n                       \
         new connections per second\n\n\
-        A riverrun node stores the last two, but does not enforce them.\n\n\
+        riverrun stores the last two but does not enforce them.\n\n\
         Examples:\n  \
         riverrun quota set --client-id loader producer_byte_rate=1000000\n  \
         riverrun quota set --default-client-id request_percentage=50"

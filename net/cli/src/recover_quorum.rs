@@ -24,7 +24,7 @@ pub(crate) struct RecoverQuorum {
 }
 
 /// The timeout for connecting to another voter.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes this stopped node the only voter. Fails if a majority of the voters is still running.
 pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
@@ -33,7 +33,7 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
     if running.len() * 2 > config.quorum_voters.len() {
         let running = running.join(", ");
         return Err(format!(
-            "a majority of the voters runs ({running}): the quorum needs no recovery, and there would be two"
+            "a majority of the voters is running ({running}); recovery would create a second quorum"
         )
         .into());
     }
@@ -47,10 +47,10 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
         }
     })?;
     let recovered = result.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let node = recovered.expect("the shard has ended")?;
+    let node = recovered.expect("the shard stores its result before it exits")?;
     let mut stdout = Stdout::open()?;
     stdout.line(format!(
-        "node {node} is the only voter of the controller quorum now: start it, then the others"
+        "node {node} is now the only voter of the controller quorum; start it first, then the others"
     ))?;
     Ok(stdout.flush()?)
 }
@@ -65,7 +65,7 @@ fn running_voters(config: &NodeConfig) -> Vec<String> {
         let found = found.into_iter().flatten();
         found
             .into_iter()
-            .any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok())
+            .any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok())
     };
     others
         .filter(runs)

@@ -13,18 +13,18 @@ const DAY: i64 = 24 * HOUR;
 pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
     let mut reader = Reader(text.as_bytes());
     let year = reader.number(4)?;
-    reader.mark(b"-")?;
+    reader.accept(b"-")?;
     let month = reader.number(2)?;
-    reader.mark(b"-")?;
+    reader.accept(b"-")?;
     let day = reader.number(2)?;
-    reader.mark(b"Tt")?;
+    reader.accept(b"Tt")?;
     let hour = reader.number(2).filter(|&hour| hour < 24)?;
-    reader.mark(b":")?;
+    reader.accept(b":")?;
     let minute = reader.number(2).filter(|&minute| minute < 60)?;
-    reader.mark(b":")?;
+    reader.accept(b":")?;
     let second = reader.number(2).filter(|&second| second < 60)?;
     let milliseconds = reader.fraction()?;
-    let ahead = reader.ahead_of_utc()?;
+    let ahead = reader.utc_offset()?;
     if !reader.0.is_empty() || !(1..=12).contains(&month) {
         return None;
     }
@@ -47,13 +47,13 @@ impl Reader<'_> {
     }
 
     /// Consumes the next byte if it is in `any_of`.
-    fn mark(&mut self, any_of: &[u8]) -> Option<u8> {
+    fn accept(&mut self, any_of: &[u8]) -> Option<u8> {
         let next = self.0.first().filter(|next| any_of.contains(next));
         next.is_some().then(|| self.byte()).flatten()
     }
 
     fn digit(&mut self) -> Option<i64> {
-        self.mark(b"0123456789")
+        self.accept(b"0123456789")
             .map(|digit| i64::from(digit - b'0'))
     }
 
@@ -67,7 +67,7 @@ impl Reader<'_> {
 
     /// Consumes an optional fraction of a second and returns it in milliseconds.
     fn fraction(&mut self) -> Option<i64> {
-        if self.mark(b".").is_none() {
+        if self.accept(b".").is_none() {
             return Some(0);
         }
         let (mut milliseconds, mut unit) = (self.digit()? * 100, 10);
@@ -79,14 +79,14 @@ impl Reader<'_> {
     }
 
     /// Consumes the UTC offset and returns it in seconds.
-    fn ahead_of_utc(&mut self) -> Option<i64> {
-        let sign = match self.mark(b"Zz+-")? {
+    fn utc_offset(&mut self) -> Option<i64> {
+        let sign = match self.accept(b"Zz+-")? {
             b'+' => 1,
             b'-' => -1,
             _ => return Some(0),
         };
         let hours = self.number(2).filter(|&hours| hours < 24)?;
-        self.mark(b":")?;
+        self.accept(b":")?;
         let minutes = self.number(2).filter(|&minutes| minutes < 60)?;
         Some(sign * (hours * HOUR + minutes * MINUTE))
     }
@@ -123,7 +123,7 @@ mod tests {
 
     /// Formats a timestamp by stepping through the calendar from the year 2000, independently of
     /// `days_before`.
-    fn written(time: i64, ahead_minutes: i64) -> String {
+    fn format_time(time: i64, ahead_minutes: i64) -> String {
         let local = time + ahead_minutes * 60_000;
         let (mut days, rest) = (
             local.div_euclid(86_400_000) - 10_957,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn known_times_are_what_date_prints() {
+    fn known_times_match_the_date_command() {
         for (text, seconds) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2000-02-29T23:59:59z", 951_868_799),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_time_is_refused() {
+    fn invalid_times_are_rejected() {
         for text in [
             "",
             "2026-01-31",
@@ -205,15 +205,15 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
         #[test]
-        fn a_time_that_is_written_is_read_again(
+        fn formatted_times_round_trip(
             time in -60_000_000_000_000_i64..250_000_000_000_000,
             ahead in -1439_i64..1440,
         ) {
-            prop_assert_eq!(milliseconds(&written(time, ahead)), Some(time));
+            prop_assert_eq!(milliseconds(&format_time(time, ahead)), Some(time));
         }
 
         #[test]
-        fn no_text_is_too_much(text in "[0-9TZ:.+-]{0,40}") {
+        fn parsing_never_panics(text in "[0-9TZ:.+-]{0,40}") {
             let _never_panics = parse(&text);
         }
     }

@@ -27,11 +27,11 @@ use crate::topic::{self, Topic};
 #[command(
     name = "riverrun",
     version,
-    about = "A Kafka-wire-compatible log broker on io_uring: acknowledged means on disk",
+    about = "A Kafka-compatible broker on io_uring that syncs records to disk before acknowledging them",
     arg_required_else_help = true,
     max_term_width = 100,
     after_help = "Get started:\n  \
-        riverrun dev                          run a broker here\n  \
+        riverrun dev                          run a local broker\n  \
         echo hello | riverrun produce demo    write a record\n  \
         riverrun consume demo                 read it"
 )]
@@ -100,9 +100,9 @@ pub fn run(args: Args) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if failure::is_output_unwanted(error.as_ref()) => ExitCode::SUCCESS,
+        Err(error) if failure::is_broken_pipe(error.as_ref()) => ExitCode::SUCCESS,
         Err(error) => {
-            failure::complain(&with_causes(error.as_ref()));
+            failure::print_stderr(&with_causes(error.as_ref()));
             let interrupted = error.downcast_ref::<Interrupted>();
             interrupted.map_or(ExitCode::FAILURE, |it| it.exit_code().into())
         }

@@ -9,9 +9,9 @@ use crate::rfc3339;
 #[error(
     "expected beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or @MILLISECONDS"
 )]
-pub(crate) struct NoPlace;
+pub(crate) struct InvalidStart;
 
-pub(crate) fn parse(text: &str) -> Result<Start, NoPlace> {
+pub(crate) fn parse(text: &str) -> Result<Start, InvalidStart> {
     match text {
         "beginning" => return Ok(Start::Beginning),
         "end" => return Ok(Start::End),
@@ -21,10 +21,10 @@ pub(crate) fn parse(text: &str) -> Result<Start, NoPlace> {
         Some(milliseconds) => digits(milliseconds).map(TimestampMs),
         None => rfc3339::parse(text),
     };
-    let place = time.map(Start::Since);
-    place
+    let start = time.map(Start::Since);
+    start
         .or_else(|| digits(text).and_then(Offset::new).map(Start::At))
-        .ok_or(NoPlace)
+        .ok_or(InvalidStart)
 }
 
 /// Parses decimal digits, with no sign or whitespace.
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_place_is_understood() {
+    fn every_kind_of_start_position_is_parsed() {
         let since = |time| Ok(Start::Since(TimestampMs(time)));
         assert_eq!(parse("beginning"), Ok(Start::Beginning));
         assert_eq!(parse("end"), Ok(Start::End));
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn other_values_are_rejected() {
         for text in [
             "",
             "-1",
@@ -62,7 +62,7 @@ mod tests {
             "2026-01-01",
             "9223372036854775808",
         ] {
-            assert_eq!(parse(text), Err(NoPlace), "{text:?}");
+            assert_eq!(parse(text), Err(InvalidStart), "{text:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 
 /// The alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum Align {
     /// For text.
     Left,
     /// For numbers.
@@ -15,25 +15,26 @@ pub(crate) enum Side {
 /// A table of `N` columns, each as wide as its widest cell.
 #[derive(Debug)]
 pub(crate) struct Table<const N: usize> {
-    sides: [Side; N],
+    alignments: [Align; N],
     rows: Vec<[String; N]>,
 }
 
 impl<const N: usize> Table<N> {
     /// Creates a table that has only its header row.
-    pub(crate) fn new(columns: [(&str, Side); N]) -> Self {
+    pub(crate) fn new(columns: [(&str, Align); N]) -> Self {
         Self {
-            sides: columns.map(|(_, side)| side),
+            alignments: columns.map(|(_, align)| align),
             rows: vec![columns.map(|(head, _)| head.to_owned())],
         }
     }
 
     /// Adds a row, escaping its cells with [`escape_control`].
     pub(crate) fn row(&mut self, cells: [String; N]) {
-        self.rows.push(cells.map(|cell| match plain(&cell) {
-            Cow::Borrowed(_) => cell,
-            Cow::Owned(plain) => plain,
-        }));
+        self.rows
+            .push(cells.map(|cell| match escape_control(&cell) {
+                Cow::Borrowed(_) => cell,
+                Cow::Owned(escaped) => escaped,
+            }));
     }
 }
 
@@ -47,13 +48,13 @@ impl<const N: usize> fmt::Display for Table<N> {
         }
         for row in &self.rows {
             let mut line = String::new();
-            for ((cell, width), side) in row.iter().zip(widths).zip(self.sides) {
-                let blanks = " ".repeat(width.saturating_sub(columns(cell)));
-                let (before, behind) = match side {
-                    Side::Left => ("", blanks.as_str()),
-                    Side::Right => (blanks.as_str(), ""),
+            for ((cell, width), align) in row.iter().zip(widths).zip(self.alignments) {
+                let padding = " ".repeat(width.saturating_sub(columns(cell)));
+                let (before, after) = match align {
+                    Align::Left => ("", padding.as_str()),
+                    Align::Right => (padding.as_str(), ""),
                 };
-                write!(line, "{before}{cell}{behind}  ")?;
+                write!(line, "{before}{cell}{after}  ")?;
             }
             writeln!(f, "{}", line.trim_end())?;
         }
@@ -63,22 +64,22 @@ impl<const N: usize> fmt::Display for Table<N> {
 
 /// Escapes control characters and bidirectional overrides in Rust syntax, so that untrusted text
 /// cannot control the terminal.
-pub(crate) fn plain(text: &str) -> Cow<'_, str> {
-    let steers = |it: char| {
+pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
+    let needs_escape = |it: char| {
         it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    if !text.contains(steers) {
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
-    let mut plain = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for it in text.chars() {
-        if steers(it) {
-            plain.extend(it.escape_debug());
+        if needs_escape(it) {
+            escaped.extend(it.escape_debug());
         } else {
-            plain.push(it);
+            escaped.push(it);
         }
     }
-    Cow::Owned(plain)
+    Cow::Owned(escaped)
 }
 
 /// Estimates the display width of text. Combining marks take no columns, and East Asian characters
@@ -113,8 +114,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_do_not_steer_the_terminal() {
-        let mut table = Table::new([("group", Side::Left), ("state", Side::Left)]);
+    fn control_characters_are_escaped() {
+        let mut table = Table::new([("group", Align::Left), ("state", Align::Left)]);
         table.row(["a\u{1b}[2J\nb\u{9b}".to_owned(), "Empty".to_owned()]);
         table.row(["\"größer\"".to_owned(), "\u{202e}Empty".to_owned()]);
         let want = "group                state\n\
@@ -124,8 +125,8 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_wide_is_counted_wide() {
-        let mut table = Table::new([("group", Side::Left), ("lag", Side::Right)]);
+    fn wide_and_combining_characters_are_aligned() {
+        let mut table = Table::new([("group", Align::Left), ("lag", Align::Right)]);
         table.row(["読者".to_owned(), "1".to_owned()]);
         table.row(["e\u{301}te\u{301}s".to_owned(), "2".to_owned()]);
         let want = "group  lag\n\
@@ -136,7 +137,7 @@ mod tests {
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
-        let mut table = Table::new([("topic", Side::Left), ("lag", Side::Right)]);
+        let mut table = Table::new([("topic", Align::Left), ("lag", Align::Right)]);
         table.row(["t".to_owned(), "12345".to_owned()]);
         table.row(["größer".to_owned(), or_dash(None::<i64>)]);
         let want = "topic     lag\n\

@@ -10,7 +10,7 @@ use super::{description, health, movement, quorum};
 use crate::args::{Bootstrap, OutputFormat};
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::Report;
 
 /// The health check found problems, which have already been printed.
 #[derive(Debug, thiserror::Error)]
@@ -21,12 +21,12 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     match command.action {
         ClusterAction::Describe => {
-            let answer = description::describe(&mut cluster)?;
-            Ok(answer.print(command.output)?)
+            let report = description::describe(&mut cluster)?;
+            Ok(report.print(command.output)?)
         }
         ClusterAction::Health => {
             let health = health::Health::of(&mut cluster)?;
-            health.answer().print(command.output)?;
+            health.report().print(command.output)?;
             if health.problems.is_empty() {
                 Ok(())
             } else {
@@ -40,8 +40,8 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
             if let Some(node) = remove {
                 quorum::remove_voter(&mut cluster, NodeId(node))?;
             }
-            let answer = quorum::describe(&mut cluster)?;
-            Ok(answer.print(command.output)?)
+            let report = quorum::describe(&mut cluster)?;
+            Ok(report.print(command.output)?)
         }
         ClusterAction::Drain {
             broker,
@@ -49,28 +49,28 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
             no_wait,
         } => {
             let broker = NodeId(broker);
-            let answer = if undo {
+            let report = if undo {
                 movement::undo_drain(&mut cluster, broker)?
             } else {
                 movement::drain(&mut cluster, broker, !no_wait)?
             };
-            Ok(answer.print(command.output)?)
+            Ok(report.print(command.output)?)
         }
         ClusterAction::Remove { broker } => {
             Admin::new(&mut cluster).unregister_broker(NodeId(broker))?;
             let text = format!("removed broker {broker}\n");
             let json = json!({ "removed": broker });
-            Ok(Answer { text, json }.print(command.output)?)
+            Ok(Report { text, json }.print(command.output)?)
         }
         ClusterAction::Upgrade => {
             Admin::new(&mut cluster).upgrade_feature(LEVEL_FEATURE, LEVEL_NEWEST.cast_signed())?;
             let text = format!("{LEVEL_FEATURE} is {LEVEL_NEWEST}\n");
             let json = json!({ "feature": LEVEL_FEATURE, "level": LEVEL_NEWEST });
-            Ok(Answer { text, json }.print(command.output)?)
+            Ok(Report { text, json }.print(command.output)?)
         }
         ClusterAction::Rebalance { no_wait } => {
-            let answer = movement::rebalance(&mut cluster, !no_wait)?;
-            Ok(answer.print(command.output)?)
+            let report = movement::rebalance(&mut cluster, !no_wait)?;
+            Ok(report.print(command.output)?)
         }
     }
 }

@@ -9,11 +9,11 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
-use crate::connect::trouble;
+use crate::connect::describe_error;
 use crate::failure::Failure;
 use crate::moves;
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
 /// A broker's log directories, or the error from DescribeLogDirs.
 type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
@@ -21,7 +21,7 @@ type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
 /// Whether each broker is drained. Brokers that did not respond are absent.
 type Drained = BTreeMap<NodeId, bool>;
 
-pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
     let described = Admin::new(cluster).describe_cluster()?;
     let quorum = match Admin::new(cluster).quorum() {
         Ok(quorum) => quorum,
@@ -49,18 +49,18 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     let (id, controller) = (&described.id, quorum.leader.map(|node| node.0));
     let mut text = format!("cluster {id}, controller {}\n", or_dash(controller));
     write!(text, "\n{}", brokers(&described.brokers, &quorum, &drained))?;
-    write!(text, "\n{}", volumes(&directories))?;
+    write!(text, "\n{}", directory_table(&directories))?;
     if !features.is_empty() {
-        write!(text, "\n{}", levels(&features))?;
+        write!(text, "\n{}", feature_table(&features))?;
     }
     let json = json!({
         "id": id,
         "controller": controller,
         "brokers": described.brokers.iter().map(|it| broker(it, &quorum, &drained)).collect::<Vec<_>>(),
-        "log_directories": directories.iter().flat_map(documents).collect::<Vec<_>>(),
+        "log_directories": directories.iter().flat_map(directories_json).collect::<Vec<_>>(),
         "features": features.iter().map(feature).collect::<Vec<_>>(),
     });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 /// The name of the listener for traffic between nodes.
@@ -78,12 +78,12 @@ fn address(quorum: &Quorum, node: NodeId, listener: &str) -> Option<String> {
 
 fn brokers(brokers: &[DescribedBroker], quorum: &Quorum, drained: &Drained) -> Table<6> {
     let mut table = Table::new([
-        ("broker", Side::Right),
-        ("address", Side::Left),
-        ("for nodes", Side::Left),
-        ("admin", Side::Left),
-        ("rack", Side::Left),
-        ("state", Side::Left),
+        ("broker", Align::Right),
+        ("address", Align::Left),
+        ("for nodes", Align::Left),
+        ("admin", Align::Left),
+        ("rack", Align::Left),
+        ("state", Align::Left),
     ]);
     for broker in brokers {
         let state = match broker.is_fenced {
@@ -103,15 +103,15 @@ fn brokers(brokers: &[DescribedBroker], quorum: &Quorum, drained: &Drained) -> T
     table
 }
 
-fn volumes(directories: &[Directories]) -> Table<7> {
+fn directory_table(directories: &[Directories]) -> Table<7> {
     let mut table = Table::new([
-        ("broker", Side::Right),
-        ("log directory", Side::Left),
-        ("logs", Side::Right),
-        ("size", Side::Right),
-        ("free", Side::Right),
-        ("volume", Side::Right),
-        ("state", Side::Left),
+        ("broker", Align::Right),
+        ("log directory", Align::Left),
+        ("logs", Align::Right),
+        ("size", Align::Right),
+        ("free", Align::Right),
+        ("volume", Align::Right),
+        ("state", Align::Left),
     ]);
     let human = |size: ByteCount| HumanBytes(size.0).to_string();
     for (node, directories) in directories {
@@ -120,7 +120,7 @@ fn volumes(directories: &[Directories]) -> Table<7> {
             Err(error) => {
                 let mut row = [const { String::new() }; 7].map(|_| "-".to_owned());
                 row[0] = node.to_string();
-                row[6] = trouble(error);
+                row[6] = describe_error(error);
                 table.row(row);
                 continue;
             }
@@ -141,11 +141,11 @@ fn volumes(directories: &[Directories]) -> Table<7> {
     table
 }
 
-fn levels(features: &[Feature]) -> Table<3> {
+fn feature_table(features: &[Feature]) -> Table<3> {
     let mut table = Table::new([
-        ("feature", Side::Left),
-        ("in force", Side::Right),
-        ("supported", Side::Left),
+        ("feature", Align::Left),
+        ("in force", Align::Right),
+        ("supported", Align::Left),
     ]);
     for feature in features {
         let supported = feature
@@ -173,7 +173,7 @@ fn broker(broker: &DescribedBroker, quorum: &Quorum, drained: &Drained) -> Value
     })
 }
 
-fn documents((node, directories): &Directories) -> Vec<Value> {
+fn directories_json((node, directories): &Directories) -> Vec<Value> {
     let directory = |directory: &LogDirectory| {
         json!({
             "broker": node.0,
@@ -187,7 +187,7 @@ fn documents((node, directories): &Directories) -> Vec<Value> {
     };
     match directories {
         Ok(directories) => directories.iter().map(directory).collect(),
-        Err(error) => vec![json!({ "broker": node.0, "error": trouble(error) })],
+        Err(error) => vec![json!({ "broker": node.0, "error": describe_error(error) })],
     }
 }
 

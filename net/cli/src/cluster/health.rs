@@ -8,10 +8,10 @@ use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::NodeId;
 
-use super::problem::{Flaw, Problem, directory_problem, flaws};
-use crate::connect::{places_of, trouble};
+use super::problem::{PartitionProblem, Problem, directory_problem, partition_problems};
+use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::Report;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -38,20 +38,20 @@ impl Health {
     pub(crate) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
         let mut health = Self::default();
-        health.look_at_controller(cluster)?;
-        let answering = health.look_at_brokers(cluster)?;
+        health.check_controller(cluster)?;
+        let responsive = health.check_brokers(cluster)?;
         // Use a broker that responded, because one that is down stays listed while there is no
         // controller.
-        let configs = match answering {
+        let configs = match responsive {
             Some(node) => Admin::new(cluster).configs(&ConfigResource::Broker(node))?,
             None => Vec::new(),
         };
-        health.look_at_partitions(cluster, &configs)?;
-        health.look_at_offsets_topic(cluster, &configs);
+        health.check_partitions(cluster, &configs)?;
+        health.check_offsets_topic(cluster, &configs);
         Ok(health)
     }
 
-    fn look_at_controller(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
+    fn check_controller(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         let leader = match Admin::new(cluster).quorum().map(|it| it.leader) {
             Err(client::Error::UnsupportedApi { .. }) => cluster.metadata().controller,
             leader => leader?,
@@ -63,28 +63,28 @@ impl Health {
     }
 
     /// Checks every broker, and returns one that responded.
-    fn look_at_brokers(&mut self, cluster: &mut Cluster) -> Result<Option<NodeId>, Failure> {
+    fn check_brokers(&mut self, cluster: &mut Cluster) -> Result<Option<NodeId>, Failure> {
         let described = Admin::new(cluster).describe_cluster()?;
         self.brokers = described.brokers.len();
-        let mut answering = None;
+        let mut responsive = None;
         for broker in described.brokers {
             let node = broker.node;
             if broker.is_fenced {
                 self.problems.push(Problem::Fenced { node });
-            } else if self.look_at_directories(cluster, node) {
-                answering = Some(node);
+            } else if self.check_directories(cluster, node) {
+                responsive = Some(node);
                 self.responding.push(node);
             }
         }
-        Ok(answering)
+        Ok(responsive)
     }
 
     /// Checks a broker's log directories, and returns whether the broker responded.
-    fn look_at_directories(&mut self, cluster: &mut Cluster, node: NodeId) -> bool {
+    fn check_directories(&mut self, cluster: &mut Cluster, node: NodeId) -> bool {
         let directories = match Admin::new(cluster).log_directories(node) {
             Ok(directories) => directories,
             Err(error) => {
-                let reason = trouble(&error);
+                let reason = describe_error(&error);
                 self.problems.push(Problem::Unreachable { node, reason });
                 return false;
             }
@@ -96,14 +96,14 @@ impl Health {
         true
     }
 
-    fn look_at_partitions(
+    fn check_partitions(
         &mut self,
         cluster: &mut Cluster,
         broker: &[Config],
     ) -> Result<(), Failure> {
         // riverrun caps `min.insync.replicas` at the replication factor. Kafka does not, and
         // rejects writes to a partition that has fewer replicas.
-        let asks_for_all_at_most = broker.iter().any(|it| it.name == DURABILITY);
+        let caps_min_isr = broker.iter().any(|it| it.name == DURABILITY);
         let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let values = Admin::new(cluster).topics_config(&names, MIN_IN_SYNC)?;
@@ -112,26 +112,28 @@ impl Health {
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
             .collect();
-        let places: Vec<PartitionKey> =
-            names.iter().flat_map(|it| places_of(cluster, it)).collect();
-        let mut faults = self.faults(cluster, &places);
+        let partitions: Vec<PartitionKey> = names
+            .iter()
+            .flat_map(|it| partitions_of(cluster, it))
+            .collect();
+        let mut faults = self.faults(cluster, &partitions);
         for (topic, known) in &cluster.metadata().topics {
             self.topics += 1;
             self.partitions += known.partitions.len();
             for partition in &known.partitions {
                 let mut wanted = wanted.get(topic).copied();
-                if asks_for_all_at_most {
+                if caps_min_isr {
                     wanted = wanted.map(|wanted| wanted.min(partition.replicas.len()));
                 }
-                let mut found = flaws(partition, wanted);
+                let mut found = partition_problems(partition, wanted);
                 let mut reason = faults.remove(&(topic.clone(), partition.index));
-                if reason.is_some() && !found.contains(&Flaw::Leaderless) {
-                    found.insert(0, Flaw::Faulty);
+                if reason.is_some() && !found.contains(&PartitionProblem::Leaderless) {
+                    found.insert(0, PartitionProblem::Faulty);
                 }
-                let problem = |flaw| Problem::Partition {
+                let problem = |problem| Problem::Partition {
                     topic: topic.clone(),
                     partition: partition.index,
-                    flaw,
+                    problem,
                     reason: reason.take(),
                 };
                 self.problems.extend(found.into_iter().map(problem));
@@ -144,18 +146,18 @@ impl Health {
     fn faults(
         &self,
         cluster: &mut Cluster,
-        places: &[PartitionKey],
+        partitions: &[PartitionKey],
     ) -> BTreeMap<PartitionKey, String> {
         let mut faults = BTreeMap::new();
         for &node in &self.responding {
-            let found = Admin::new(cluster).replica_faults(node, places);
-            for (place, reason) in found.unwrap_or_default() {
-                let leader = cluster.metadata().leader(&place.0, place.1);
+            let found = Admin::new(cluster).replica_faults(node, partitions);
+            for (key, reason) in found.unwrap_or_default() {
+                let leader = cluster.metadata().leader(&key.0, key.1);
                 if leader.is_none_or(|leader| leader == node) {
-                    faults.insert(place, reason);
+                    faults.insert(key, reason);
                 } else {
                     let reason = format!("the replica on broker {node}: {reason}");
-                    faults.entry(place).or_insert(reason);
+                    faults.entry(key).or_insert(reason);
                 }
             }
         }
@@ -164,7 +166,7 @@ impl Health {
 
     /// Checks that the offsets topic has the configured replication factor, as far as there are
     /// enough brokers.
-    fn look_at_offsets_topic(&mut self, cluster: &Cluster, broker: &[Config]) {
+    fn check_offsets_topic(&mut self, cluster: &Cluster, broker: &[Config]) {
         let known = cluster.metadata().topics.get(OFFSETS_TOPIC);
         let replicas = known.and_then(|it| Some(it.partitions.first()?.replicas.len()));
         let Some(replicas) = replicas else {
@@ -182,24 +184,24 @@ impl Health {
         }
     }
 
-    pub(crate) fn answer(&self) -> Answer {
-        let extent = format!(
+    pub(crate) fn report(&self) -> Report {
+        let totals = format!(
             "{}, {}, {}, {}",
-            counted(self.brokers, "broker", "brokers"),
-            counted(self.topics, "topic", "topics"),
-            counted(self.partitions, "partition", "partitions"),
-            counted(self.log_directories, "log directory", "log directories"),
+            pluralize(self.brokers, "broker", "brokers"),
+            pluralize(self.topics, "topic", "topics"),
+            pluralize(self.partitions, "partition", "partitions"),
+            pluralize(self.log_directories, "log directory", "log directories"),
         );
         let lines = self.problems.iter().map(|problem| format!("{problem}\n"));
         let text = match self.problems.len() {
-            0 => format!("healthy: {extent}\n"),
+            0 => format!("healthy: {totals}\n"),
             count => {
-                let count = counted(count, "problem", "problems");
-                format!("{}\n{count} in {extent}\n", lines.collect::<String>())
+                let count = pluralize(count, "problem", "problems");
+                format!("{}\n{count} in {totals}\n", lines.collect::<String>())
             }
         };
         let problem = |problem: &Problem| {
-            let mut document = problem.document();
+            let mut document = problem.to_json();
             document["message"] = problem.to_string().into();
             document
         };
@@ -212,10 +214,10 @@ impl Health {
             "log_directories": self.log_directories,
             "problems": problems,
         });
-        Answer { text, json }
+        Report { text, json }
     }
 }
 
-fn counted(count: usize, one: &str, many: &str) -> String {
+fn pluralize(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

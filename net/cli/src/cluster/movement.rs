@@ -9,8 +9,8 @@ use serde_json::json;
 use types::NodeId;
 
 use crate::failure::Failure;
-use crate::moves::{brokers_up, carry_out, replicas_of, without_drained};
-use crate::output::Answer;
+use crate::moves::{brokers_up, execute, replicas_of, without_drained};
+use crate::output::Report;
 use crate::placement::{Placement, Replicas};
 
 /// Moves every replica off a broker and marks the broker as drained. A second run starts only the
@@ -18,10 +18,10 @@ use crate::placement::{Placement, Replicas};
 pub(super) fn drain(
     cluster: &mut Cluster,
     broker: NodeId,
-    is_awaited: bool,
-) -> Result<Answer, Failure> {
+    should_wait: bool,
+) -> Result<Report, Failure> {
     // Plan first, so that a broker that cannot be emptied is not marked as drained.
-    without(cluster, broker)?;
+    plan_without(cluster, broker)?;
     match set_drained(cluster, broker, Some("true")) {
         Ok(()) => {}
         // Kafka does not have this config, and an unregistered broker gets no new replicas anyway.
@@ -29,10 +29,10 @@ pub(super) fn drain(
         Err(error) => return Err(error.into()),
     }
     // Plan again, because the broker may have received replicas before it was marked.
-    let (before, after) = without(cluster, broker)?;
+    let (before, after) = plan_without(cluster, broker)?;
     let is_related = |it: &Reassignment| it.replicas.contains(&broker);
-    let answer = carry_out(cluster, &before, &after, is_awaited, is_related)?;
-    if is_awaited {
+    let report = execute(cluster, &before, &after, should_wait, is_related)?;
+    if should_wait {
         let replicas = replicas_of(cluster, None)?;
         if let Some(((topic, partition), _)) = replicas.iter().find(|it| it.1.contains(&broker)) {
             return Err(format!(
@@ -42,7 +42,7 @@ pub(super) fn drain(
             .into());
         }
     }
-    Ok(answer)
+    Ok(report)
 }
 
 fn is_registered(cluster: &mut Cluster, broker: NodeId) -> Result<bool, Failure> {
@@ -51,7 +51,7 @@ fn is_registered(cluster: &mut Cluster, broker: NodeId) -> Result<bool, Failure>
 }
 
 /// Returns the current assignment and a new one that does not use `broker`.
-fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas), Failure> {
+fn plan_without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas), Failure> {
     let before = replicas_of(cluster, None)?;
     let brokers = brokers_up(cluster)?;
     if !is_registered(cluster, broker)? && !before.values().flatten().any(|node| *node == broker) {
@@ -64,9 +64,9 @@ fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas)
     brokers.remove(&broker);
     let available = brokers.len();
     let mut placement = Placement::new(brokers, before.clone());
-    for (place, nodes) in before.iter().filter(|(_, nodes)| nodes.contains(&broker)) {
-        if !placement.place(place, &others, nodes.len()) {
-            let (topic, partition) = place;
+    for (key, nodes) in before.iter().filter(|(_, nodes)| nodes.contains(&broker)) {
+        if !placement.assign(key, &others, nodes.len()) {
+            let (topic, partition) = key;
             let count = nodes.len();
             return Err(format!(
                 "nothing was moved: {topic} partition {partition} has {count} replicas, and without \
@@ -80,17 +80,17 @@ fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas)
 }
 
 /// Allows new replicas on a drained broker again.
-pub(super) fn undo_drain(cluster: &mut Cluster, broker: NodeId) -> Result<Answer, Failure> {
+pub(super) fn undo_drain(cluster: &mut Cluster, broker: NodeId) -> Result<Report, Failure> {
     if !is_registered(cluster, broker)? {
         return Err(format!("the cluster has no broker {broker}").into());
     }
     set_drained(cluster, broker, None)?;
     let text = format!(
-        "broker {broker} gets new partitions again\n\
-         to move some there now: riverrun cluster rebalance\n"
+        "broker {broker} can receive new replicas again\n\
+         to move replicas to it now: riverrun cluster rebalance\n"
     );
     let json = json!({ "broker": broker.0, "drained": false });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 fn set_drained(
@@ -106,11 +106,13 @@ fn set_drained(
 }
 
 /// Spreads replicas and leaders evenly across the brokers that are up and not drained.
-pub(super) fn rebalance(cluster: &mut Cluster, is_awaited: bool) -> Result<Answer, Failure> {
+pub(super) fn rebalance(cluster: &mut Cluster, should_wait: bool) -> Result<Report, Failure> {
     let before = replicas_of(cluster, None)?;
     let brokers = brokers_up(cluster)?;
     let brokers = without_drained(cluster, brokers)?;
     let mut placement = Placement::new(brokers, before.clone());
     placement.balance();
-    carry_out(cluster, &before, placement.replicas(), is_awaited, |_| true)
+    execute(cluster, &before, placement.replicas(), should_wait, |_| {
+        true
+    })
 }

@@ -38,7 +38,7 @@ pub(crate) enum Problem {
     Partition {
         topic: String,
         partition: i32,
-        flaw: Flaw,
+        problem: PartitionProblem,
         /// The cause, if a replica reported one.
         reason: Option<String>,
     },
@@ -46,7 +46,7 @@ pub(crate) enum Problem {
 
 /// A problem with a partition, in order of decreasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum PartitionProblem {
     /// The partition has no leader, so it cannot be read or written.
     Leaderless,
     /// A replica cannot read or write part of its log.
@@ -75,20 +75,24 @@ pub(super) fn directory_problem(node: NodeId, directory: LogDirectory) -> Option
     Some(Problem::DiskFull { node, path, free })
 }
 
-pub(super) fn flaws(partition: &metadata::Partition, min_in_sync: Option<usize>) -> Vec<Flaw> {
+pub(super) fn partition_problems(
+    partition: &metadata::Partition,
+    min_in_sync: Option<usize>,
+) -> Vec<PartitionProblem> {
     if partition.leader.is_none() {
         // The ISR size is meaningless without a leader.
-        return vec![Flaw::Leaderless];
+        return vec![PartitionProblem::Leaderless];
     }
     let (in_sync, replicas) = (partition.in_sync.len(), partition.replicas.len());
     let too_few = min_in_sync.filter(|&wanted| in_sync < wanted);
-    let too_few = too_few.map(|wanted| Flaw::UnderMinInSync { in_sync, wanted });
-    let missing = (in_sync < replicas).then_some(Flaw::UnderReplicated { in_sync, replicas });
+    let too_few = too_few.map(|wanted| PartitionProblem::UnderMinInSync { in_sync, wanted });
+    let missing =
+        (in_sync < replicas).then_some(PartitionProblem::UnderReplicated { in_sync, replicas });
     too_few.into_iter().chain(missing).collect()
 }
 
 impl Problem {
-    pub(crate) fn document(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let kind = self.kind();
         match self {
             Self::NoController => json!({ "kind": kind }),
@@ -134,11 +138,11 @@ impl Problem {
             Self::LogDirectory { .. } => "log_directory_offline",
             Self::DiskFull { .. } => "log_directory_full",
             Self::FewReplicas { .. } => "few_replicas",
-            Self::Partition { flaw, .. } => match flaw {
-                Flaw::Leaderless => "leaderless",
-                Flaw::Faulty => "partition_faulty",
-                Flaw::UnderMinInSync { .. } => "under_min_in_sync",
-                Flaw::UnderReplicated { .. } => "under_replicated",
+            Self::Partition { problem, .. } => match problem {
+                PartitionProblem::Leaderless => "leaderless",
+                PartitionProblem::Faulty => "partition_faulty",
+                PartitionProblem::UnderMinInSync { .. } => "under_min_in_sync",
+                PartitionProblem::UnderReplicated { .. } => "under_replicated",
             },
         }
     }
@@ -174,17 +178,17 @@ impl fmt::Display for Problem {
             Self::Partition {
                 topic,
                 partition,
-                flaw,
+                problem,
                 reason,
             } => {
-                write!(f, "{topic} partition {partition}: {flaw}")?;
+                write!(f, "{topic} partition {partition}: {problem}")?;
                 reason.as_ref().map_or(Ok(()), |why| write!(f, ": {why}"))
             }
         }
     }
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for PartitionProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Leaderless => f.write_str("no leader"),
@@ -215,9 +219,10 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_well_with_a_leader_and_all_replicas_in_sync() {
-        let under_replicated = |in_sync, replicas| Flaw::UnderReplicated { in_sync, replicas };
-        let under_min = |in_sync, wanted| Flaw::UnderMinInSync { in_sync, wanted };
+    fn a_partition_is_healthy_with_a_leader_and_a_full_isr() {
+        let under_replicated =
+            |in_sync, replicas| PartitionProblem::UnderReplicated { in_sync, replicas };
+        let under_min = |in_sync, wanted| PartitionProblem::UnderMinInSync { in_sync, wanted };
         for (leader, replicas, in_sync, min, want) in [
             (Some(0), 3, 3, Some(2), vec![]),
             (Some(0), 1, 1, None, vec![]),
@@ -231,14 +236,17 @@ mod tests {
             ),
             (Some(0), 1, 1, Some(2), vec![under_min(1, 2)]),
             (Some(0), 3, 1, None, vec![under_replicated(1, 3)]),
-            (None, 3, 0, Some(2), vec![Flaw::Leaderless]),
+            (None, 3, 0, Some(2), vec![PartitionProblem::Leaderless]),
         ] {
-            assert_eq!(flaws(&partition(leader, replicas, in_sync), min), want);
+            assert_eq!(
+                partition_problems(&partition(leader, replicas, in_sync), min),
+                want
+            );
         }
     }
 
     #[test]
-    fn a_directory_is_well_with_space_and_in_use() {
+    fn a_directory_is_healthy_if_online_and_not_full() {
         let directory = |free: Option<ByteCount>, fault: Option<types::ErrorCode>| LogDirectory {
             logs: std::collections::BTreeMap::new(),
             path: "/data".into(),
@@ -254,13 +262,13 @@ mod tests {
         let full = directory(Some(ByteCount(0)), None);
         let problem = directory_problem(NodeId(1), full).unwrap();
         assert_eq!(
-            problem.document(),
+            problem.to_json(),
             json!({ "kind": "log_directory_full", "broker": 1, "path": "/data", "free_bytes": 0 })
         );
-        let told = problem.to_string();
+        let message = problem.to_string();
         assert!(
-            told.starts_with("broker 1: log directory /data has only 0"),
-            "{told}"
+            message.starts_with("broker 1: log directory /data has only 0"),
+            "{message}"
         );
         let offline = directory(
             Some(ByteCount(0)),
@@ -270,16 +278,16 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_reads_as_a_sentence_and_has_a_kind() {
+    fn a_problem_has_a_message_and_a_json_kind() {
         let problem = Problem::Partition {
             topic: "t".into(),
             partition: 3,
-            flaw: Flaw::Leaderless,
+            problem: PartitionProblem::Leaderless,
             reason: None,
         };
         assert_eq!(problem.to_string(), "t partition 3: no leader");
         assert_eq!(
-            problem.document(),
+            problem.to_json(),
             json!({ "kind": "leaderless", "topic": "t", "partition": 3 })
         );
     }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use types::{NodeId, TimestampMs};
 
 use crate::failure::Failure;
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
-pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
     let quorum = Admin::new(cluster).quorum()?;
     let now = wall_clock();
     let leader = quorum.leader.map(|node| node.0);
@@ -20,11 +20,11 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
         .find(|it| Some(it.node) == quorum.leader)
         .and_then(|it| it.log_end);
     let mut table = Table::new([
-        ("node", Side::Right),
-        ("role", Side::Left),
-        ("log end", Side::Right),
-        ("behind", Side::Right),
-        ("caught up", Side::Left),
+        ("node", Align::Right),
+        ("role", Align::Left),
+        ("log end", Align::Right),
+        ("behind", Align::Right),
+        ("caught up", Align::Left),
     ]);
     let behind = |it: &QuorumMember| Some(leader_end? - it.log_end?);
     let members = (quorum.voters.iter().map(|it| ("voter", it)))
@@ -33,15 +33,15 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     for (role, member) in members {
         table.row([
             member.node.to_string(),
-            told_role(role, member.node, quorum.leader).to_owned(),
+            display_role(role, member.node, quorum.leader).to_owned(),
             or_dash(member.log_end),
             or_dash(behind(member)),
             or_dash(member.caught_up.map(|time| ago(time, now))),
         ]);
-        documents.push(document(role, member, behind(member)));
+        documents.push(to_json(role, member, behind(member)));
     }
     let (epoch, watermark) = (quorum.epoch, quorum.high_watermark);
-    Ok(Answer {
+    Ok(Report {
         text: format!(
             "controller {}, epoch {epoch}, high watermark {watermark}\n\n{table}",
             or_dash(leader)
@@ -76,19 +76,19 @@ pub(super) fn remove_voter(cluster: &mut Cluster, node: NodeId) -> Result<(), Fa
     Ok(Admin::new(cluster).remove_voter(member)?)
 }
 
-fn told_role(role: &'static str, node: NodeId, leader: Option<NodeId>) -> &'static str {
+fn display_role(role: &'static str, node: NodeId, leader: Option<NodeId>) -> &'static str {
     if Some(node) == leader { "leader" } else { role }
 }
 
 fn ago(time: TimestampMs, now: TimestampMs) -> String {
-    let passed = u64::try_from(now.0 - time.0).unwrap_or(0);
-    match Duration::from_millis(passed) {
-        passed if passed < Duration::from_secs(1) => "now".to_owned(),
-        passed => format!("{} ago", HumanDuration(passed)),
+    let elapsed = u64::try_from(now.0 - time.0).unwrap_or(0);
+    match Duration::from_millis(elapsed) {
+        elapsed if elapsed < Duration::from_secs(1) => "now".to_owned(),
+        elapsed => format!("{} ago", HumanDuration(elapsed)),
     }
 }
 
-fn document(role: &str, member: &QuorumMember, behind: Option<i64>) -> Value {
+fn to_json(role: &str, member: &QuorumMember, behind: Option<i64>) -> Value {
     json!({
         "node": member.node.0,
         "role": role,

@@ -24,16 +24,16 @@ pub(crate) fn changes(set: &[Setting], unset: &[String]) -> Vec<ConfigChange> {
 }
 
 /// Formats the changes, one per line.
-pub(crate) fn told(subject: &str, changes: &[ConfigChange]) -> String {
+pub(crate) fn format_changes(subject: &str, changes: &[ConfigChange]) -> String {
     let line = |ConfigChange { name, value }: &ConfigChange| match value {
         Some(value) => format!("{subject}: {name} = {value}\n"),
-        None => format!("{subject}: {name} is the default\n"),
+        None => format!("{subject}: {name} was reset to its default\n"),
     };
     changes.iter().map(line).collect()
 }
 
 /// Returns the changes as a JSON object. A key that was reset is null.
-pub(crate) fn document(changes: &[ConfigChange]) -> Value {
+pub(crate) fn to_json(changes: &[ConfigChange]) -> Value {
     let pair = |change: &'_ ConfigChange| (change.name.clone(), change.value.clone());
     json!(changes.iter().map(pair).collect::<BTreeMap<_, _>>())
 }
@@ -47,20 +47,20 @@ pub(crate) fn unknown_key(
 ) -> Result<Option<Failure>, client::Error> {
     let unset: Vec<&ConfigChange> = changes.iter().filter(|it| it.value.is_none()).collect();
     // The cluster-wide resource lists only keys that are set, so use one broker's full list.
-    let told = match resource {
+    let described = match resource {
         ConfigResource::Brokers => {
             let first = cluster.metadata().brokers.keys().next();
             first.map(|node| ConfigResource::Broker(*node))
         }
         one => Some(one.clone()),
     };
-    let (false, Some(told)) = (unset.is_empty(), told) else {
+    let (false, Some(described)) = (unset.is_empty(), described) else {
         return Ok(None);
     };
-    let known = Admin::new(cluster).configs(&told)?;
+    let known = Admin::new(cluster).configs(&described)?;
     let is_unknown = |change: &&&ConfigChange| !known.iter().any(|it| it.name == change.name);
     let found = unset.iter().find(is_unknown);
-    Ok(found.map(|change| unknown(&told, &change.name)))
+    Ok(found.map(|change| unknown(&described, &change.name)))
 }
 
 /// Builds the error for a key that the resource does not have.

@@ -7,25 +7,25 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Map, Value, json};
 use types::NodeId;
 
-use super::changes::{changes, document, name, told, unknown, unknown_key};
+use super::changes::{changes, format_changes, name, to_json, unknown, unknown_key};
 use super::file::{self, ConfigCheck};
 use crate::args::{Bootstrap, OutputFormat, Setting};
-use crate::connect::{connect, missing};
+use crate::connect::{connect, topic_error};
 use crate::failure::Failure;
-use crate::output::{Answer, Stdout};
-use crate::table::{Side, Table, or_dash};
+use crate::output::{Report, Stdout};
+use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn run(command: &Config) -> Result<(), Failure> {
     match command {
-        Config::Explain { key } => explained(key.as_deref()),
+        Config::Explain { key } => print_explanation(key.as_deref()),
         Config::Check(command) => file::check(command),
-        Config::Get { place, keys, all } => get(place, keys, *all),
-        Config::Set { place, settings } => alter(place, &changes(settings, &[])),
-        Config::Unset { place, keys } => alter(place, &changes(&[], keys)),
+        Config::Get { target, keys, all } => get(target, keys, *all),
+        Config::Set { target, settings } => alter(target, &changes(settings, &[])),
+        Config::Unset { target, keys } => alter(target, &changes(&[], keys)),
     }
 }
 
-fn explained(key: Option<&str>) -> Result<(), Failure> {
+fn print_explanation(key: Option<&str>) -> Result<(), Failure> {
     let text = match key {
         Some(key) => explain(key)?,
         None => explain_all(),
@@ -35,11 +35,11 @@ fn explained(key: Option<&str>) -> Result<(), Failure> {
     Ok(stdout.flush()?)
 }
 
-fn get(place: &ConfigPlace, keys: &[String], all: bool) -> Result<(), Failure> {
-    let mut cluster = connect(&place.bootstrap)?;
-    let resource = place.owner.resource();
+fn get(target: &ConfigTarget, keys: &[String], all: bool) -> Result<(), Failure> {
+    let mut cluster = connect(&target.bootstrap)?;
+    let resource = target.selector.resource();
     let found = Admin::new(&mut cluster).configs(&resource);
-    let mut configs = found.map_err(|error| absent(&cluster, &resource, error))?;
+    let mut configs = found.map_err(|error| resource_error(&cluster, &resource, error))?;
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     if let Some(key) = keys
         .iter()
@@ -52,43 +52,43 @@ fn get(place: &ConfigPlace, keys: &[String], all: bool) -> Result<(), Failure> {
         keys => keys.contains(&config.name),
     };
     configs.retain(is_wanted);
-    let answer = Answer {
+    let report = Report {
         text: text(&resource, &configs),
         json: json!({ "resource": name(&resource), "configs": object(&configs) }),
     };
-    Ok(answer.print(place.output)?)
+    Ok(report.print(target.output)?)
 }
 
 fn text(resource: &ConfigResource, configs: &[Configuration]) -> String {
     if configs.is_empty() {
         return match resource {
             ConfigResource::Brokers => "nothing is set for all brokers\n".to_owned(),
-            _ => "every configuration has its default (show them: --all)\n".to_owned(),
+            _ => "all configurations have their defaults; use --all to show them\n".to_owned(),
         };
     }
     let mut table = Table::new([
-        ("key", Side::Left),
-        ("value", Side::Left),
-        ("from", Side::Left),
-        ("default", Side::Left),
+        ("key", Align::Left),
+        ("value", Align::Left),
+        ("from", Align::Left),
+        ("default", Align::Left),
     ]);
     for config in configs {
         let value = match &config.value {
             _ if config.is_secret => "(hidden)".to_owned(),
-            value => shown(value.as_deref()),
+            value => format_value(value.as_deref()),
         };
         table.row([
             config.name.clone(),
             value,
             source(config.source).to_owned(),
-            shown(config.default.as_deref()),
+            format_value(config.default.as_deref()),
         ]);
     }
     table.to_string()
 }
 
 /// Formats a value so that an empty string differs from a missing value.
-fn shown(value: Option<&str>) -> String {
+fn format_value(value: Option<&str>) -> String {
     or_dash(value.map(|value| if value.is_empty() { "\"\"" } else { value }))
 }
 
@@ -107,21 +107,21 @@ fn object(configs: &[Configuration]) -> Value {
     Value::Object(configs.iter().map(entry).collect::<Map<_, _>>())
 }
 
-fn alter(place: &ConfigPlace, changes: &[ConfigChange]) -> Result<(), Failure> {
-    let mut cluster = connect(&place.bootstrap)?;
-    let resource = place.owner.resource();
+fn alter(target: &ConfigTarget, changes: &[ConfigChange]) -> Result<(), Failure> {
+    let mut cluster = connect(&target.bootstrap)?;
+    let resource = target.selector.resource();
     let unknown = unknown_key(&mut cluster, &resource, changes);
-    if let Some(unknown) = unknown.map_err(|error| absent(&cluster, &resource, error))? {
+    if let Some(unknown) = unknown.map_err(|error| resource_error(&cluster, &resource, error))? {
         return Err(unknown);
     }
     let altered = Admin::new(&mut cluster).alter_configs(&resource, changes);
-    altered.map_err(|error| absent(&cluster, &resource, error))?;
+    altered.map_err(|error| resource_error(&cluster, &resource, error))?;
     let name = name(&resource);
-    let answer = Answer {
-        text: told(&name, changes),
-        json: json!({ "resource": name, "configs": document(changes) }),
+    let report = Report {
+        text: format_changes(&name, changes),
+        json: json!({ "resource": name, "configs": to_json(changes) }),
     };
-    Ok(answer.print(place.output)?)
+    Ok(report.print(target.output)?)
 }
 
 pub(crate) fn source(source: ConfigSource) -> &'static str {
@@ -136,9 +136,9 @@ pub(crate) fn source(source: ConfigSource) -> &'static str {
 }
 
 /// Adds a hint to the error if it means that the topic or broker does not exist.
-fn absent(cluster: &Cluster, resource: &ConfigResource, error: client::Error) -> Failure {
+fn resource_error(cluster: &Cluster, resource: &ConfigResource, error: client::Error) -> Failure {
     match (resource, error) {
-        (ConfigResource::Topic(name), error) => missing(name, error),
+        (ConfigResource::Topic(name), error) => topic_error(name, error),
         (ConfigResource::Broker(_), client::Error::UnknownNode { node }) => {
             let known = cluster.metadata().brokers.keys();
             let known: Vec<String> = known.map(ToString::to_string).collect();
@@ -162,7 +162,7 @@ pub(crate) enum Config {
     /// Show topic or broker configurations, with their source and default
     Get {
         #[command(flatten)]
-        place: ConfigPlace,
+        target: ConfigTarget,
         /// The keys to show [default: those that differ from their default]
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
@@ -173,7 +173,7 @@ pub(crate) enum Config {
     /// Set topic or broker configurations
     Set {
         #[command(flatten)]
-        place: ConfigPlace,
+        target: ConfigTarget,
         /// The keys and their new values
         #[arg(value_name = "KEY=VALUE", required = true)]
         settings: Vec<Setting>,
@@ -181,7 +181,7 @@ pub(crate) enum Config {
     /// Reset topic or broker configurations to their defaults
     Unset {
         #[command(flatten)]
-        place: ConfigPlace,
+        target: ConfigTarget,
         /// The keys to reset
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
@@ -190,9 +190,9 @@ pub(crate) enum Config {
 
 /// Arguments shared by `config get`, `config set` and `config unset`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ConfigPlace {
+pub(crate) struct ConfigTarget {
     #[command(flatten)]
-    pub(crate) owner: ConfigOwner,
+    pub(crate) selector: ResourceArgs,
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The output format
@@ -203,7 +203,7 @@ pub(crate) struct ConfigPlace {
 /// Selects the config resource.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct ConfigOwner {
+pub(crate) struct ResourceArgs {
     /// Select a topic
     #[arg(short, long, value_name = "NAME")]
     pub(crate) topic: Option<String>,
@@ -215,7 +215,7 @@ pub(crate) struct ConfigOwner {
     pub(crate) brokers: bool,
 }
 
-impl ConfigOwner {
+impl ResourceArgs {
     pub(crate) fn resource(&self) -> ConfigResource {
         match (&self.topic, self.broker) {
             (Some(name), _) => ConfigResource::Topic(name.clone()),
@@ -260,20 +260,22 @@ mod tests {
         assert!(text(&topic, &[]).contains("--all"));
     }
 
-    fn resource(typed: &str) -> Option<ConfigResource> {
+    fn resource(line: &str) -> Option<ConfigResource> {
         let words = ["riverrun", "config"]
             .into_iter()
-            .chain(typed.split_whitespace());
+            .chain(line.split_whitespace());
         match Args::try_parse_from(words).ok()?.command {
             Command::Config(
-                Config::Get { place, .. } | Config::Set { place, .. } | Config::Unset { place, .. },
-            ) => Some(place.owner.resource()),
+                Config::Get { target, .. }
+                | Config::Set { target, .. }
+                | Config::Unset { target, .. },
+            ) => Some(target.selector.resource()),
             _ => None,
         }
     }
 
     #[test]
-    fn configurations_belong_to_a_topic_a_broker_or_all_brokers() {
+    fn exactly_one_resource_must_be_selected() {
         let topic = Some(ConfigResource::Topic("t".into()));
         assert_eq!(resource("get --topic t"), topic);
         assert_eq!(resource("get -t t retention.ms segment.ms"), topic);

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use crate::args::OutputFormat;
 use crate::failure::Failure;
-use crate::output::Answer;
-use crate::table::{Side, Table};
+use crate::output::Report;
+use crate::table::{Align, Table};
 
 /// Arguments of `riverrun config check`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) struct ConfigCheck {
 
 /// The configuration file is unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
-enum ConfigFile {
+enum ConfigFileError {
     #[error("cannot read {path}")]
     Read {
         path: PathBuf,
@@ -35,7 +35,7 @@ enum ConfigFile {
         source: std::io::Error,
     },
     #[error("{path}")]
-    Refused {
+    Invalid {
         path: PathBuf,
         #[source]
         source: NodeConfigError,
@@ -66,7 +66,7 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
         let (config, ignored) = NodeConfig::load(ConfigText::Toml(b""), &environment, set)?;
         return Ok(Loaded { config, ignored });
     };
-    let file = std::fs::read(path).map_err(|source| ConfigFile::Read {
+    let file = std::fs::read(path).map_err(|source| ConfigFileError::Read {
         path: path.to_path_buf(),
         source,
     })?;
@@ -77,7 +77,7 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
         ConfigText::Toml(&file)
     };
     let loaded = NodeConfig::load(text, &environment, set);
-    let (config, ignored) = loaded.map_err(|source| ConfigFile::Refused {
+    let (config, ignored) = loaded.map_err(|source| ConfigFileError::Invalid {
         path: path.to_path_buf(),
         source,
     })?;
@@ -98,11 +98,11 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     let Loaded { config, ignored } = load(Some(&command.file), &command.set)?;
     // Run the same checks across keys as `serve` does.
     ClusterSettings::read(&config)?;
-    let mut table = Table::new([("key", Side::Left), ("value", Side::Left)]);
+    let mut table = Table::new([("key", Align::Left), ("value", Align::Left)]);
     for (key, value) in config.all_given() {
         table.row([key.to_owned(), value.to_owned()]);
     }
-    let mut text = format!("{} can be used\n\n{table}", command.file.display());
+    let mut text = format!("{} is valid\n\n{table}", command.file.display());
     if !ignored.is_empty() {
         text.push('\n');
     }
@@ -111,8 +111,8 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     }
     let ignored = ignored
         .iter()
-        .map(|it| json!({ "place": it.place.to_string(), "name": it.name, "reason": it.why }));
-    let answer = Answer {
+        .map(|it| json!({ "place": it.location.to_string(), "name": it.name, "reason": it.why }));
+    let report = Report {
         text,
         json: json!({
             "file": command.file,
@@ -120,5 +120,5 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
             "ignored": ignored.collect::<Vec<_>>(),
         }),
     };
-    Ok(answer.print(command.output)?)
+    Ok(report.print(command.output)?)
 }

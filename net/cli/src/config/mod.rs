@@ -4,6 +4,6 @@ mod changes;
 mod command;
 mod file;
 
-pub(crate) use changes::{changes, document, told, unknown_key};
+pub(crate) use changes::{changes, format_changes, to_json, unknown_key};
 pub(crate) use command::{Config, run, source};
 pub(crate) use file::{Loaded, load};

@@ -7,23 +7,24 @@ use crate::args::{Bootstrap, RecordFormat};
 use crate::start_at;
 
 const CONSUME_HELP: &str = "\
-Where to start:
+Start positions:
   beginning, end           the start or the end of the log
   1000                     this offset
   2026-01-31T12:00:00Z     the first record at or after this time (RFC 3339)
   @1767225600000           the same, in milliseconds since 1970
 
-Lines: each value and a newline; null prints as an empty line. JSON: one object per line,
+With --format lines, each value is followed by a newline, and null prints as an empty line.
+With --format json, each line is an object:
   {\"topic\":\"t\",\"partition\":0,\"offset\":7,\"timestamp\":1767225600000,\"key\":\"k\",\"value\":\"v\",
    \"headers\":[{\"key\":\"h\",\"value\":\"x\"}]}
 Keys and values that are not UTF-8 are printed as `key_base64` and `value_base64` instead.
 
-Records are in order within each partition. Ctrl-C ends the command with exit code 0.
+Records are in order within each partition. Ctrl-C stops the command with exit code 0.
 
-With --group, the members of the group share the partitions and continue at the committed offsets;
+With --group, the members of the group share the partitions and resume from the committed offsets;
 --offset applies to partitions without one. Offsets of printed records are committed every 5
-seconds, at each rebalance and at the end. --exit stops at the end of the partitions that the
-member has then.
+seconds, at each rebalance and on exit. --exit stops at the end of the partitions assigned to
+this member.
 
 Examples:
   riverrun consume logs --exit > access.log

@@ -17,7 +17,7 @@ use wire::api::ApiKey;
 use super::args::Consume;
 use super::plan::Plan;
 use super::printer::{IDLE_WAIT, Printer};
-use crate::connect::{connect, explained, places_of, reach_topic};
+use crate::connect::{connect, partitions_of, reach_topic, with_fault_details};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::offsets::log_ends;
@@ -29,10 +29,10 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     let stdout = Stdout::open()?;
     let mut cluster = connect(&args.bootstrap)?;
     reach_topic(&mut cluster, &args.topic, false)?;
-    let places = asked(args, &cluster);
-    let logs = log_ends(&mut cluster, &places)?;
+    let partitions = selected_partitions(args, &cluster);
+    let logs = log_ends(&mut cluster, &partitions)?;
     if let Some(group) = &args.group {
-        return Membership::join((args, group), cluster, logs, stdout)?.run(&interrupt);
+        return GroupReader::join((args, group), cluster, logs, stdout)?.run(&interrupt);
     }
     let plan = Plan::new(args, &logs)?;
     // Show no progress bar if there is no known end, or if records go to the terminal too.
@@ -42,15 +42,15 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
         Progress::start(Unit::Records, plan.span, cluster.now())
     };
     let consumer = Consumer::new(cluster, ConsumerOptions::default());
-    Reading::new(args, consumer, stdout, progress).run(&plan, &interrupt)
+    PlanReader::new(args, consumer, stdout, progress).run(&plan, &interrupt)
 }
 
 /// Returns the requested partition if the topic has it, and all partitions otherwise.
-fn asked(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
-    let all = places_of(cluster, &args.topic);
+fn selected_partitions(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
+    let all = partitions_of(cluster, &args.topic);
     let one = all.iter().find(|(_, index)| args.partition == Some(*index));
     match one {
-        Some(place) => vec![place.clone()],
+        Some(key) => vec![key.clone()],
         None => all,
     }
 }
@@ -59,7 +59,7 @@ fn asked(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
 const PROGRESS_STEP: u64 = 1024;
 
 /// Reads the partitions of a [`Plan`], without a group.
-struct Reading<'a> {
+struct PlanReader<'a> {
     args: &'a Consume,
     consumer: Consumer,
     printer: Printer<'a>,
@@ -68,7 +68,7 @@ struct Reading<'a> {
     ends: BTreeMap<i32, Offset>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> PlanReader<'a> {
     pub(super) fn new(
         args: &'a Consume,
         mut consumer: Consumer,
@@ -86,22 +86,22 @@ impl<'a> Reading<'a> {
 
     /// Prints records until the plan is complete, an error occurs or a signal arrives.
     pub(super) fn run(mut self, plan: &Plan, interrupt: &Interrupt) -> Result<(), Failure> {
-        for (&partition, share) in &plan.shares {
+        for (&partition, range) in &plan.ranges {
             self.consumer
-                .assign(&self.args.topic, partition, share.start)?;
-            self.ends.extend(share.end.map(|end| (partition, end)));
+                .assign(&self.args.topic, partition, range.start)?;
+            self.ends.extend(range.end.map(|end| (partition, end)));
         }
         let read = self.print_all(interrupt);
         // Flush the records that were read before any error.
         self.printer.flush()?;
         let cluster = self.consumer.cluster();
-        read.map_err(|failure| explained(cluster, &self.args.topic, failure))
+        read.map_err(|failure| with_fault_details(cluster, &self.args.topic, failure))
     }
 
     fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
-        while !interrupt.is_asked() && !self.is_done() {
+        while !interrupt.is_requested() && !self.is_done() {
             if let Some(record) = self.consumer.next_record(Duration::ZERO)? {
-                self.take(&record)?;
+                self.handle_record(&record)?;
                 continue;
             }
             self.printer.flush()?;
@@ -111,7 +111,7 @@ impl<'a> Reading<'a> {
                 return Ok(());
             }
             if let Some(record) = self.consumer.next_record(IDLE_WAIT)? {
-                self.take(&record)?;
+                self.handle_record(&record)?;
                 continue;
             }
             self.printer.check_idle(self.consumer.cluster())?;
@@ -120,10 +120,10 @@ impl<'a> Reading<'a> {
     }
 
     fn is_done(&self) -> bool {
-        self.printer.has_enough() || (self.args.exit && self.ends.is_empty())
+        self.printer.is_count_reached() || (self.args.exit && self.ends.is_empty())
     }
 
-    fn take(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+    fn handle_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         let end = self.ends.get(&record.partition);
         let (is_wanted, is_last) = match end {
             Some(end) => (record.offset < *end, record.offset.advance(1) >= *end),
@@ -143,7 +143,7 @@ impl<'a> Reading<'a> {
         self.printer.print(record)?;
         if self.printer.count().is_multiple_of(PROGRESS_STEP) {
             let now = self.consumer.cluster().now();
-            self.printer.note_records(now, PROGRESS_STEP);
+            self.printer.on_records(now, PROGRESS_STEP);
         }
         Ok(())
     }
@@ -155,12 +155,12 @@ impl<'a> Reading<'a> {
     "with --group, --offset applies to partitions without a committed offset, and can be beginning, \
      end or a time; to change committed offsets: riverrun group reset {group}"
 )]
-struct NoStart {
+struct OffsetWithGroup {
     group: String,
 }
 
 /// Reads the partitions that a consumer group assigns to this member.
-struct Membership<'a> {
+struct GroupReader<'a> {
     args: &'a Consume,
     consumer: GroupConsumer,
     printer: Printer<'a>,
@@ -168,10 +168,10 @@ struct Membership<'a> {
     /// The offset range of each partition when the command started.
     logs: BTreeMap<i32, OffsetRange>,
     /// The partitions that have been printed to the end of that range.
-    past: BTreeSet<i32>,
+    finished: BTreeSet<i32>,
 }
 
-impl<'a> Membership<'a> {
+impl<'a> GroupReader<'a> {
     /// Starts joining the group. `logs` holds the current offset range of each partition.
     pub(super) fn join(
         (args, group): (&'a Consume, &str),
@@ -181,7 +181,7 @@ impl<'a> Membership<'a> {
     ) -> Result<Self, Failure> {
         if matches!(args.offset, Start::At(_)) {
             let group = group.to_owned();
-            return Err(NoStart { group }.into());
+            return Err(OffsetWithGroup { group }.into());
         }
         // Fail early if the broker does not support groups, because the member would retry forever.
         cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
@@ -208,7 +208,7 @@ impl<'a> Membership<'a> {
             consumer,
             printer: Printer::new(args, stdout, Progress::silent(now), now),
             logs,
-            past: BTreeSet::new(),
+            finished: BTreeSet::new(),
         })
     }
 
@@ -217,16 +217,16 @@ impl<'a> Membership<'a> {
     pub(super) fn run(mut self, interrupt: &Interrupt) -> Result<(), Failure> {
         let read = self.print_all(interrupt);
         let cluster = self.consumer.cluster();
-        let read = read.map_err(|failure| explained(cluster, &self.args.topic, failure));
-        let left = self.consumer.close();
+        let read = read.map_err(|failure| with_fault_details(cluster, &self.args.topic, failure));
+        let closed = self.consumer.close();
         read?;
-        Ok(left?)
+        Ok(closed?)
     }
 
     fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
-        while !interrupt.is_asked() && !self.is_done() {
+        while !interrupt.is_requested() && !self.is_done() {
             if let Some(record) = self.consumer.next_record(IDLE_WAIT)? {
-                self.take(&record)?;
+                self.handle_record(&record)?;
                 continue;
             }
             self.printer.check_idle(self.consumer.cluster())?;
@@ -235,19 +235,19 @@ impl<'a> Membership<'a> {
     }
 
     fn is_done(&self) -> bool {
-        self.printer.has_enough() || (self.args.exit && self.is_through())
+        self.printer.is_count_reached() || (self.args.exit && self.is_caught_up())
     }
 
     /// Returns whether the consumer has caught up, or has printed everything that its partitions
     /// held at the start. The second condition ends the command even if producers keep writing.
-    fn is_through(&self) -> bool {
-        let places = self.consumer.assignment();
-        let is_printed = |(_, partition): &PartitionKey| self.past.contains(partition);
-        let has_all = !places.is_empty() && places.iter().all(is_printed);
+    fn is_caught_up(&self) -> bool {
+        let assigned = self.consumer.assignment();
+        let is_printed = |(_, partition): &PartitionKey| self.finished.contains(partition);
+        let has_all = !assigned.is_empty() && assigned.iter().all(is_printed);
         has_all || self.consumer.is_at_end()
     }
 
-    fn take(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+    fn handle_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         let printed = self.printer.print(record);
         if let Err(failed) = printed.and_then(|()| self.printer.flush()) {
             // The record was not printed, so leave it uncommitted for the next member.
@@ -255,10 +255,10 @@ impl<'a> Membership<'a> {
             return Err(failed.into());
         }
         let now = self.consumer.cluster().now();
-        self.printer.note_records(now, 0);
+        self.printer.on_records(now, 0);
         let end = self.logs.get(&record.partition).map(|range| range.end);
         if end.is_some_and(|end| record.offset.advance(1) >= end) {
-            self.past.insert(record.partition);
+            self.finished.insert(record.partition);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use super::args::Consume;
 
 /// The range to read from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct ReadRange {
     pub(super) start: Start,
     /// The exclusive end offset, or `None` to keep reading.
     pub(super) end: Option<Offset>,
@@ -19,14 +19,14 @@ pub(super) struct Share {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     /// The range of each partition. Partitions with nothing to read are omitted.
-    pub(super) shares: BTreeMap<i32, Share>,
+    pub(super) ranges: BTreeMap<i32, ReadRange>,
     /// The total number of offsets, if known.
     pub(super) span: Option<u64>,
 }
 
 /// The arguments select a partition or offset that does not exist.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoPlan {
+pub(super) enum PlanError {
     #[error("{topic} has no partition {partition}: it has {count}, numbered from 0")]
     NoPartition {
         topic: String,
@@ -49,15 +49,18 @@ pub(super) enum NoPlan {
 
 impl Plan {
     /// Builds the plan from the current offset range of each partition.
-    pub(super) fn new(args: &Consume, logs: &BTreeMap<i32, OffsetRange>) -> Result<Self, NoPlan> {
+    pub(super) fn new(
+        args: &Consume,
+        logs: &BTreeMap<i32, OffsetRange>,
+    ) -> Result<Self, PlanError> {
         if let Some(partition) = args.partition.filter(|wanted| !logs.contains_key(wanted)) {
-            return Err(NoPlan::NoPartition {
+            return Err(PlanError::NoPartition {
                 topic: args.topic.clone(),
                 partition,
                 count: logs.len(),
             });
         }
-        let mut shares = BTreeMap::new();
+        let mut ranges = BTreeMap::new();
         let mut span = Some(0);
         for (&partition, &range) in logs {
             if args.partition.is_some_and(|wanted| wanted != partition) {
@@ -67,7 +70,7 @@ impl Plan {
                 Start::Beginning | Start::Since(_) => range.start,
                 Start::End => range.end,
                 Start::At(wanted) if wanted < range.start || wanted > range.end => {
-                    return Err(NoPlan::OutOfRange {
+                    return Err(PlanError::OutOfRange {
                         topic: args.topic.clone(),
                         partition,
                         range,
@@ -82,14 +85,14 @@ impl Plan {
             }
             let end = args.exit.then_some(range.end);
             let start = args.offset;
-            shares.insert(partition, Share { start, end });
+            ranges.insert(partition, ReadRange { start, end });
             span = span.map(|span| span + left);
         }
         // The total is unknown when starting at a timestamp or waiting for new records.
         let known = args.exit && !matches!(args.offset, Start::Since(_));
         let span = span.filter(|_| known);
         let span = span.into_iter().chain(args.count).min();
-        Ok(Self { shares, span })
+        Ok(Self { ranges, span })
     }
 }
 
@@ -102,12 +105,12 @@ mod tests {
     use super::*;
     use crate::run::{Args, Command};
 
-    fn plan(typed: &str) -> Result<Plan, NoPlan> {
+    fn plan(line: &str) -> Result<Plan, PlanError> {
         let words = ["riverrun", "consume", "t"]
             .into_iter()
-            .chain(typed.split_whitespace());
+            .chain(line.split_whitespace());
         let Command::Consume(args) = Args::try_parse_from(words).unwrap().command else {
-            panic!("consume is what was typed")
+            panic!("expected the consume subcommand")
         };
         let range = |start, end| OffsetRange {
             start: at(start),
@@ -121,52 +124,52 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    fn shares(plan: Plan) -> Vec<(i32, Start, Option<i64>)> {
-        let shares = plan.shares.into_iter();
-        shares
-            .map(|(partition, share)| (partition, share.start, share.end.map(Offset::get)))
+    fn ranges(plan: Plan) -> Vec<(i32, Start, Option<i64>)> {
+        let ranges = plan.ranges.into_iter();
+        ranges
+            .map(|(partition, range)| (partition, range.start, range.end.map(Offset::get)))
             .collect()
     }
 
     #[test]
-    fn without_exit_every_partition_is_read_for_ever() {
+    fn without_exit_every_partition_is_read_indefinitely() {
         let read = plan("").unwrap();
         assert_eq!(read.span, None);
         let all = [0, 1, 2].map(|partition| (partition, Start::Beginning, None));
-        assert_eq!(shares(read), all);
+        assert_eq!(ranges(read), all);
         assert_eq!(plan("-n 7").unwrap().span, Some(7));
     }
 
     #[test]
-    fn with_exit_what_is_empty_is_left_out() {
+    fn with_exit_empty_partitions_are_skipped() {
         let read = plan("--exit").unwrap();
         assert_eq!(read.span, Some(20));
         let two = [
             (0, Start::Beginning, Some(20)),
             (2, Start::Beginning, Some(15)),
         ];
-        assert_eq!(shares(read), two);
+        assert_eq!(ranges(read), two);
         assert_eq!(plan("--exit -n 7").unwrap().span, Some(7));
-        assert_eq!(plan("--exit -o end").unwrap().shares.len(), 0);
+        assert_eq!(plan("--exit -o end").unwrap().ranges.len(), 0);
         let since = plan("--exit -o @5").unwrap();
         assert_eq!(since.span, None);
         let start = Start::Since(TimestampMs(5));
-        assert_eq!(shares(since), [(0, start, Some(20)), (2, start, Some(15))]);
+        assert_eq!(ranges(since), [(0, start, Some(20)), (2, start, Some(15))]);
     }
 
     #[test]
-    fn an_offset_must_be_there_or_next() {
-        let read = |typed| plan(typed).map(shares);
+    fn the_start_offset_must_be_within_the_log_or_at_its_end() {
+        let read = |line| plan(line).map(ranges);
         let start = |offset| Start::At(at(offset));
         assert_eq!(read("-p 0 -o 20"), Ok(vec![(0, start(20), None)]));
         assert_eq!(read("-p 0 -o 20 --exit"), Ok(vec![]));
         assert_eq!(read("-p 2 -o 5 --exit"), Ok(vec![(2, start(5), Some(15))]));
-        for typed in ["-p 0 -o 21", "-p 0 -o 9", "-o 12"] {
+        for line in ["-p 0 -o 21", "-p 0 -o 9", "-o 12"] {
             assert!(
-                matches!(read(typed), Err(NoPlan::OutOfRange { .. })),
-                "{typed}"
+                matches!(read(line), Err(PlanError::OutOfRange { .. })),
+                "{line}"
             );
         }
-        assert!(matches!(plan("-p 3"), Err(NoPlan::NoPartition { .. })));
+        assert!(matches!(plan("-p 3"), Err(PlanError::NoPartition { .. })));
     }
 }

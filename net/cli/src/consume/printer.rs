@@ -8,9 +8,9 @@ use types::Monotonic;
 
 use super::args::Consume;
 use crate::args::RecordFormat;
-use crate::connect::{missing, trouble};
-use crate::failure::{Failure, OutputFailed};
-use crate::json_record::Printed;
+use crate::connect::{describe_error, topic_error};
+use crate::failure::{Failure, OutputError};
+use crate::json_record::JsonRecord;
 use crate::offsets::is_final;
 use crate::output::Stdout;
 use crate::progress::Progress;
@@ -24,7 +24,7 @@ pub(super) struct Printer<'a> {
     stdout: Stdout,
     count: u64,
     progress: Progress,
-    silence: Silence<'a>,
+    idle: IdleCheck<'a>,
 }
 
 impl<'a> Printer<'a> {
@@ -39,7 +39,7 @@ impl<'a> Printer<'a> {
             stdout,
             count: 0,
             progress,
-            silence: Silence::new(args, now),
+            idle: IdleCheck::new(args, now),
         }
     }
 
@@ -49,11 +49,11 @@ impl<'a> Printer<'a> {
     }
 
     /// Returns whether `--count` has been reached.
-    pub(super) fn has_enough(&self) -> bool {
+    pub(super) fn is_count_reached(&self) -> bool {
         self.args.count.is_some_and(|count| self.count >= count)
     }
 
-    pub(super) fn print(&mut self, record: &ConsumedRecord) -> Result<(), OutputFailed> {
+    pub(super) fn print(&mut self, record: &ConsumedRecord) -> Result<(), OutputError> {
         match self.args.format {
             RecordFormat::Lines => {
                 if let Some(separator) = &self.args.key_separator {
@@ -64,20 +64,20 @@ impl<'a> Printer<'a> {
                 self.stdout
                     .write(record.value.as_deref().unwrap_or_default())?;
             }
-            RecordFormat::Json => self.stdout.json(&Printed(record))?,
+            RecordFormat::Json => self.stdout.json(&JsonRecord(record))?,
         }
         self.stdout.write(b"\n")?;
         self.count += 1;
         Ok(())
     }
 
-    pub(super) fn flush(&mut self) -> Result<(), OutputFailed> {
+    pub(super) fn flush(&mut self) -> Result<(), OutputError> {
         self.stdout.flush()
     }
 
     /// Resets the idle timer and advances the progress bar by `count`.
-    pub(super) fn note_records(&mut self, now: Monotonic, count: u64) {
-        self.silence.broken(now);
+    pub(super) fn on_records(&mut self, now: Monotonic, count: u64) {
+        self.idle.reset(now);
         self.progress.advance(now, count);
     }
 
@@ -85,7 +85,7 @@ impl<'a> Printer<'a> {
     /// records arrive.
     pub(super) fn check_idle(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         self.stdout.check_reader()?;
-        self.silence.check(cluster, &self.progress)
+        self.idle.check(cluster, &self.progress)
     }
 }
 
@@ -93,29 +93,29 @@ impl<'a> Printer<'a> {
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// With `--exit`, the command fails once the cluster has been unreachable for this long.
-const ABSENCE_MAX: Duration = Duration::from_secs(30);
+const UNREACHABLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Detects an unreachable cluster or a deleted topic while no records arrive.
-struct Silence<'a> {
+struct IdleCheck<'a> {
     args: &'a Consume,
     /// The time of the last record or check.
-    heard: Monotonic,
+    last_activity: Monotonic,
     /// The time at which the cluster became unreachable.
-    gone_since: Option<Monotonic>,
+    unreachable_since: Option<Monotonic>,
 }
 
-impl<'a> Silence<'a> {
+impl<'a> IdleCheck<'a> {
     pub(super) fn new(args: &'a Consume, now: Monotonic) -> Self {
         Self {
             args,
-            heard: now,
-            gone_since: None,
+            last_activity: now,
+            unreachable_since: None,
         }
     }
 
     /// Restarts the idle timer.
-    pub(super) fn broken(&mut self, now: Monotonic) {
-        self.heard = now;
+    pub(super) fn reset(&mut self, now: Monotonic) {
+        self.last_activity = now;
     }
 
     /// Checks the cluster and the topic, at most once per [`CHECK_INTERVAL`].
@@ -125,34 +125,42 @@ impl<'a> Silence<'a> {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let now = cluster.now();
-        if now.since(self.heard) < CHECK_INTERVAL {
+        if now.since(self.last_activity) < CHECK_INTERVAL {
             return Ok(());
         }
-        self.heard = now;
+        self.last_activity = now;
         let topic = self.args.topic.as_str();
-        match (cluster.refresh(Some(&[topic]), false), self.gone_since) {
+        match (
+            cluster.refresh(Some(&[topic]), false),
+            self.unreachable_since,
+        ) {
             (Ok(()), gone) => {
                 if gone.is_some() {
-                    self.gone_since = None;
-                    progress.note("the cluster responds again");
+                    self.unreachable_since = None;
+                    progress.note("the cluster is reachable again");
                 }
                 let refusal = cluster.metadata().refused.get(topic);
                 match refusal.filter(|refusal| is_final(refusal)).cloned() {
                     Some(refusal) => {
                         let subject = topic.to_owned();
-                        Err(missing(topic, client::Error::Refused { subject, refusal }))
+                        Err(topic_error(
+                            topic,
+                            client::Error::Refused { subject, refusal },
+                        ))
                     }
                     None => Ok(()),
                 }
             }
-            (Err(error), Some(since)) if self.args.exit && now.since(since) > ABSENCE_MAX => {
-                Err(trouble(&error).into())
+            (Err(error), Some(since))
+                if self.args.exit && now.since(since) > UNREACHABLE_TIME_MAX =>
+            {
+                Err(describe_error(&error).into())
             }
             (Err(_), Some(_)) => Ok(()),
             (Err(error), None) => {
-                self.gone_since = Some(now);
-                let trouble = trouble(&error);
-                progress.note(&format!("{trouble}; still trying"));
+                self.unreachable_since = Some(now);
+                let reason = describe_error(&error);
+                progress.note(&format!("{reason}; still trying"));
                 Ok(())
             }
         }

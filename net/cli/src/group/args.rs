@@ -46,8 +46,8 @@ pub(crate) enum GroupAction {
 }
 
 const RESET_HELP: &str = "\
-The group must not have members: stop them first. An offset outside the log is moved to the
-nearest end of the log.
+The group must have no members, so stop its consumers first. An offset outside the log
+is clamped to the nearest end of the log.
 
 Examples:
   riverrun group reset g --all-topics --to-earliest
@@ -76,7 +76,7 @@ pub(crate) struct Reset {
 pub(super) struct ResetScope {
     /// Reset a topic, or some of its partitions; can be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:N,N...]")]
-    pub(super) topics: Vec<TopicPart>,
+    pub(super) topics: Vec<TopicSelector>,
     /// Reset every partition for which the group has a committed offset
     #[arg(long)]
     pub(super) all_topics: bool,
@@ -111,8 +111,8 @@ pub(crate) struct ResetTarget {
 
 /// An invalid value for a reset target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Unclear {
-    #[error("expected an offset: a number from 0")]
+enum InvalidTarget {
+    #[error("expected a non-negative offset")]
     Offset,
     #[error("expected a time such as 2026-01-31T12:00:00Z")]
     Time,
@@ -120,23 +120,23 @@ enum Unclear {
     Milliseconds,
 }
 
-fn offset(text: &str) -> Result<Offset, Unclear> {
+fn offset(text: &str) -> Result<Offset, InvalidTarget> {
     let offset = start_at::digits(text).and_then(Offset::new);
-    offset.ok_or(Unclear::Offset)
+    offset.ok_or(InvalidTarget::Offset)
 }
 
-fn time(text: &str) -> Result<TimestampMs, Unclear> {
-    rfc3339::parse(text).ok_or(Unclear::Time)
+fn time(text: &str) -> Result<TimestampMs, InvalidTarget> {
+    rfc3339::parse(text).ok_or(InvalidTarget::Time)
 }
 
-fn milliseconds(text: &str) -> Result<TimestampMs, Unclear> {
+fn milliseconds(text: &str) -> Result<TimestampMs, InvalidTarget> {
     let milliseconds = start_at::digits(text).map(TimestampMs);
-    milliseconds.ok_or(Unclear::Milliseconds)
+    milliseconds.ok_or(InvalidTarget::Milliseconds)
 }
 
 /// A `TOPIC` or `TOPIC:N,N` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TopicPart {
+pub(super) struct TopicSelector {
     /// Never empty.
     pub(super) topic: String,
     /// `None` selects all partitions.
@@ -145,22 +145,22 @@ pub(super) struct TopicPart {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected TOPIC, or TOPIC:N,N with partition numbers")]
-pub(super) struct InvalidTopicPart;
+pub(super) struct InvalidTopicSelector;
 
-impl FromStr for TopicPart {
-    type Err = InvalidTopicPart;
+impl FromStr for TopicSelector {
+    type Err = InvalidTopicSelector;
 
-    fn from_str(text: &str) -> Result<Self, InvalidTopicPart> {
+    fn from_str(text: &str) -> Result<Self, InvalidTopicSelector> {
         let (topic, partitions) = match text.split_once(':') {
             None => (text, None),
             Some((topic, numbers)) => {
                 let number = |text| start_at::digits(text).and_then(|it| i32::try_from(it).ok());
                 let numbers: Option<Vec<i32>> = numbers.split(',').map(number).collect();
-                (topic, Some(numbers.ok_or(InvalidTopicPart)?))
+                (topic, Some(numbers.ok_or(InvalidTopicSelector)?))
             }
         };
         if topic.is_empty() {
-            return Err(InvalidTopicPart);
+            return Err(InvalidTopicSelector);
         }
         Ok(Self {
             topic: topic.to_owned(),
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_topic_may_be_followed_by_partitions() {
         let part = |text: &str| {
-            let part: TopicPart = text.parse().ok()?;
+            let part: TopicSelector = text.parse().ok()?;
             Some((part.topic, part.partitions))
         };
         let both = |topic: &str, partitions: &[i32]| Some((topic.into(), Some(partitions.into())));
@@ -203,9 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_number_is_refused_with_what_is_wanted() {
-        for (typed, want) in [
-            ("group reset g -t t --to-offset -5", "a number from 0"),
+    fn a_negative_number_is_reported_as_an_invalid_value() {
+        for (line, want) in [
+            ("group reset g -t t --to-offset -5", "non-negative offset"),
             ("group reset g -t t --to-timestamp -5", "since 1970"),
             ("group reset g -t t --by-duration -5m", "5m"),
             ("consume t -n -1", "-1"),
@@ -213,17 +213,17 @@ mod tests {
             ("consume t -o -5", "-5"),
             ("config get --broker -1", "-1"),
         ] {
-            let words = ["riverrun"].into_iter().chain(typed.split_whitespace());
-            let told = Args::try_parse_from(words).unwrap_err().to_string();
-            let is_ours = told.starts_with("error: invalid value") && !told.contains("tip:");
-            assert!(is_ours && told.contains(want), "{typed}: {told}");
+            let words = ["riverrun"].into_iter().chain(line.split_whitespace());
+            let message = Args::try_parse_from(words).unwrap_err().to_string();
+            let is_ours = message.starts_with("error: invalid value") && !message.contains("tip:");
+            assert!(is_ours && message.contains(want), "{line}: {message}");
         }
     }
 
     #[test]
     fn a_reset_has_one_scope_and_one_target() {
-        let is_clear = |typed: &str| {
-            let words = typed.split_whitespace();
+        let is_valid = |line: &str| {
+            let words = line.split_whitespace();
             Args::try_parse_from(["riverrun", "group", "reset", "g"].into_iter().chain(words))
                 .is_ok()
         };
@@ -238,7 +238,7 @@ mod tests {
             "-t t --shift-by -5",
             "-t t --shift-by=-5",
         ] {
-            assert!(is_clear(good), "{good}");
+            assert!(is_valid(good), "{good}");
         }
         for bad in [
             "--to-earliest",
@@ -251,7 +251,7 @@ mod tests {
             "-t t --by-duration 5",
             "-t t --shift-by x",
         ] {
-            assert!(!is_clear(bad), "{bad}");
+            assert!(!is_valid(bad), "{bad}");
         }
     }
 }

@@ -6,39 +6,39 @@ use types::ErrorCode;
 
 use super::args::{Group, GroupAction};
 use super::lag::lag;
-use super::state::{Standing, no_such_group};
+use super::state::{GroupStatus, no_such_group};
 use super::{description, reset};
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn run(command: &Group) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
-    let answer = match &command.action {
+    let report = match &command.action {
         GroupAction::List => list(&mut cluster)?,
         GroupAction::Describe { name } => description::describe(&mut cluster, name)?,
         GroupAction::Lag { name } => lag(cluster, name)?,
         GroupAction::Reset(args) => reset::reset(&mut cluster, args)?,
         GroupAction::Delete { name } => delete(&mut cluster, name)?,
     };
-    Ok(answer.print(command.output)?)
+    Ok(report.print(command.output)?)
 }
 
-fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
+fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
     let mut table = Table::new([
-        ("group", Side::Left),
-        ("state", Side::Left),
-        ("type", Side::Left),
-        ("protocol", Side::Left),
+        ("group", Align::Left),
+        ("state", Align::Left),
+        ("type", Align::Left),
+        ("protocol", Align::Left),
     ]);
     let mut rows = Vec::new();
     for group in &groups {
         // Older brokers leave some of these fields empty.
-        let told = |text: &String| Some(text).filter(|text| !text.is_empty()).cloned();
-        let (state, kind) = (told(&group.state), told(&group.group_type));
-        let protocol = told(&group.protocol_type);
+        let non_empty = |text: &String| Some(text).filter(|text| !text.is_empty()).cloned();
+        let (state, kind) = (non_empty(&group.state), non_empty(&group.group_type));
+        let protocol = non_empty(&group.protocol_type);
         rows.push(json!({
             "group": group.id,
             "state": state,
@@ -57,13 +57,13 @@ fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
     } else {
         table.to_string()
     };
-    Ok(Answer {
+    Ok(Report {
         text,
         json: rows.into(),
     })
 }
 
-fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
     if let Err(error) = Admin::new(cluster).delete_group(name) {
         let refusal = match &error {
             client::Error::Refused { refusal, .. } => refusal.known(),
@@ -71,12 +71,12 @@ fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
         };
         match refusal {
             Some(ErrorCode::GroupIdNotFound) => return Err(no_such_group(name)),
-            Some(ErrorCode::NonEmptyGroup) => Standing::of(cluster, name)?.check_idle(name)?,
+            Some(ErrorCode::NonEmptyGroup) => GroupStatus::of(cluster, name)?.check_idle(name)?,
             _ => {}
         }
         return Err(error.into());
     }
-    Ok(Answer {
+    Ok(Report {
         text: format!("deleted {name}\n"),
         json: json!({ "group": name }),
     })

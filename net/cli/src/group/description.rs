@@ -7,21 +7,21 @@ use client::admin::{GroupMember, PartitionKey};
 use client::blocking::Cluster;
 use serde_json::json;
 
-use super::state::{Standing, host, no_such_group};
+use super::state::{GroupStatus, host, no_such_group};
 use crate::failure::Failure;
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
-pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
-    let group = match Standing::of(cluster, name)? {
-        Standing::Absent => return Err(no_such_group(name)),
-        Standing::Other { state, kind } => {
-            return Ok(Answer {
-                text: format!("{name}: {state}, of type {kind}, whose members cannot be listed\n"),
+pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+    let group = match GroupStatus::of(cluster, name)? {
+        GroupStatus::Absent => return Err(no_such_group(name)),
+        GroupStatus::Other { state, kind } => {
+            return Ok(Report {
+                text: format!("{name}: {state}, type {kind}; members cannot be listed\n"),
                 json: json!({ "group": name, "state": state, "type": kind, "members": null }),
             });
         }
-        Standing::Classic(group) => group,
+        GroupStatus::Classic(group) => group,
     };
     let count = group.members.len();
     let plural = if count == 1 { "" } else { "s" };
@@ -36,13 +36,13 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
         write!(text, "\n{}", table(&members))?;
     }
     let member = |member: &&GroupMember| {
-        let place = |(topic, partition)| json!({ "topic": topic, "partition": partition });
+        let entry = |(topic, partition)| json!({ "topic": topic, "partition": partition });
         json!({
             "id": member.id,
             "instance_id": member.instance_id,
             "client_id": member.client_id,
             "host": host(member),
-            "partitions": member.partitions().into_iter().map(place).collect::<Vec<_>>(),
+            "partitions": member.partitions().into_iter().map(entry).collect::<Vec<_>>(),
         })
     };
     let json = json!({
@@ -53,19 +53,19 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
         "protocol": group.protocol,
         "members": members.iter().map(member).collect::<Vec<_>>(),
     });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 fn table(members: &[&GroupMember]) -> Table<5> {
     let mut table = Table::new([
-        ("client id", Side::Left),
-        ("host", Side::Left),
-        ("static name", Side::Left),
-        ("member id", Side::Left),
-        ("reads", Side::Left),
+        ("client id", Align::Left),
+        ("host", Align::Left),
+        ("static name", Align::Left),
+        ("member id", Align::Left),
+        ("reads", Align::Left),
     ]);
     for member in members {
-        let parts = listed(member.partitions());
+        let parts = format_partitions(member.partitions());
         table.row([
             member.client_id.clone(),
             host(member).to_owned(),
@@ -78,9 +78,9 @@ fn table(members: &[&GroupMember]) -> Table<5> {
 }
 
 /// Formats partitions by topic, with consecutive ones as a range: `t:0-2,5 u:1`.
-fn listed(places: Vec<PartitionKey>) -> String {
+fn format_partitions(keys: Vec<PartitionKey>) -> String {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in places {
+    for (topic, partition) in keys {
         topics.entry(topic).or_default().push(partition);
     }
     let topic = |(topic, mut partitions): (String, Vec<i32>)| {
@@ -102,9 +102,9 @@ mod tests {
 
     #[test]
     fn partitions_are_listed_by_topic_and_in_ranges() {
-        let places = [("u", 1), ("t", 5), ("t", 2), ("t", 0), ("t", 1)];
-        let places = places.map(|(topic, partition)| (topic.to_owned(), partition));
-        assert_eq!(listed(places.to_vec()), "t:0-2,5 u:1");
-        assert_eq!(listed(Vec::new()), "");
+        let keys = [("u", 1), ("t", 5), ("t", 2), ("t", 0), ("t", 1)];
+        let keys = keys.map(|(topic, partition)| (topic.to_owned(), partition));
+        assert_eq!(format_partitions(keys.to_vec()), "t:0-2,5 u:1");
+        assert_eq!(format_partitions(Vec::new()), "");
     }
 }

@@ -14,12 +14,12 @@ use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::json;
 use types::{ByteCount, Offset, OffsetRange, TimestampMs};
 
-use super::state::{Standing, no_such_group};
+use super::state::{GroupStatus, no_such_group};
 use crate::duration;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
 /// The state of one partition. Unknown values are `None`.
 #[derive(Debug, Default)]
@@ -47,63 +47,63 @@ impl Row {
     }
 }
 
-pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Failure> {
-    let standing = Standing::of(&mut cluster, name)?;
-    standing.check_commits(name)?;
+pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Report, Failure> {
+    let status = GroupStatus::of(&mut cluster, name)?;
+    status.check_commits(name)?;
     let committed = Admin::new(&mut cluster).committed_offsets(name)?;
-    if matches!(standing, Standing::Absent) && committed.is_empty() {
+    if matches!(status, GroupStatus::Absent) && committed.is_empty() {
         return Err(no_such_group(name));
     }
     let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
-    for (place, result) in committed {
-        let refused = |refusal| format!("{} partition {}: {refusal}", place.0, place.1);
+    for (key, result) in committed {
+        let refused = |refusal| format!("{} partition {}: {refusal}", key.0, key.1);
         let Committed { offset, .. } = result.map_err(refused)?;
-        rows.entry(place).or_default().committed = Some(offset);
+        rows.entry(key).or_default().committed = Some(offset);
     }
-    for member in standing.members() {
-        for place in member.partitions() {
-            rows.entry(place).or_default().member = Some(member.clone());
+    for member in status.members() {
+        for key in member.partitions() {
+            rows.entry(key).or_default().member = Some(member.clone());
         }
     }
-    let places: Vec<PartitionKey> = rows.keys().cloned().collect();
-    for (place, range) in reported_log_ends(&mut cluster, &places)? {
+    let keys: Vec<PartitionKey> = rows.keys().cloned().collect();
+    for (key, range) in reported_log_ends(&mut cluster, &keys)? {
         // The lag of a deleted or leaderless partition is unknown.
-        rows.entry(place).or_default().log = range.ok();
+        rows.entry(key).or_default().log = range.ok();
     }
     let unread = rows.iter().filter(|(_, row)| row.lag() > Some(0));
-    let unread = unread.filter_map(|(place, row)| Some((place.clone(), row.unread()?)));
-    for (place, age) in ages(cluster, &unread.collect())? {
-        rows.entry(place).or_default().age = Some(age);
+    let unread = unread.filter_map(|(key, row)| Some((key.clone(), row.unread()?)));
+    for (key, age) in ages(cluster, &unread.collect())? {
+        rows.entry(key).or_default().age = Some(age);
     }
-    Ok(answer(name, &standing, &rows)?)
+    Ok(report(name, &status, &rows)?)
 }
 
-fn answer(
+fn report(
     name: &str,
-    standing: &Standing,
+    status: &GroupStatus,
     rows: &BTreeMap<PartitionKey, Row>,
-) -> Result<Answer, std::fmt::Error> {
-    let state = standing.state();
+) -> Result<Report, std::fmt::Error> {
+    let state = status.state();
     // An active group without visible assignments may be reading anything, so its lag is unknown.
-    let is_told = !rows.is_empty() || standing.is_idle();
+    let is_known = !rows.is_empty() || status.is_idle();
     let total: Option<u64> = rows.values().map(Row::lag).sum();
-    let total = total.filter(|_| is_told);
+    let total = total.filter(|_| is_known);
     let waiting = rows.values().map(seconds).collect::<Option<Vec<f64>>>();
-    let waiting = waiting.filter(|_| is_told);
-    let mut text = format!("{name}: {state}, {}", to_read(total, rows));
+    let waiting = waiting.filter(|_| is_known);
+    let mut text = format!("{name}: {state}, {}", format_lag(total, rows));
     let oldest = rows.values().filter_map(|row| row.age).max();
     if let Some(oldest) = oldest.filter(|_| waiting.is_some()) {
-        write!(text, ", the oldest is {} old", duration::written(oldest))?;
+        write!(text, ", the oldest is {} old", duration::format(oldest))?;
     }
     text.push('\n');
     let mut table = Table::new([
-        ("topic", Side::Left),
-        ("partition", Side::Right),
-        ("committed", Side::Right),
-        ("next offset", Side::Right),
-        ("lag", Side::Right),
-        ("age", Side::Right),
-        ("client id", Side::Left),
+        ("topic", Align::Left),
+        ("partition", Align::Right),
+        ("committed", Align::Right),
+        ("next offset", Align::Right),
+        ("lag", Align::Right),
+        ("age", Align::Right),
+        ("client id", Align::Left),
     ]);
     let mut partitions = Vec::new();
     for ((topic, partition), row) in rows {
@@ -126,7 +126,7 @@ fn answer(
             or_dash(row.committed),
             or_dash(end),
             or_dash(row.lag()),
-            or_dash(row.age.map(duration::written)),
+            or_dash(row.age.map(duration::format)),
             or_dash(member.map(|member| &member.client_id)),
         ]);
     }
@@ -140,11 +140,11 @@ fn answer(
         "lag_seconds": waiting.and_then(|all| all.into_iter().reduce(f64::max)),
         "partitions": partitions,
     });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 /// Formats the total lag, or the reason why it is unknown.
-fn to_read(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
+fn format_lag(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
     let unknown = rows.values().filter(|row| row.lag().is_none()).count();
     match (total, unknown) {
         (Some(1), _) => "1 record to read".to_owned(),
@@ -191,15 +191,15 @@ fn ages(
     let mut wanted = 0;
     for ((topic, partition), &offset) in unread {
         // Skip topics with leaderless partitions, because the consumer would wait for them.
-        if is_led(consumer.cluster(), topic) {
+        if has_leaders(consumer.cluster(), topic) {
             consumer.assign(topic, *partition, Start::At(offset))?;
             wanted += 1;
         }
     }
-    let give_up = consumer.cluster().now().after(WAIT_MAX);
+    let deadline = consumer.cluster().now().after(WAIT_MAX);
     let mut ages = BTreeMap::new();
     while wanted > 0 && !consumer.is_at_end() {
-        let left = give_up.since(consumer.cluster().now());
+        let left = deadline.since(consumer.cluster().now());
         if left.is_zero() {
             break;
         }
@@ -209,23 +209,23 @@ fn ages(
         };
         consumer.unassign(&record.topic, record.partition);
         wanted -= 1;
-        let place = (record.topic.to_string(), record.partition);
-        ages.extend(age(wall_clock(), record.timestamp).map(|age| (place, age)));
+        let key = (record.topic.to_string(), record.partition);
+        ages.extend(age(wall_clock(), record.timestamp).map(|age| (key, age)));
     }
     Ok(ages)
 }
 
 /// Returns the age of a timestamp, clamped to zero, or `None` if the record has no timestamp.
-fn age(now: TimestampMs, stamped: TimestampMs) -> Option<Duration> {
-    if stamped.0 < 0 {
+fn age(now: TimestampMs, timestamp: TimestampMs) -> Option<Duration> {
+    if timestamp.0 < 0 {
         return None;
     }
-    let age = u64::try_from(now.0.saturating_sub(stamped.0)).unwrap_or(0);
+    let age = u64::try_from(now.0.saturating_sub(timestamp.0)).unwrap_or(0);
     Some(Duration::from_millis(age))
 }
 
 /// Returns whether every partition of the topic has a leader in the cached metadata.
-fn is_led(cluster: &Cluster, topic: &str) -> bool {
+fn has_leaders(cluster: &Cluster, topic: &str) -> bool {
     let metadata = cluster.metadata();
     let known = metadata.topics.get(topic);
     known.is_some_and(|known| {
@@ -255,11 +255,11 @@ mod tests {
     }
 
     #[test]
-    fn lag_counts_what_the_log_still_has() {
+    fn lag_counts_only_offsets_still_in_the_log() {
         assert_eq!(row(15, 10, 20).lag(), Some(5));
         assert_eq!(row(20, 10, 20).lag(), Some(0));
-        assert_eq!(row(3, 10, 20).lag(), Some(10), "the log begins behind it");
-        assert_eq!(row(25, 10, 20).lag(), Some(0), "the log was cut short");
+        assert_eq!(row(3, 10, 20).lag(), Some(10), "the log starts after it");
+        assert_eq!(row(25, 10, 20).lag(), Some(0), "the log was truncated");
         assert_eq!(row(-1, 10, 20).lag(), None, "nothing is committed");
         assert_eq!(row(-1, 10, 10).lag(), Some(0), "there is nothing to read");
         let gone = Row {
@@ -269,63 +269,64 @@ mod tests {
         assert_eq!(gone.lag(), None);
     }
 
-    fn standing(state: &str) -> Standing {
-        Standing::Other {
+    fn status(state: &str) -> GroupStatus {
+        GroupStatus::Other {
             state: state.into(),
             kind: "consumer".into(),
         }
     }
 
     #[test]
-    fn a_total_is_told_only_if_all_of_it_is_known() {
-        let place = |partition| ("t".to_owned(), partition);
+    fn the_total_lag_is_unknown_if_any_partitions_lag_is() {
+        let key = |partition| ("t".to_owned(), partition);
         let waiting = Row {
             age: Some(Duration::from_secs(90)),
             ..row(15, 10, 20)
         };
-        let rows = BTreeMap::from([(place(0), waiting), (place(1), row(-1, 0, 100))]);
-        let told = answer("g", &standing("Stable"), &rows).unwrap();
+        let rows = BTreeMap::from([(key(0), waiting), (key(1), row(-1, 0, 100))]);
+        let output = report("g", &status("Stable"), &rows).unwrap();
         let want = "g: Stable, - records to read: the lag of 1 of 2 partitions is not known\n";
-        assert!(told.text.starts_with(want), "{}", told.text);
-        assert!(told.json["lag"].is_null() && told.json["lag_seconds"].is_null());
-        assert_eq!(told.json["partitions"][0]["lag"], 5);
-        assert!(told.json["partitions"][1]["lag"].is_null());
+        assert!(output.text.starts_with(want), "{}", output.text);
+        assert!(output.json["lag"].is_null() && output.json["lag_seconds"].is_null());
+        assert_eq!(output.json["partitions"][0]["lag"], 5);
+        assert!(output.json["partitions"][1]["lag"].is_null());
 
         let nothing = BTreeMap::new();
-        let told = answer("g", &standing("Stable"), &nothing).unwrap();
+        let output = report("g", &status("Stable"), &nothing).unwrap();
         assert!(
-            told.text.contains("the group's partitions"),
+            output.text.contains("the group's partitions"),
             "{}",
-            told.text
+            output.text
         );
-        assert!(told.json["lag"].is_null());
-        let told = answer("g", &standing("Empty"), &nothing).unwrap();
-        assert_eq!(told.json["lag"], 0);
+        assert!(output.json["lag"].is_null());
+        let output = report("g", &status("Empty"), &nothing).unwrap();
+        assert_eq!(output.json["lag"], 0);
     }
 
     #[test]
-    fn a_group_is_as_late_as_its_oldest_record() {
-        let place = |partition| ("t".to_owned(), partition);
+    fn the_time_lag_is_the_age_of_the_oldest_unread_record() {
+        let key = |partition| ("t".to_owned(), partition);
         let waiting = Row {
             age: Some(Duration::from_millis(90_500)),
             ..row(15, 10, 20)
         };
-        let rows = BTreeMap::from([(place(0), waiting), (place(1), row(20, 0, 20))]);
-        let told = answer("g", &standing("Empty"), &rows).unwrap();
+        let rows = BTreeMap::from([(key(0), waiting), (key(1), row(20, 0, 20))]);
+        let output = report("g", &status("Empty"), &rows).unwrap();
         assert!(
-            told.text
+            output
+                .text
                 .starts_with("g: Empty, 5 records to read, the oldest is 1m 30s old\n"),
             "{}",
-            told.text
+            output.text
         );
-        assert_eq!(told.json["lag"], 5);
-        assert_eq!(told.json["lag_seconds"], 90.5);
-        assert_eq!(told.json["partitions"][1]["lag_seconds"], 0.0);
+        assert_eq!(output.json["lag"], 5);
+        assert_eq!(output.json["lag_seconds"], 90.5);
+        assert_eq!(output.json["partitions"][1]["lag_seconds"], 0.0);
     }
 
     #[test]
     fn a_record_without_a_timestamp_has_no_age() {
-        let age = |stamped| age(TimestampMs(5000), TimestampMs(stamped));
+        let age = |timestamp| age(TimestampMs(5000), TimestampMs(timestamp));
         assert_eq!(age(3000), Some(Duration::from_secs(2)));
         assert_eq!(age(0), Some(Duration::from_secs(5)));
         assert_eq!(age(6000), Some(Duration::ZERO), "a clock that is ahead");

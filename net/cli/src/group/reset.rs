@@ -16,84 +16,87 @@ use client::blocking::{Admin, Cluster, wall_clock};
 use serde_json::json;
 use types::{Offset, OffsetRange, TimestampMs};
 
-use super::args::{Reset, ResetTarget, TopicPart};
-use super::state::Standing;
-use crate::connect::{missing, places_of};
+use super::args::{Reset, ResetTarget, TopicSelector};
+use super::state::GroupStatus;
+use crate::connect::{partitions_of, topic_error};
 use crate::failure::Failure;
-use crate::offsets::{all_log_ends, offsets, unknown};
-use crate::output::Answer;
-use crate::table::{Side, Table, or_dash};
+use crate::offsets::{all_log_ends, offsets, offsets_error};
+use crate::output::Report;
+use crate::table::{Align, Table, or_dash};
 
 /// Computes and reports the new offsets, and commits them if `--execute` was given.
-pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Answer, Failure> {
+pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Report, Failure> {
     let name = args.name.as_str();
-    let standing = Standing::of(cluster, name)?;
-    standing.check_commits(name)?;
-    standing.check_idle(name)?;
+    let status = GroupStatus::of(cluster, name)?;
+    status.check_commits(name)?;
+    status.check_idle(name)?;
     let committed = Admin::new(cluster).committed_offsets(name)?;
-    let places = if args.scope.all_topics {
+    let keys = if args.scope.all_topics {
         committed.keys().cloned().collect()
     } else {
-        places(cluster, &args.scope.topics)?
+        selected_partitions(cluster, &args.scope.topics)?
     };
-    if places.is_empty() {
+    if keys.is_empty() {
         let text = format!("{name} has no committed offsets; select topics with --topic TOPIC");
         return Err(text.into());
     }
     let target = target(&args.target);
-    let lies = lies(cluster, &places, &committed, target)?;
-    let mut moves = BTreeMap::new();
-    for (place, lie) in lies {
-        let (topic, partition) = &place;
-        let planned = Move::new(target, lie).ok_or_else(|| {
+    let positions = positions(cluster, &keys, &committed, target)?;
+    let mut changes = BTreeMap::new();
+    for (key, position) in positions {
+        let (topic, partition) = &key;
+        let planned = OffsetChange::new(target, position).ok_or_else(|| {
             format!("{name} has no committed offset to shift for {topic} partition {partition}")
         })?;
-        moves.insert(place, planned);
+        changes.insert(key, planned);
     }
     if args.execute {
-        execute(cluster, name, &moves)?;
+        execute(cluster, name, &changes)?;
     }
-    answer(args, &moves)
+    report(args, &changes)
 }
 
 /// Resolves the `--topic` arguments to partitions.
-fn places(cluster: &mut Cluster, parts: &[TopicPart]) -> Result<Vec<PartitionKey>, Failure> {
-    let mut places = Vec::new();
-    for TopicPart { topic, partitions } in parts {
+fn selected_partitions(
+    cluster: &mut Cluster,
+    selectors: &[TopicSelector],
+) -> Result<Vec<PartitionKey>, Failure> {
+    let mut keys = Vec::new();
+    for TopicSelector { topic, partitions } in selectors {
         let found = cluster.await_topic(topic, false);
-        found.map_err(|error| missing(topic, error))?;
-        let all = places_of(cluster, topic);
+        found.map_err(|error| topic_error(topic, error))?;
+        let all = partitions_of(cluster, topic);
         let Some(wanted) = partitions else {
-            places.extend(all);
+            keys.extend(all);
             continue;
         };
         for &partition in wanted {
-            let place = (topic.clone(), partition);
-            if !all.contains(&place) {
+            let key = (topic.clone(), partition);
+            if !all.contains(&key) {
                 let count = all.len();
                 let text = format!(
                     "{topic} has no partition {partition}: it has {count}, numbered from 0"
                 );
                 return Err(text.into());
             }
-            places.push(place);
+            keys.push(key);
         }
     }
-    Ok(places)
+    Ok(keys)
 }
 
 /// Converts the target arguments. clap ensures that exactly one is given.
-fn target(typed: &ResetTarget) -> Target {
+fn target(args: &ResetTarget) -> Target {
     let ago = |duration: std::time::Duration| {
         let milliseconds = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         TimestampMs(wall_clock().0.saturating_sub(milliseconds).max(0))
     };
-    let since = typed.to_datetime.or(typed.to_timestamp);
-    let since = since.or_else(|| typed.by_duration.map(ago));
-    let named = typed.to_offset.map(Target::At);
+    let since = args.to_datetime.or(args.to_timestamp);
+    let since = since.or_else(|| args.by_duration.map(ago));
+    let named = args.to_offset.map(Target::At);
     let named = named.or_else(|| since.map(Target::Since));
-    let named = named.or_else(|| typed.shift_by.map(Target::Shift));
-    let end = if typed.to_earliest {
+    let named = named.or_else(|| args.shift_by.map(Target::Shift));
+    let end = if args.to_earliest {
         Target::Earliest
     } else {
         Target::Latest
@@ -102,70 +105,70 @@ fn target(typed: &ResetTarget) -> Target {
 }
 
 /// Looks up the offsets that are needed to reset each partition.
-fn lies(
+fn positions(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
     committed: &PartitionResults<Committed>,
     target: Target,
-) -> Result<BTreeMap<PartitionKey, Lie>, Failure> {
+) -> Result<BTreeMap<PartitionKey, Position>, Failure> {
     let mut since = match target {
-        Target::Since(time) => offsets(cluster, places, OffsetQuery::Since(time))?,
+        Target::Since(time) => offsets(cluster, keys, OffsetQuery::Since(time))?,
         _ => PartitionResults::new(),
     };
-    let mut lies = BTreeMap::new();
-    for (place, log) in all_log_ends(cluster, places)? {
-        let refused = |refusal| unknown(place.clone(), refusal);
+    let mut positions = BTreeMap::new();
+    for (key, log) in all_log_ends(cluster, keys)? {
+        let refused = |refusal| offsets_error(key.clone(), refusal);
         let log = log.map_err(refused)?;
-        let since = since.remove(&place).transpose().map_err(refused)?.flatten();
-        let committed = committed.get(&place).cloned().transpose();
+        let since = since.remove(&key).transpose().map_err(refused)?.flatten();
+        let committed = committed.get(&key).cloned().transpose();
         let committed = committed.map_err(refused)?.map(|it| it.offset);
-        lies.insert(
-            place,
-            Lie {
+        positions.insert(
+            key,
+            Position {
                 committed,
                 log,
                 since,
             },
         );
     }
-    Ok(lies)
+    Ok(positions)
 }
 
 fn execute(
     cluster: &mut Cluster,
     name: &str,
-    moves: &BTreeMap<PartitionKey, Move>,
+    changes: &BTreeMap<PartitionKey, OffsetChange>,
 ) -> Result<(), Failure> {
     let commit =
-        |(place, planned): (&PartitionKey, &Move)| (place.clone(), Committed::at(planned.to));
-    let commits = moves.iter().map(commit).collect();
+        |(key, planned): (&PartitionKey, &OffsetChange)| (key.clone(), Committed::at(planned.to));
+    let commits = changes.iter().map(commit).collect();
     let results = Admin::new(cluster).commit_offsets(name, &commits)?;
-    let refused = results.into_iter().find_map(|(place, result)| {
+    let refused = results.into_iter().find_map(|(key, result)| {
         let refusal = result.err()?;
-        Some((place, refusal))
+        Some((key, refusal))
     });
     let Some(((topic, partition), refusal)) = refused else {
         return Ok(());
     };
     // A member may have joined since the first check, which gives a clearer error.
-    Standing::of(cluster, name)?.check_idle(name)?;
-    Err(format!("{name} is not reset, {topic} partition {partition}: {refusal}").into())
+    GroupStatus::of(cluster, name)?.check_idle(name)?;
+    Err(format!("cannot reset {name}: {topic} partition {partition}: {refusal}").into())
 }
 
-fn answer(args: &Reset, moves: &BTreeMap<PartitionKey, Move>) -> Result<Answer, Failure> {
+fn report(args: &Reset, changes: &BTreeMap<PartitionKey, OffsetChange>) -> Result<Report, Failure> {
     let name = &args.name;
     let mut table = Table::new([
-        ("topic", Side::Left),
-        ("partition", Side::Right),
-        ("from", Side::Right),
-        ("to", Side::Right),
-        ("change", Side::Right),
-        ("", Side::Left),
+        ("topic", Align::Left),
+        ("partition", Align::Right),
+        ("from", Align::Right),
+        ("to", Align::Right),
+        ("change", Align::Right),
+        ("", Align::Left),
     ]);
     let mut partitions = Vec::new();
-    for ((topic, partition), planned) in moves {
-        let note = if planned.is_bounded {
-            "limited to the log"
+    for ((topic, partition), planned) in changes {
+        let note = if planned.is_clamped {
+            "clamped to the log"
         } else {
             ""
         };
@@ -182,10 +185,10 @@ fn answer(args: &Reset, moves: &BTreeMap<PartitionKey, Move>) -> Result<Answer, 
             "partition": partition,
             "from": planned.from.map(Offset::get),
             "to": planned.to.get(),
-            "bounded": planned.is_bounded,
+            "bounded": planned.is_clamped,
         }));
     }
-    let count = moves.len();
+    let count = changes.len();
     let plural = if count == 1 { "" } else { "s" };
     let mut text = table.to_string();
     if args.execute {
@@ -194,7 +197,7 @@ fn answer(args: &Reset, moves: &BTreeMap<PartitionKey, Move>) -> Result<Answer, 
         writeln!(text, "\nnothing was changed; add --execute to apply")?;
     }
     let json = json!({ "group": name, "executed": args.execute, "partitions": partitions });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 /// The position to reset to.
@@ -213,7 +216,7 @@ pub(super) enum Target {
 
 /// The current offsets of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Lie {
+pub(super) struct Position {
     pub(super) committed: Option<Offset>,
     pub(super) log: OffsetRange,
     /// For [`Target::Since`], the offset of the first matching record, if there is one.
@@ -222,29 +225,29 @@ pub(super) struct Lie {
 
 /// The change of one partition's committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Move {
+struct OffsetChange {
     from: Option<Offset>,
     to: Offset,
     /// Whether the target was outside the log and was clamped to the nearest end.
-    is_bounded: bool,
+    is_clamped: bool,
 }
 
-impl Move {
+impl OffsetChange {
     /// Returns `None` for a shift without a committed offset.
-    pub(super) fn new(target: Target, lie: Lie) -> Option<Self> {
-        let OffsetRange { start, end } = lie.log;
+    pub(super) fn new(target: Target, position: Position) -> Option<Self> {
+        let OffsetRange { start, end } = position.log;
         let wanted = match target {
             Target::Earliest => start.get(),
             Target::Latest => end.get(),
             Target::At(offset) => offset.get(),
-            Target::Since(_) => lie.since.unwrap_or(end).get(),
-            Target::Shift(count) => lie.committed?.get().saturating_add(count),
+            Target::Since(_) => position.since.unwrap_or(end).get(),
+            Target::Shift(count) => position.committed?.get().saturating_add(count),
         };
         let to = Offset::new(wanted).unwrap_or(start).min(end).max(start);
         Some(Self {
-            from: lie.committed,
+            from: position.committed,
             to,
-            is_bounded: to.get() != wanted,
+            is_clamped: to.get() != wanted,
         })
     }
 
@@ -264,8 +267,8 @@ mod tests {
     }
 
     /// Returns a log with offsets 10 to 20 and a committed offset of 15.
-    fn lie(since: i64) -> Lie {
-        Lie {
+    fn position(since: i64) -> Position {
+        Position {
             committed: Some(at(15)),
             log: OffsetRange {
                 start: at(10),
@@ -276,9 +279,9 @@ mod tests {
     }
 
     #[test]
-    fn every_target_is_an_offset_that_the_log_has() {
+    fn every_target_is_clamped_to_the_log() {
         let time = Target::Since(TimestampMs(1));
-        for (target, since, to, is_bounded) in [
+        for (target, since, to, is_clamped) in [
             (Target::Earliest, -1, 10, false),
             (Target::Latest, -1, 20, false),
             (Target::At(at(12)), -1, 12, false),
@@ -299,24 +302,28 @@ mod tests {
         ] {
             let from = Some(at(15));
             let to = at(to);
-            let want = Move {
+            let want = OffsetChange {
                 from,
                 to,
-                is_bounded,
+                is_clamped,
             };
-            assert_eq!(Move::new(target, lie(since)), Some(want), "{target:?}");
+            assert_eq!(
+                OffsetChange::new(target, position(since)),
+                Some(want),
+                "{target:?}"
+            );
             assert_eq!(want.distance(), Some(to.get() - 15));
         }
     }
 
     #[test]
-    fn nothing_committed_can_be_set_but_not_shifted() {
-        let lie = Lie {
+    fn a_missing_offset_can_be_set_but_not_shifted() {
+        let position = Position {
             committed: None,
-            ..lie(-1)
+            ..position(-1)
         };
-        assert_eq!(Move::new(Target::Shift(1), lie), None);
-        let set = Move::new(Target::Latest, lie).unwrap();
+        assert_eq!(OffsetChange::new(Target::Shift(1), position), None);
+        let set = OffsetChange::new(Target::Latest, position).unwrap();
         assert_eq!((set.from, set.to, set.distance()), (None, at(20), None));
     }
 }

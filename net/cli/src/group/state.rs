@@ -9,10 +9,10 @@ use types::ErrorCode;
 use crate::failure::Failure;
 
 /// The maximum number of members listed in an error message.
-const NAMED_MAX: usize = 10;
+const LISTED_MEMBERS_MAX: usize = 10;
 
 #[derive(Debug)]
-pub(super) enum Standing {
+pub(super) enum GroupStatus {
     /// The group does not exist.
     Absent,
     /// The group uses the classic protocol.
@@ -27,8 +27,8 @@ pub(super) enum Standing {
 
 /// The operation requires a group without members.
 #[derive(Debug, thiserror::Error)]
-#[error("{name} is active ({state}){members}; stop its members first", members = Named(members))]
-pub(super) struct Active {
+#[error("{name} is active ({state}){members}; stop its members first", members = MemberList(members))]
+pub(super) struct GroupActive {
     name: String,
     state: String,
     members: Vec<GroupMember>,
@@ -41,7 +41,7 @@ pub(super) struct NoOffsets {
     name: String,
 }
 
-impl Standing {
+impl GroupStatus {
     pub(super) fn of(cluster: &mut Cluster, name: &str) -> Result<Self, client::Error> {
         let mut admin = Admin::new(cluster);
         match admin.describe_group(name) {
@@ -92,11 +92,11 @@ impl Standing {
     }
 
     /// Fails if the group has members.
-    pub(super) fn check_idle(&self, name: &str) -> Result<(), Active> {
+    pub(super) fn check_idle(&self, name: &str) -> Result<(), GroupActive> {
         if self.is_idle() {
             return Ok(());
         }
-        Err(Active {
+        Err(GroupActive {
             name: name.to_owned(),
             state: self.state().to_owned(),
             members: self.members().to_vec(),
@@ -114,16 +114,21 @@ pub(super) fn host(member: &GroupMember) -> &str {
 }
 
 /// Formats members on one line for an error message.
-struct Named<'a>(&'a [GroupMember]);
+struct MemberList<'a>(&'a [GroupMember]);
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for MemberList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, member) in self.0.iter().take(NAMED_MAX).enumerate() {
-            let mark = if index == 0 { ": " } else { ", " };
+        for (index, member) in self.0.iter().take(LISTED_MEMBERS_MAX).enumerate() {
+            let separator = if index == 0 { ": " } else { ", " };
             let name = member.instance_id.as_ref().unwrap_or(&member.id);
-            write!(f, "{mark}{} at {} ({name})", member.client_id, host(member))?;
+            write!(
+                f,
+                "{separator}{} at {} ({name})",
+                member.client_id,
+                host(member)
+            )?;
         }
-        match self.0.len().saturating_sub(NAMED_MAX) {
+        match self.0.len().saturating_sub(LISTED_MEMBERS_MAX) {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }
@@ -135,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    fn group(state: &str, members: usize) -> Standing {
+    fn group(state: &str, members: usize) -> GroupStatus {
         let member = |number: usize| GroupMember {
             id: format!("id-{number}"),
             instance_id: (number == 1).then(|| "static".to_owned()),
@@ -143,7 +148,7 @@ mod tests {
             client_host: "/10.0.0.1".into(),
             assignment: bytes::Bytes::new(),
         };
-        Standing::Classic(DescribedGroup {
+        GroupStatus::Classic(DescribedGroup {
             state: state.into(),
             protocol_type: "consumer".into(),
             protocol: String::new(),
@@ -152,41 +157,44 @@ mod tests {
     }
 
     #[test]
-    fn an_active_group_is_told_by_its_members() {
-        let told = |standing: &Standing| standing.check_idle("g").unwrap_err().to_string();
+    fn the_error_for_an_active_group_lists_its_members() {
+        let message = |status: &GroupStatus| status.check_idle("g").unwrap_err().to_string();
         assert_eq!(
-            told(&group("Stable", 2)),
+            message(&group("Stable", 2)),
             "g is active (Stable): reader at 10.0.0.1 (id-0), reader at 10.0.0.1 (static); \
              stop its members first"
         );
-        let many = told(&group("PreparingRebalance", 12));
+        let many = message(&group("PreparingRebalance", 12));
         assert!(many.contains("(id-9) and 2 more;"), "{many}");
-        let other = Standing::Other {
+        let other = GroupStatus::Other {
             state: "Stable".into(),
             kind: "consumer".into(),
         };
-        assert_eq!(told(&other), "g is active (Stable); stop its members first");
+        assert_eq!(
+            message(&other),
+            "g is active (Stable); stop its members first"
+        );
     }
 
     #[test]
     fn a_share_group_has_no_offsets_and_the_others_do() {
-        let other = |kind: &str| Standing::Other {
+        let other = |kind: &str| GroupStatus::Other {
             state: "Stable".into(),
             kind: kind.into(),
         };
         for kind in ["Share", "share"] {
-            let told = other(kind).check_commits("g").unwrap_err().to_string();
-            assert!(told.starts_with("g is a share group"), "{told}");
+            let message = other(kind).check_commits("g").unwrap_err().to_string();
+            assert!(message.starts_with("g is a share group"), "{message}");
         }
-        for standing in [other("Consumer"), group("Stable", 1), Standing::Absent] {
-            assert!(standing.check_commits("g").is_ok(), "{standing:?}");
+        for status in [other("Consumer"), group("Stable", 1), GroupStatus::Absent] {
+            assert!(status.check_commits("g").is_ok(), "{status:?}");
         }
     }
 
     #[test]
     fn a_group_without_members_is_idle() {
-        for standing in [group("Empty", 0), group("Dead", 0), Standing::Absent] {
-            assert!(standing.check_idle("g").is_ok(), "{standing:?}");
+        for status in [group("Empty", 0), group("Dead", 0), GroupStatus::Absent] {
+            assert!(status.check_idle("g").is_ok(), "{status:?}");
         }
     }
 }

@@ -23,16 +23,17 @@ pub(super) enum Codec {
 }
 
 const PRODUCE_HELP: &str = "\
-Lines: each line is one value, without its newline; an empty line is an empty value. If the last
-line has no newline, `consume` prints it with one.
+With --format lines, each line is one value, without its newline. An empty line is an empty value.
+If the last line has no newline, `consume` prints it with one.
 
-JSON: each line is an object like those that `consume --format json` prints:
+With --format json, each line is an object like those that `consume --format json` prints:
   {\"key\":\"k\",\"value\":\"v\",\"headers\":[{\"key\":\"h\",\"value\":\"x\"}],\"timestamp\":1767225600000}
 All fields are optional; without a value, the record is a tombstone. `key_base64` and
 `value_base64` hold bytes that are not UTF-8. `topic`, `partition` and `offset` are ignored.
-`timestamp` is in milliseconds, or text: \"2026-01-31T12:00:00Z\". Blank lines are skipped.
+`timestamp` is a number of milliseconds or a string such as \"2026-01-31T12:00:00Z\". Blank lines
+are skipped.
 
-A file is checked completely before anything is sent, standard input as it arrives.
+A file is validated before anything is sent. Standard input is validated as it arrives.
 
 Examples:
   riverrun produce logs --from access.log -z zstd

@@ -22,17 +22,17 @@ const LINE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
 /// The reason why reading stopped early.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum InputFault {
+pub(super) enum InputError {
     #[error("cannot read the input")]
     Read(#[from] io::Error),
     /// The line after the last block exceeds [`LINE_SIZE_MAX`].
-    #[error("longer than {LINE_SIZE_MAX}: are there newlines in this file?")]
-    EndlessLine,
+    #[error("longer than {LINE_SIZE_MAX}: does the input contain newlines?")]
+    LineTooLong,
 }
 
 /// The result of waiting for a block.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Arrived {
+pub(super) enum NextBlock {
     /// Whole lines, each ending in a newline except possibly the last line of the input.
     Block(Vec<u8>),
     /// No block arrived in time.
@@ -43,7 +43,7 @@ pub(super) enum Arrived {
 
 /// The receiving end of the reader thread.
 #[derive(Debug)]
-pub(super) struct Blocks(Receiver<Result<Vec<u8>, InputFault>>);
+pub(super) struct Blocks(Receiver<Result<Vec<u8>, InputError>>);
 
 impl Blocks {
     /// Spawns the reader thread. It exits at the end of the input, or at the first block after
@@ -56,46 +56,46 @@ impl Blocks {
     }
 
     /// Waits up to `wait` for the next block.
-    pub(super) fn next(&self, wait: Duration) -> Result<Arrived, InputFault> {
+    pub(super) fn next(&self, wait: Duration) -> Result<NextBlock, InputError> {
         match self.0.recv_timeout(wait) {
-            Ok(block) => block.map(Arrived::Block),
-            Err(RecvTimeoutError::Timeout) => Ok(Arrived::Nothing),
-            Err(RecvTimeoutError::Disconnected) => Ok(Arrived::End),
+            Ok(block) => block.map(NextBlock::Block),
+            Err(RecvTimeoutError::Timeout) => Ok(NextBlock::Nothing),
+            Err(RecvTimeoutError::Disconnected) => Ok(NextBlock::End),
         }
     }
 }
 
-fn send_blocks(input: impl Read, blocks: &SyncSender<Result<Vec<u8>, InputFault>>) {
-    let mut cutter = Cutter {
+fn send_blocks(input: impl Read, blocks: &SyncSender<Result<Vec<u8>, InputError>>) {
+    let mut splitter = Splitter {
         input,
-        begun: Vec::new(),
-        has_ended: false,
+        partial: Vec::new(),
+        at_eof: false,
     };
-    while let Some(block) = cutter.next_block().transpose() {
-        let over = block.is_err();
+    while let Some(block) = splitter.next_block().transpose() {
+        let failed = block.is_err();
         // The send fails if the command has already ended.
-        if blocks.send(block).is_err() || over {
+        if blocks.send(block).is_err() || failed {
             return;
         }
     }
 }
 
 /// Splits input into blocks at newlines.
-struct Cutter<R> {
+struct Splitter<R> {
     input: R,
     /// An incomplete line left over from the previous read.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     /// Set at end of file. A terminal must not be read again after that, because the read would
     /// block.
-    has_ended: bool,
+    at_eof: bool,
 }
 
-impl<R: Read> Cutter<R> {
+impl<R: Read> Splitter<R> {
     /// Reads until at least one line is complete. Bytes after the last newline are kept for the
     /// next block.
-    fn next_block(&mut self) -> Result<Option<Vec<u8>>, InputFault> {
-        let mut block = std::mem::take(&mut self.begun);
-        while !self.has_ended {
+    fn next_block(&mut self) -> Result<Option<Vec<u8>>, InputError> {
+        let mut block = std::mem::take(&mut self.partial);
+        while !self.at_eof {
             let known = block.len();
             block.resize(known + READ_SIZE, 0);
             let read = self.input.read(block.get_mut(known..).unwrap_or_default());
@@ -105,17 +105,17 @@ impl<R: Read> Cutter<R> {
             };
             block.truncate(known + length);
             match read {
-                Ok(length) => self.has_ended = length == 0,
+                Ok(length) => self.at_eof = length == 0,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
             let fresh = block.get(known..).unwrap_or_default();
             if let Some(newline) = fresh.iter().rposition(|&byte| byte == b'\n') {
-                self.begun = block.split_off(known + newline + 1);
+                self.partial = block.split_off(known + newline + 1);
                 return Ok(Some(block));
             }
             if ByteCount::of(&block) > LINE_SIZE_MAX {
-                return Err(InputFault::EndlessLine);
+                return Err(InputError::LineTooLong);
             }
         }
         Ok((!block.is_empty()).then_some(block))
@@ -145,20 +145,20 @@ mod tests {
         }
     }
 
-    fn all(input: impl Read + Send + 'static) -> Result<Vec<Vec<u8>>, InputFault> {
+    fn all(input: impl Read + Send + 'static) -> Result<Vec<Vec<u8>>, InputError> {
         let blocks = Blocks::read(input).unwrap();
         let mut taken = Vec::new();
         loop {
             match blocks.next(Duration::from_mins(1))? {
-                Arrived::Block(block) => taken.push(block),
-                Arrived::Nothing => panic!("the reading thread is stuck"),
-                Arrived::End => return Ok(taken),
+                NextBlock::Block(block) => taken.push(block),
+                NextBlock::Nothing => panic!("the reading thread is stuck"),
+                NextBlock::End => return Ok(taken),
             }
         }
     }
 
     #[test]
-    fn a_typed_line_is_a_block_at_once() {
+    fn a_complete_line_is_delivered_immediately() {
         let typed = ["last", "two\n", "one\n"].map(|text| text.as_bytes().to_vec());
         let blocks = all(Pieces(typed.to_vec())).unwrap();
         assert_eq!(blocks, [&b"one\n"[..], b"two\n", b"last"]);
@@ -167,12 +167,12 @@ mod tests {
     #[test]
     fn a_file_without_newlines_is_not_read_into_memory() {
         let error = all(io::repeat(b'x')).unwrap_err();
-        assert!(matches!(error, InputFault::EndlessLine), "{error}");
+        assert!(matches!(error, InputError::LineTooLong), "{error}");
     }
 
     proptest! {
         #[test]
-        fn blocks_are_the_input_cut_behind_newlines(
+        fn blocks_split_the_input_after_newlines(
             pieces in prop::collection::vec("[a\n]{0,5}".prop_map(String::into_bytes), 0..20),
         ) {
             let input: Vec<u8> = pieces.iter().rev().flatten().copied().collect();

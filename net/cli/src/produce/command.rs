@@ -14,9 +14,9 @@ use types::{ByteCount, ErrorCode, Monotonic};
 
 use super::args::{Codec, Produce};
 use super::blocks::Blocks;
-use super::form::Form;
+use super::parser::LineParser;
 use super::session::Session;
-use super::written::{Extent, Refused, Written};
+use super::written::{Rejected, Summary, Written};
 use crate::args::OutputFormat;
 use crate::connect::{connect, reach_topic};
 use crate::failure::Failure;
@@ -42,48 +42,52 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
         ..defaults
     };
     let producer = Producer::new(cluster, options);
-    let form = Form {
+    let parser = LineParser {
         args,
         batch_size_max,
     };
-    check_first(&input, form, &interrupt)?;
-    let mut session = Session::new(form, &interrupt, producer, progress);
+    validate_file(&input, parser, &interrupt)?;
+    let mut session = Session::new(parser, &interrupt, producer, progress);
 
     let blocks = Blocks::read(input.source)?;
-    let carried = session.carry(&blocks);
-    let settled = session.settle();
+    let sent = session.send_all(&blocks);
+    let drained = session.drain();
     let pushed = session.pushed();
-    let line_of_refused = session.line_of_refused();
-    let (written, bytes, took) = session.finish(started);
-    if let Some(refused) = &written.refused {
-        let refusal = refusal_text(refused, line_of_refused, &args.topic);
+    let rejected_line = session.rejected_line();
+    let (written, bytes, elapsed) = session.finish(started);
+    if let Some(rejected) = &written.rejected {
+        let refusal = rejection_message(rejected, rejected_line, &args.topic);
         return Err(format!("{refusal}; {}", counted(&written, "written")).into());
     }
-    let Err(error) = carried.and(settled) else {
-        return report(args, &written, bytes, took);
+    let Err(error) = sent.and(drained) else {
+        return report(args, &written, bytes, elapsed);
     };
-    let extent = Extent {
+    let summary = Summary {
         pushed,
         written: written.records,
         settled: written.settled,
     };
-    let told = format!("{}; {extent}", with_causes(error.as_ref()));
+    let message = format!("{}; {summary}", with_causes(error.as_ref()));
     if error.is::<Stopped>() {
-        return Err(interrupt.ended(told).into());
+        return Err(interrupt.ended(message).into());
     }
-    Err(told.into())
+    Err(message.into())
 }
 
 /// Validates a whole input file before anything is sent.
-fn check_first(input: &Input<'_>, form: Form<'_>, interrupt: &Interrupt) -> Result<(), Failure> {
-    let Some(file) = input.again()? else {
+fn validate_file(
+    input: &Input<'_>,
+    parser: LineParser<'_>,
+    interrupt: &Interrupt,
+) -> Result<(), Failure> {
+    let Some(file) = input.reopen()? else {
         return Ok(());
     };
-    let checked = form.check_all(&Blocks::read(file)?, interrupt);
+    let checked = parser.check_all(&Blocks::read(file)?, interrupt);
     checked.map_err(|cause| {
         if cause.is::<Stopped>() {
-            let told = "interrupted; nothing was written".to_owned();
-            interrupt.ended(told).into()
+            let message = "interrupted; nothing was written".to_owned();
+            interrupt.ended(message).into()
         } else {
             cause
         }
@@ -95,7 +99,7 @@ struct Input<'a> {
     /// The path and size, if the input is a regular file.
     file: Option<(&'a Path, u64)>,
     /// Whether the input is a terminal.
-    is_typed: bool,
+    is_terminal: bool,
 }
 
 impl<'a> Input<'a> {
@@ -103,7 +107,7 @@ impl<'a> Input<'a> {
         let Some(path) = from else {
             let stdin = io::stdin();
             return Ok(Self {
-                is_typed: stdin.is_terminal(),
+                is_terminal: stdin.is_terminal(),
                 source: Box::new(stdin),
                 file: None,
             });
@@ -117,17 +121,17 @@ impl<'a> Input<'a> {
         Ok(Self {
             source: Box::new(file),
             file: metadata.is_file().then_some((path, metadata.len())),
-            is_typed: false,
+            is_terminal: false,
         })
     }
 
     /// Opens the input a second time, if it is a regular file.
-    fn again(&self) -> io::Result<Option<File>> {
+    fn reopen(&self) -> io::Result<Option<File>> {
         self.file.map(|(path, _)| File::open(path)).transpose()
     }
 
     fn progress(&self, now: Monotonic) -> Progress {
-        if self.is_typed {
+        if self.is_terminal {
             Progress::silent(now)
         } else {
             Progress::start(Unit::Bytes, self.file.map(|(_, size)| size), now)
@@ -167,14 +171,14 @@ fn compression(codec: Codec) -> Compression {
 }
 
 /// Formats the error for a rejected line, with a hint where there is one.
-fn refusal_text(refused: &Refused, line: u64, topic: &str) -> String {
-    let refusal = &refused.refusal;
+fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
+    let refusal = &rejected.refusal;
     let hint = match refusal.known() {
         Some(ErrorCode::MessageTooLarge) => {
             format!("; to allow more: riverrun topic alter {topic} --config max.message.bytes=N")
         }
         Some(ErrorCode::Network) => {
-            "; the broker did not answer, so it may have been written".to_owned()
+            "; the broker did not respond, so the record may have been written".to_owned()
         }
         _ => String::new(),
     };
@@ -192,12 +196,12 @@ fn report(
     args: &Produce,
     written: &Written,
     bytes: ByteCount,
-    took: Duration,
+    elapsed: Duration,
 ) -> Result<(), Failure> {
     let mut stdout = Stdout::open()?;
     match args.output {
         OutputFormat::Text => {
-            let place = match (
+            let location = match (
                 written.partitions.len(),
                 written.partitions.first_key_value(),
             ) {
@@ -214,7 +218,7 @@ fn report(
                 (count, _) => format!(", {count} partitions"),
             };
             stdout.line(format_args!(
-                "{} to {}{place}",
+                "{} to {}{location}",
                 counted(written, "written"),
                 args.topic
             ))?;
@@ -232,7 +236,7 @@ fn report(
                 "topic": args.topic,
                 "records": written.records,
                 "bytes": bytes.0,
-                "milliseconds": u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+                "milliseconds": u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
                 "partitions": written.partitions.iter().map(partition).collect::<Vec<_>>(),
             }))?;
         }

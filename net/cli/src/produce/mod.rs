@@ -12,7 +12,7 @@
 mod args;
 mod blocks;
 mod command;
-mod form;
+mod parser;
 mod session;
 mod written;
 

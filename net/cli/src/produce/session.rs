@@ -10,11 +10,11 @@ use client::blocking::Producer;
 use record::{Header, NewRecord};
 use types::{ByteCount, ErrorCode, Monotonic, TimestampMs};
 
-use super::blocks::{Arrived, Blocks, IDLE_WAIT};
-use super::form::{Form, lines};
-use super::written::{Lines, Tally, Written};
+use super::blocks::{Blocks, IDLE_WAIT, NextBlock};
+use super::parser::{LineParser, lines};
+use super::written::{LineNumbers, Tally, Written};
 use crate::args::RecordFormat;
-use crate::connect::{check_faults, missing, places_of, trouble};
+use crate::connect::{check_faults, describe_error, partitions_of, topic_error};
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::progress::Progress;
@@ -24,25 +24,25 @@ const BUSY_WAIT: Duration = Duration::from_millis(1);
 
 /// The maximum number of blocks with records in flight. At the limit, the session only polls for
 /// responses and signals.
-const BLOCKS_UNDER_WAY_MAX: usize = 64;
+const BLOCKS_IN_FLIGHT_MAX: usize = 64;
 
 /// A notice is printed if no response arrives for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const NOTICE_DELAY: Duration = Duration::from_secs(5);
 
 /// The time to wait for responses after a signal. The command must exit within two seconds.
 const INTERRUPTED_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 /// The time to wait for a deleted topic to be recreated.
-const ABSENCE_MAX: Duration = Duration::from_secs(3);
+const TOPIC_MISSING_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The topic no longer accepts records, for a reason unrelated to the input.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Lost(String);
+struct TopicUnavailable(String);
 
 /// The state of one run of `riverrun produce`.
 pub(super) struct Session<'a> {
-    form: Form<'a>,
+    parser: LineParser<'a>,
     interrupt: &'a Interrupt,
     producer: Producer,
     /// The headers that are added to every record.
@@ -50,69 +50,69 @@ pub(super) struct Session<'a> {
     progress: Progress,
     written: Written,
     pushed: u64,
-    lines: Lines,
+    lines: LineNumbers,
     /// Counters for the message that is printed on a forced exit.
     tally: Arc<Tally>,
     /// The number of input bytes consumed.
     bytes: ByteCount,
     /// For each block in flight, the value of `pushed` after its last record.
-    under_way: VecDeque<u64>,
-    heard: Monotonic,
-    silence_told: bool,
+    in_flight: VecDeque<u64>,
+    last_activity: Monotonic,
+    notice_shown: bool,
     /// The time at which the topic was first found missing.
-    gone_since: Option<Monotonic>,
+    missing_since: Option<Monotonic>,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(
-        form: Form<'a>,
+        parser: LineParser<'a>,
         interrupt: &'a Interrupt,
         mut producer: Producer,
         progress: Progress,
     ) -> Self {
         let tally = Arc::new(Tally::default());
-        let told = Arc::clone(&tally);
-        interrupt.set_last_words(move || told.to_string());
-        let heard = producer.cluster().now();
+        let shared = Arc::clone(&tally);
+        interrupt.set_exit_message(move || shared.to_string());
+        let last_activity = producer.cluster().now();
         Self {
-            form,
+            parser,
             interrupt,
-            headers: form.headers(),
+            headers: parser.headers(),
             producer,
             progress,
             written: Written::default(),
             pushed: 0,
-            lines: Lines::default(),
+            lines: LineNumbers::default(),
             tally,
             bytes: ByteCount::ZERO,
-            under_way: VecDeque::new(),
-            heard,
-            silence_told: false,
-            gone_since: None,
+            in_flight: VecDeque::new(),
+            last_activity,
+            notice_shown: false,
+            missing_since: None,
         }
     }
 
     /// Sends records until the input ends, an error occurs or a signal arrives. A rejected record
     /// also stops the loop, but is reported through [`Self::finish`] instead of as an error.
-    pub(super) fn carry(&mut self, blocks: &Blocks) -> Result<(), Failure> {
-        while self.written.refused.is_none() {
-            self.check_wanted()?;
-            if self.under_way.len() >= BLOCKS_UNDER_WAY_MAX {
-                self.tend(IDLE_WAIT)?;
+    pub(super) fn send_all(&mut self, blocks: &Blocks) -> Result<(), Failure> {
+        while self.written.rejected.is_none() {
+            self.check_interrupt()?;
+            if self.in_flight.len() >= BLOCKS_IN_FLIGHT_MAX {
+                self.poll(IDLE_WAIT)?;
                 continue;
             }
-            let wait = if self.under_way.is_empty() {
+            let wait = if self.in_flight.is_empty() {
                 IDLE_WAIT
             } else {
                 BUSY_WAIT
             };
             match blocks.next(wait).map_err(|fault| self.at_line(fault))? {
-                Arrived::Block(block) => self.push(&block)?,
-                Arrived::Nothing => {}
-                Arrived::End => return Ok(()),
+                NextBlock::Block(block) => self.push(&block)?,
+                NextBlock::Nothing => {}
+                NextBlock::End => return Ok(()),
             }
-            if !self.under_way.is_empty() {
-                self.tend(Duration::ZERO)?;
+            if !self.in_flight.is_empty() {
+                self.poll(Duration::ZERO)?;
             }
         }
         Ok(())
@@ -120,16 +120,16 @@ impl<'a> Session<'a> {
 
     /// Waits for the outcome of every pushed record. After a signal, waits at most
     /// [`INTERRUPTED_WAIT_MAX`].
-    pub(super) fn settle(&mut self) -> Result<(), Failure> {
-        let mut give_up = None;
+    pub(super) fn drain(&mut self) -> Result<(), Failure> {
+        let mut deadline = None;
         while self.written.settled < self.pushed {
-            if self.interrupt.is_asked() {
+            if self.interrupt.is_requested() {
                 let now = self.producer.cluster().now();
-                if now >= *give_up.get_or_insert_with(|| now.after(INTERRUPTED_WAIT_MAX)) {
+                if now >= *deadline.get_or_insert_with(|| now.after(INTERRUPTED_WAIT_MAX)) {
                     return Err(Stopped.into());
                 }
             }
-            self.tend(IDLE_WAIT)?;
+            self.poll(IDLE_WAIT)?;
         }
         Ok(())
     }
@@ -141,13 +141,13 @@ impl<'a> Session<'a> {
 
     /// Returns the 1-based line number of the first rejected record, or of the next record if none
     /// was rejected.
-    pub(super) fn line_of_refused(&self) -> u64 {
-        let refused = self.written.refused.as_ref();
-        self.lines.of(refused.map_or(self.pushed, |it| it.record))
+    pub(super) fn rejected_line(&self) -> u64 {
+        let rejected = self.written.rejected.as_ref();
+        self.lines.of(rejected.map_or(self.pushed, |it| it.record))
     }
 
-    fn check_wanted(&self) -> Result<(), Stopped> {
-        if self.interrupt.is_asked() {
+    fn check_interrupt(&self) -> Result<(), Stopped> {
+        if self.interrupt.is_requested() {
             return Err(Stopped);
         }
         Ok(())
@@ -155,83 +155,86 @@ impl<'a> Session<'a> {
 
     /// Clears the progress bar, and returns the results, the input size and the elapsed time.
     pub(super) fn finish(mut self, started: Monotonic) -> (Written, ByteCount, Duration) {
-        let took = self.producer.cluster().now().since(started);
-        (self.written, self.bytes, took)
+        let elapsed = self.producer.cluster().now().since(started);
+        (self.written, self.bytes, elapsed)
     }
 
     /// Polls the producer and counts the outcomes.
-    fn tend(&mut self, wait: Duration) -> Result<(), Failure> {
+    fn poll(&mut self, wait: Duration) -> Result<(), Failure> {
         self.producer.poll(wait)?;
         let now = self.producer.cluster().now();
         while let Some(outcome) = self.producer.next_outcome() {
             self.written.count(outcome);
-            self.heard = now;
-            self.silence_told = false;
+            self.last_activity = now;
+            self.notice_shown = false;
         }
         let settled = self.written.settled;
-        self.tally.note(self.written.records, settled);
+        self.tally.set_outcomes(self.written.records, settled);
         self.check_topic(now)?;
         while self
-            .under_way
+            .in_flight
             .pop_front_if(|last| *last <= settled)
             .is_some()
         {}
-        if !self.silence_told && now.since(self.heard) >= SILENCE_MAX && settled < self.pushed {
-            self.silence_told = true;
+        if !self.notice_shown
+            && now.since(self.last_activity) >= NOTICE_DELAY
+            && settled < self.pushed
+        {
+            self.notice_shown = true;
             self.check_partitions()?;
-            let trouble = trying(self.producer.last_error());
-            self.progress.note(&trouble);
+            let notice = retry_notice(self.producer.last_error());
+            self.progress.note(&notice);
         }
         Ok(())
     }
 
-    /// Fails if the topic has been missing for [`ABSENCE_MAX`].
-    fn check_topic(&mut self, now: Monotonic) -> Result<(), Lost> {
-        let topic = &self.form.args.topic;
+    /// Fails if the topic has been missing for [`TOPIC_MISSING_TIME_MAX`].
+    fn check_topic(&mut self, now: Monotonic) -> Result<(), TopicUnavailable> {
+        let topic = &self.parser.args.topic;
         let refusal = self.producer.cluster().metadata().refused.get(topic);
         let unknown = Some(ErrorCode::UnknownTopicOrPartition);
         let Some(refusal) = refusal.filter(|refusal| refusal.known() == unknown) else {
-            self.gone_since = None;
+            self.missing_since = None;
             return Ok(());
         };
-        let since = *self.gone_since.get_or_insert(now);
-        if now.since(since) < ABSENCE_MAX {
+        let since = *self.missing_since.get_or_insert(now);
+        if now.since(since) < TOPIC_MISSING_TIME_MAX {
             return Ok(());
         }
         let (subject, refusal) = (topic.clone(), refusal.clone());
-        let missing = missing(topic, Error::Refused { subject, refusal });
-        Err(Lost(missing.to_string()))
+        let error = topic_error(topic, Error::Refused { subject, refusal });
+        Err(TopicUnavailable(error.to_string()))
     }
 
     /// Fails if a broker reports a fault for a partition that is not accepting records. Unlike a
     /// full disk, such a fault does not clear by itself.
-    fn check_partitions(&mut self) -> Result<(), Lost> {
+    fn check_partitions(&mut self) -> Result<(), TopicUnavailable> {
         let refused = matches!(
             self.producer.last_error(),
             Some(Error::Refused { refusal, .. })
                 if refusal.known() == Some(ErrorCode::KafkaStorageError)
         );
-        let topic = &self.form.args.topic;
+        let topic = &self.parser.args.topic;
         let cluster = self.producer.cluster();
-        let mut places = places_of(cluster, topic);
-        places.retain(|(_, index)| refused || cluster.metadata().leader(topic, *index).is_none());
-        check_faults(cluster, &places).map_err(|fault| Lost(fault.to_string()))
+        let mut keys = partitions_of(cluster, topic);
+        keys.retain(|(_, index)| refused || cluster.metadata().leader(topic, *index).is_none());
+        check_faults(cluster, &keys).map_err(|fault| TopicUnavailable(fault.to_string()))
     }
 
     fn push(&mut self, block: &[u8]) -> Result<(), Failure> {
         let now = self.producer.cluster().now();
-        if self.under_way.is_empty() {
-            self.heard = now;
+        if self.in_flight.is_empty() {
+            self.last_activity = now;
         }
         let timestamp = self.producer.timestamp();
         for line in lines(block) {
-            let pushed = match self.form.args.format {
+            let pushed = match self.parser.args.format {
                 RecordFormat::Lines => self.push_line(line, timestamp),
                 RecordFormat::Json => self.push_json(line, timestamp),
             };
             pushed.map_err(|cause| self.at_line(cause))?;
         }
-        self.under_way.push_back(self.pushed);
+        self.in_flight.push_back(self.pushed);
         let size = ByteCount::of(block);
         self.bytes.0 += size.0;
         self.progress.advance(now, size.0);
@@ -242,7 +245,7 @@ impl<'a> Session<'a> {
     /// which are unrelated to the line.
     fn at_line(&self, cause: impl Into<Failure>) -> Failure {
         let cause = cause.into();
-        if cause.is::<Stopped>() || cause.is::<Lost>() {
+        if cause.is::<Stopped>() || cause.is::<TopicUnavailable>() {
             return cause;
         }
         let cause = with_causes(cause.as_ref());
@@ -250,7 +253,7 @@ impl<'a> Session<'a> {
     }
 
     fn push_line(&mut self, line: &[u8], timestamp: TimestampMs) -> Result<(), Failure> {
-        let (key, value) = self.form.plain(line)?;
+        let (key, value) = self.parser.plain(line)?;
         let headers = std::mem::take(&mut self.headers);
         let record = NewRecord {
             timestamp,
@@ -264,8 +267,8 @@ impl<'a> Session<'a> {
     }
 
     fn push_json(&mut self, line: &[u8], timestamp: TimestampMs) -> Result<(), Failure> {
-        let Some(typed) = self.form.json(line)? else {
-            self.lines.pass(self.pushed);
+        let Some(typed) = self.parser.json(line)? else {
+            self.lines.skip(self.pushed);
             return Ok(());
         };
         let own = typed.headers.iter().map(|(key, value)| Header {
@@ -284,26 +287,26 @@ impl<'a> Session<'a> {
 
     /// Passes a record to the producer. Waits while its buffer is full, unless a signal arrives.
     fn send(&mut self, record: &NewRecord<'_>) -> Result<(), Failure> {
-        let args = self.form.args;
-        let place = (args.topic.as_str(), args.partition);
-        while self.producer.offer_record(place, record)?.is_none() {
-            self.check_wanted()?;
-            self.tend(BUSY_WAIT)?;
+        let args = self.parser.args;
+        let destination = (args.topic.as_str(), args.partition);
+        while self.producer.offer_record(destination, record)?.is_none() {
+            self.check_interrupt()?;
+            self.poll(BUSY_WAIT)?;
         }
         self.pushed += 1;
-        self.tally.note_pushed(self.pushed);
+        self.tally.set_pushed(self.pushed);
         Ok(())
     }
 }
 
 /// Formats the notice that records are still being retried.
-fn trying(error: Option<&Error>) -> String {
+fn retry_notice(error: Option<&Error>) -> String {
     match error {
-        None => "the broker does not respond; still trying".to_owned(),
+        None => "the broker is not responding; still trying".to_owned(),
         Some(Error::Refused { refusal, .. }) => {
-            format!("the broker refused the records: {refusal}; still trying")
+            format!("the broker rejected the records: {refusal}; still trying")
         }
-        Some(error) => format!("{}; still trying", trouble(error)),
+        Some(error) => format!("{}; still trying", describe_error(error)),
     }
 }
 
@@ -313,23 +316,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_that_are_not_written_have_a_reason() {
-        assert_eq!(trying(None), "the broker does not respond; still trying");
+    fn the_retry_notice_names_the_cause() {
+        assert_eq!(
+            retry_notice(None),
+            "the broker is not responding; still trying"
+        );
         let refused = Error::Refused {
             subject: "t partition 0".into(),
             refusal: ErrorCode::KafkaStorageError.into(),
         };
-        let told = trying(Some(&refused));
+        let message = retry_notice(Some(&refused));
         assert!(
-            told.starts_with("the broker refused the records: KAFKA_STORAGE_ERROR"),
-            "{told}"
+            message.starts_with("the broker rejected the records: KAFKA_STORAGE_ERROR"),
+            "{message}"
         );
         let unreachable = Error::Unreachable {
             address: "h:1".into(),
             source: std::io::ErrorKind::ConnectionRefused.into(),
         };
         assert_eq!(
-            trying(Some(&unreachable)),
+            retry_notice(Some(&unreachable)),
             "cannot connect to h:1: connection refused; still trying"
         );
     }

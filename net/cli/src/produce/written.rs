@@ -19,7 +19,7 @@ pub(super) struct Span {
 
 /// A record that was not written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct Rejected {
     /// The 0-based index of the record.
     pub(super) record: u64,
     pub(super) refusal: BrokerError,
@@ -33,7 +33,7 @@ pub(super) struct Written {
     /// The number of records that have succeeded or failed.
     pub(super) settled: u64,
     /// The failed record with the lowest index.
-    pub(super) refused: Option<Refused>,
+    pub(super) rejected: Option<Rejected>,
 }
 
 impl Written {
@@ -63,11 +63,11 @@ impl Written {
                     return;
                 };
                 if self
-                    .refused
+                    .rejected
                     .as_ref()
                     .is_none_or(|known| record < known.record)
                 {
-                    self.refused = Some(Refused { record, refusal });
+                    self.rejected = Some(Rejected { record, refusal });
                 }
             }
         }
@@ -80,19 +80,19 @@ const GAPS_MAX: usize = 65_536;
 
 /// Maps record indexes to line numbers, allowing for skipped blank lines.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineNumbers {
     /// For each run of skipped lines, the index of the next record and the total number of lines
     /// skipped so far.
     gaps: VecDeque<(u64, u64)>,
 }
 
-impl Lines {
+impl LineNumbers {
     /// Records that a line was skipped before the record with this index.
-    pub(super) fn pass(&mut self, record: u64) {
-        let passed = self.gaps.back().map_or(0, |&(_, passed)| passed) + 1;
+    pub(super) fn skip(&mut self, record: u64) {
+        let skipped = self.gaps.back().map_or(0, |&(_, skipped)| skipped) + 1;
         match self.gaps.back_mut() {
-            Some(last) if last.0 == record => last.1 = passed,
-            _ => self.gaps.push_back((record, passed)),
+            Some(last) if last.0 == record => last.1 = skipped,
+            _ => self.gaps.push_back((record, skipped)),
         }
         if self.gaps.len() > GAPS_MAX {
             self.gaps.pop_front();
@@ -103,7 +103,7 @@ impl Lines {
     pub(super) fn of(&self, record: u64) -> u64 {
         let before = self.gaps.partition_point(|&(next, _)| next <= record);
         let last = before.checked_sub(1).and_then(|last| self.gaps.get(last));
-        record + 1 + last.map_or(0, |&(_, passed)| passed)
+        record + 1 + last.map_or(0, |&(_, skipped)| skipped)
     }
 }
 
@@ -116,11 +116,11 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn note_pushed(&self, pushed: u64) {
+    pub(super) fn set_pushed(&self, pushed: u64) {
         self.pushed.store(pushed, Ordering::Relaxed);
     }
 
-    pub(super) fn note(&self, written: u64, settled: u64) {
+    pub(super) fn set_outcomes(&self, written: u64, settled: u64) {
         self.written.store(written, Ordering::Relaxed);
         self.settled.store(settled, Ordering::Relaxed);
     }
@@ -134,7 +134,7 @@ impl fmt::Display for Tally {
         write!(
             f,
             "interrupted; {}",
-            Extent {
+            Summary {
                 pushed,
                 written,
                 settled
@@ -145,13 +145,13 @@ impl fmt::Display for Tally {
 
 /// Formats the number of records written and the number still unacknowledged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extent {
+pub(super) struct Summary {
     pub(super) pushed: u64,
     pub(super) written: u64,
     pub(super) settled: u64,
 }
 
-impl fmt::Display for Extent {
+impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.written {
             1 => f.write_str("1 record written")?,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_counted_and_their_ends_kept() {
+    fn delivered_records_update_the_count_and_offset_range() {
         let mut written = Written::default();
         written.count(delivered(Some(10), 0..5));
         written.count(delivered(None, 5..6));
@@ -212,35 +212,35 @@ mod tests {
     }
 
     #[test]
-    fn the_first_refusal_is_the_one_of_the_lowest_record() {
+    fn the_failure_with_the_lowest_index_is_kept() {
         let mut written = Written::default();
         written.count(failed(10, 7..8));
         written.count(failed(7, 3..6));
         written.count(failed(5, 8..9));
-        let refused = written.refused.expect("some were refused");
-        assert_eq!((refused.record, refused.refusal.code), (3, 7));
+        let rejected = written.rejected.expect("some records failed");
+        assert_eq!((rejected.record, rejected.refusal.code), (3, 7));
         assert_eq!((written.records, written.settled), (0, 5));
     }
 
     #[test]
-    fn blank_lines_count_and_are_no_records() {
-        let mut lines = Lines::default();
+    fn line_numbers_include_blank_lines() {
+        let mut lines = LineNumbers::default();
         assert_eq!(lines.of(0), 1);
         // The input lines are "", "a", "b", "", "", "c".
         for record in [0, 2, 2] {
-            lines.pass(record);
+            lines.skip(record);
         }
         assert_eq!([0, 1, 2].map(|record| lines.of(record)), [2, 3, 6]);
     }
 
     #[test]
-    fn what_is_not_acknowledged_is_told_if_there_is_any() {
+    fn the_summary_mentions_unacknowledged_records() {
         let tally = Tally::default();
-        tally.note_pushed(3);
-        tally.note(1, 2);
-        let told = "interrupted; 1 record written, 1 not acknowledged";
-        assert_eq!(tally.to_string(), told);
-        tally.note(3, 3);
+        tally.set_pushed(3);
+        tally.set_outcomes(1, 2);
+        let message = "interrupted; 1 record written, 1 not acknowledged";
+        assert_eq!(tally.to_string(), message);
+        tally.set_outcomes(3, 3);
         assert_eq!(tally.to_string(), "interrupted; 3 records written");
     }
 }

@@ -21,10 +21,10 @@ use broker::rpc::ClusterSettings;
 use runtime::{LaunchOptions, Pinning};
 
 use super::args::{Dev, Serve};
-use super::logging::{Console, Logging};
+use super::logging::{LogWriter, Logging};
 use super::{dev_cluster, mounts};
 use crate::config::{Loaded, load};
-use crate::failure::{Failure, complain, complaint};
+use crate::failure::{Failure, print_stderr, stderr_message};
 use crate::{port_owner, web};
 
 /// Runs a node for development.
@@ -53,30 +53,30 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
     settings.extend(args.set.iter().cloned());
     let loaded = load(None, &settings)?;
     let config = &loaded.config;
-    let greeting = Greeting {
+    let banner = Banner {
         shards: launch_options(config)?.cpus.len(),
         data: config.data_dirs.clone(),
         durability: config.given("durability").unwrap_or("group").to_owned(),
     };
-    let left_behind = scratch.as_ref().map(|scratch| scratch.0.clone());
-    let greeting = Arc::new(greeting);
+    let temporary_dir = scratch.as_ref().map(|scratch| scratch.0.clone());
+    let banner = Arc::new(banner);
     run_node(
         loaded,
-        TYPED_TO_DEV,
+        DEV_OPTIONS,
         None,
-        move |console, milestone| match milestone {
+        move |log, milestone| match milestone {
             Milestone::Listening { address, admin } => {
-                let greeting = Arc::clone(&greeting);
+                let banner = Arc::clone(&banner);
                 let builder = thread::Builder::new().name("greeting".to_owned());
                 // Print on a separate thread, so that a closed or blocked standard output cannot
                 // stall the broker.
-                let _unread = builder.spawn(move || greeting.say(address, admin));
+                let _spawned = builder.spawn(move || banner.print(address, admin));
             }
             Milestone::Ready | Milestone::Alive => {}
-            Milestone::Stopping => console.push(complaint("stopping").into_bytes()),
+            Milestone::Stopping => log.push(stderr_message("stopping").into_bytes()),
             Milestone::ForcedStop => {
                 // Best effort: any leftovers are in the system's temporary directory.
-                let _left_behind = left_behind.as_ref().map(std::fs::remove_dir_all);
+                let _ignored = temporary_dir.as_ref().map(std::fs::remove_dir_all);
             }
         },
     )
@@ -88,7 +88,7 @@ pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
     let heartbeat = watchdog_interval();
     run_node(
         loaded,
-        TYPED_TO_SERVE,
+        SERVE_OPTIONS,
         heartbeat,
         |_, milestone| match milestone {
             Milestone::Listening { address, .. } => tracing::info!(%address, "listening"),
@@ -113,12 +113,12 @@ struct ListenOptions {
     admin: &'static str,
 }
 
-const TYPED_TO_DEV: ListenOptions = ListenOptions {
+const DEV_OPTIONS: ListenOptions = ListenOptions {
     clients: "--listen ",
     admin: "--admin ",
 };
 
-const TYPED_TO_SERVE: ListenOptions = ListenOptions {
+const SERVE_OPTIONS: ListenOptions = ListenOptions {
     clients: "--set listen=",
     admin: "--set admin.listen=",
 };
@@ -127,7 +127,7 @@ fn run_node(
     loaded: Loaded,
     options: ListenOptions,
     heartbeat: Option<Duration>,
-    announce: impl Fn(&Console, Milestone) + Send + Sync + 'static,
+    announce: impl Fn(&LogWriter, Milestone) + Send + Sync + 'static,
 ) -> Result<(), Failure> {
     runtime::register_memory_barrier();
     let logging = Logging::start(&loaded.config)?;
@@ -141,17 +141,17 @@ fn run_node(
         mounts::check(&config.data_dirs)?;
     }
     let (first, others) = config.first_data_dir();
-    std::fs::create_dir_all(first).map_err(|source| DataDirectory {
+    std::fs::create_dir_all(first).map_err(|source| CreateDirFailed {
         path: first.to_path_buf(),
         source,
     })?;
     check_machine(first)?;
     for path in others {
-        look_at(path);
+        warn_if_unusable(path);
     }
     let launch = launch_options(&config)?;
-    let console = logging.0.clone();
-    let log_lines_lost = console.lost();
+    let log = logging.0.clone();
+    let log_lines_lost = log.lost();
     let limit = runtime::raise_limits();
     DescriptorBudget::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let shards = u16::try_from(launch.cpus.len())?;
@@ -163,10 +163,10 @@ fn run_node(
         if matches!(milestone, Milestone::Listening { .. }) {
             logged.log_memory(shards);
         }
-        announce(&console, milestone);
+        announce(&log, milestone);
         if milestone == Milestone::ForcedStop {
-            console.flush();
-            complain("stopped at once; the next start replays the journal");
+            log.flush();
+            print_stderr("stopped at once; the next start replays the journal");
             std::process::exit(1);
         }
     };
@@ -190,12 +190,12 @@ fn run_node(
         Some(StartError::Listen { address, source }) => {
             Err(cannot_listen(&plan, options, address, source))
         }
-        Some(error) if is_denied(&error) => {
+        Some(error) if is_permission_denied(&error) => {
             let paths = plan.config.data_dirs.iter();
             let paths: Vec<_> = paths.map(|path| path.display().to_string()).collect();
-            let (told, paths) = (with_causes(&error), paths.join(","));
-            let way_out = "to check the ownership of files: riverrun doctor --data";
-            Err(format!("{told}; {way_out} {paths}").into())
+            let (message, paths) = (with_causes(&error), paths.join(","));
+            let hint = "to check the ownership of files: riverrun doctor --data";
+            Err(format!("{message}; {hint} {paths}").into())
         }
         Some(error) => Err(error.into()),
     }
@@ -212,25 +212,25 @@ fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartEr
 
 /// Re-executes the current command. The PID stays the same, so no service manager is needed.
 /// Returns only on failure.
-fn restart(console: &Console) -> Failure {
+fn restart(log: &LogWriter) -> Failure {
     tracing::warn!("the controller quorum was recovered: restarting with its metadata");
-    console.flush();
+    log.flush();
     let error = match std::env::current_exe() {
         Ok(program) => {
-            let mut words = std::env::args_os();
+            let mut arguments = std::env::args_os();
             let mut command = Command::new(program);
-            command.arg0(words.next().unwrap_or_default());
-            command.args(words).exec()
+            command.arg0(arguments.next().unwrap_or_default());
+            command.args(arguments).exec()
         }
         Err(error) => error,
     };
     let reason = StartError::QuorumRecovered;
-    format!("{reason}, and cannot restart by itself: {error}").into()
+    format!("{reason}, and the automatic restart failed: {error}").into()
 }
 
 /// Returns whether the cause is a permission error, which usually means that the node was once run
 /// as root.
-fn is_denied(error: &StartError) -> bool {
+fn is_permission_denied(error: &StartError) -> bool {
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
         let io = error.downcast_ref::<io::Error>();
@@ -244,7 +244,7 @@ fn is_denied(error: &StartError) -> bool {
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot create the data directory {path}")]
-struct DataDirectory {
+struct CreateDirFailed {
     path: PathBuf,
     #[source]
     source: io::Error,
@@ -252,14 +252,14 @@ struct DataDirectory {
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot resolve {address}")]
-struct Unresolved {
+struct ResolveFailed {
     address: String,
     #[source]
     source: Option<io::Error>,
 }
 
-fn resolve(address: &Address) -> Result<SocketAddr, Unresolved> {
-    let unresolved = |source| Unresolved {
+fn resolve(address: &Address) -> Result<SocketAddr, ResolveFailed> {
+    let unresolved = |source| ResolveFailed {
         address: address.to_string(),
         source,
     };
@@ -272,7 +272,7 @@ fn resolve(address: &Address) -> Result<SocketAddr, Unresolved> {
 /// A preflight check failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}; {fix}")]
-struct Unfit {
+struct PreflightFailed {
     what: String,
     fix: String,
 }
@@ -283,7 +283,7 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
     let wanted = config.cores.map_or(allowed.len(), usize::from);
     if wanted > allowed.len() {
         return Err(format!(
-            "cores = {wanted}, but this process may use only {}: lower it, or allow the process more",
+            "cores = {wanted}, but this process may use only {}; lower it, or give the process more CPUs",
             allowed.len()
         )
         .into());
@@ -301,11 +301,11 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
 }
 
 /// Runs the preflight checks and checks the first data directory.
-fn check_machine(first: &Path) -> Result<(), Unfit> {
+fn check_machine(first: &Path) -> Result<(), PreflightFailed> {
     let checks = runtime::preflight();
     for check in checks.into_iter().chain([runtime::check_data_dir(first)]) {
         if let runtime::Outcome::Failed { what, fix } = check.outcome {
-            return Err(Unfit { what, fix });
+            return Err(PreflightFailed { what, fix });
         }
     }
     Ok(())
@@ -313,7 +313,7 @@ fn check_machine(first: &Path) -> Result<(), Unfit> {
 
 /// Warns if an additional data directory is unusable. The node can run without it. A missing
 /// directory is skipped, because it is created later, once it is known to be new.
-fn look_at(path: &Path) {
+fn warn_if_unusable(path: &Path) {
     if path.is_dir()
         && let runtime::Outcome::Failed { what, fix } = runtime::check_data_dir(path).outcome
     {
@@ -330,12 +330,12 @@ fn cannot_listen(
 ) -> Failure {
     match (source.kind(), &plan.config.tcp_congestion) {
         (io::ErrorKind::AddrInUse, _) if plan.admin == Some(address) => {
-            taken(address, options.admin)
+            address_in_use(address, options.admin)
         }
         (io::ErrorKind::AddrInUse, _) if plan.listen.len() > 1 => {
-            taken(address, "the listener's address in ")
+            address_in_use(address, "the listener's address in ")
         }
-        (io::ErrorKind::AddrInUse, _) => taken(address, options.clients),
+        (io::ErrorKind::AddrInUse, _) => address_in_use(address, options.clients),
         // The congestion control algorithm is the only listener option that the kernel may lack.
         (io::ErrorKind::NotFound, Some(name)) => no_congestion_control(name),
         _ => StartError::Listen { address, source }.into(),
@@ -352,7 +352,7 @@ fn no_congestion_control(name: &str) -> Failure {
 }
 
 /// Builds the error for an address in use, naming the owning process and suggesting another port.
-fn taken(address: SocketAddr, option: &str) -> Failure {
+fn address_in_use(address: SocketAddr, option: &str) -> Failure {
     let by = match port_owner::of(address.port()) {
         Some(owner) => format!("{} (process {})", owner.command, owner.pid),
         None => "another process".to_owned(),
@@ -379,7 +379,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            complain(&format!(
+            print_stderr(&format!(
                 "cannot delete the temporary data directory {}: {error}",
                 self.0.display()
             ));
@@ -389,18 +389,18 @@ impl Drop for Scratch {
 
 /// The text that `riverrun dev` prints at startup.
 #[derive(Debug)]
-struct Greeting {
+struct Banner {
     shards: usize,
     data: Vec<PathBuf>,
     /// The default durability of topics.
     durability: String,
 }
 
-impl Greeting {
+impl Banner {
     /// Prints the banner to standard output. The address comes last, because scripts that wait for
     /// it may then stop reading.
-    pub(super) fn say(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
-        let promise = match self.durability.as_str() {
+    pub(super) fn print(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
+        let guarantee = match self.durability.as_str() {
             "os" => "written, and on disk within 50 ms",
             _ => "on disk",
         };
@@ -416,7 +416,7 @@ impl Greeting {
         let durability = &self.durability;
         writeln!(
             stdout,
-            "durability {durability}: an acknowledged record is {promise}"
+            "durability {durability}: an acknowledged record is {guarantee}"
         )?;
         if let Some(admin) = admin {
             writeln!(stdout, "admin http://{admin}")?;
@@ -457,7 +457,10 @@ fn watchdog_interval() -> Option<Duration> {
     }
     let interval = half(&limit);
     if interval.is_none() {
-        tracing::warn!(WATCHDOG_USEC = limit, "not a time in microseconds");
+        tracing::warn!(
+            WATCHDOG_USEC = limit,
+            "the watchdog timeout is not a valid number of microseconds"
+        );
     }
     interval
 }
@@ -488,7 +491,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_halved() {
+    fn the_watchdog_interval_is_half_the_timeout() {
         assert_eq!(half("30000000"), Some(Duration::from_secs(15)));
         assert_eq!(["", "0", "1", "-5", "3s"].map(half), [None; 5]);
     }

@@ -21,7 +21,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
 
 use super::args::Dev;
-use crate::failure::{Failure, complain};
+use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
 
 /// The names of the files that all nodes share.
@@ -37,7 +37,7 @@ enum Event {
     /// A node is ready to serve partitions.
     Ready,
     /// The process of this node has exited.
-    Ended(u16),
+    Exited(u16),
     /// SIGINT or SIGTERM was received.
     Signal,
 }
@@ -57,16 +57,16 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     fs::create_dir_all(base)?;
     let first = first_address(args.listen.as_deref().unwrap_or("127.0.0.1:9092"))?;
     if first.port() != 0 && first.port().checked_add(count - 1).is_none() {
-        return Err("there are not enough ports behind the one of --listen".into());
+        return Err("there are not enough ports above the --listen port".into());
     }
     // Validate the settings here, or every node would print the same error.
     NodeConfig::parse("", &args.set)?;
     let config = common_config(base, first.ip(), count)?;
-    let (events, happened) = channel();
+    let (events, received) = channel();
     let mut nodes = Vec::new();
     for number in 1..=count {
         if let Some(pid) = running(base, number) {
-            complain(&format!("node {number} is already running (process {pid})"));
+            print_stderr(&format!("node {number} is already running (process {pid})"));
             continue;
         }
         match start(args, &config, first, number, &events) {
@@ -80,8 +80,8 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     if nodes.is_empty() {
         return Err("all nodes are already running".into());
     }
-    hear_signals(events)?;
-    attend(&nodes, &happened, base)
+    forward_signals(events)?;
+    supervise(&nodes, &received, base)
 }
 
 /// Returns the parent of the nodes' data directories.
@@ -111,7 +111,7 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
         if had != usize::from(count) {
             let path = path.display();
             return Err(format!(
-                "{path} is that of a cluster of {had} nodes: use --nodes {had}, or another --data"
+                "{path} describes a cluster of {had} nodes; use --nodes {had} or a different --data"
             )
             .into());
         }
@@ -248,7 +248,7 @@ fn watch(
     events: &Sender<Event>,
 ) -> io::Result<()> {
     let log = child.stderr.take();
-    let (begun, ended) = (events.clone(), events.clone());
+    let (on_ready, on_exit) = (events.clone(), events.clone());
     let pid = child.id();
     let spawn = |name: &str| thread::Builder::new().name(format!("{name}-{number}"));
     spawn("ready").spawn(move || {
@@ -258,9 +258,9 @@ fn watch(
                 // Write the PID file only now, because a new data directory must be empty at
                 // startup.
                 if let Err(error) = fs::write(&pid_file, format!("{pid}\n")) {
-                    complain(&format!("cannot write {}: {error}", pid_file.display()));
+                    print_stderr(&format!("cannot write {}: {error}", pid_file.display()));
                 }
-                let _unheard = begun.send(Event::Ready);
+                let _ignored = on_ready.send(Event::Ready);
             }
         }
     })?;
@@ -271,41 +271,41 @@ fn watch(
             }
         }
         let _status = child.wait();
-        let _unheard = ended.send(Event::Ended(number));
+        let _ignored = on_exit.send(Event::Exited(number));
     })?;
     Ok(())
 }
 
-fn hear_signals(events: Sender<Event>) -> io::Result<()> {
-    let (mut heard, told) = UnixStream::pair()?;
+fn forward_signals(events: Sender<Event>) -> io::Result<()> {
+    let (mut reader, writer) = UnixStream::pair()?;
     for signal in [SIGINT, SIGTERM] {
-        low_level::pipe::register(signal, told.try_clone()?)?;
+        low_level::pipe::register(signal, writer.try_clone()?)?;
     }
     let builder = thread::Builder::new().name("signals".to_owned());
     builder.spawn(move || {
         let mut signal = [0];
-        while heard.read_exact(&mut signal).is_ok() && events.send(Event::Signal).is_ok() {}
+        while reader.read_exact(&mut signal).is_ok() && events.send(Event::Signal).is_ok() {}
     })?;
     Ok(())
 }
 
 /// Waits until all nodes have exited, and stops them when a signal arrives.
-fn attend(nodes: &[Node], happened: &Receiver<Event>, base: &Path) -> Result<(), Failure> {
+fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<(), Failure> {
     let (mut starting, mut running) = (nodes.len(), nodes.len());
     let mut signals = 0;
     while running > 0 {
-        match happened.recv()? {
+        match received.recv()? {
             Event::Ready => {
                 starting -= 1;
                 if starting == 0 {
-                    greet(nodes, base)?;
+                    print_banner(nodes, base)?;
                 }
             }
-            Event::Ended(number) => {
+            Event::Exited(number) => {
                 running -= 1;
                 if signals == 0 {
-                    complain(&format!(
-                        "node {number} has ended; to start it again, run the same command again"
+                    print_stderr(&format!(
+                        "node {number} has exited; run the same command again to restart it"
                     ));
                 }
             }
@@ -322,7 +322,7 @@ fn attend(nodes: &[Node], happened: &Receiver<Event>, base: &Path) -> Result<(),
         }
     }
     if signals == 0 {
-        return Err("all nodes have ended".into());
+        return Err("all nodes have exited".into());
     }
     Ok(())
 }
@@ -334,7 +334,7 @@ fn signal(nodes: &[Node], signal: Signal) {
     }
 }
 
-fn greet(nodes: &[Node], base: &Path) -> Result<(), Failure> {
+fn print_banner(nodes: &[Node], base: &Path) -> Result<(), Failure> {
     let mut stdout = Stdout::open()?;
     let version = env!("CARGO_PKG_VERSION");
     stdout.line(format_args!(
@@ -383,8 +383,8 @@ mod tests {
         let first = voters(&path);
         assert_eq!(first.len(), 3);
         assert_eq!(voters(&common_config(&base, host, 3).unwrap()), first);
-        let refused = common_config(&base, host, 5).unwrap_err().to_string();
-        assert!(refused.contains("--nodes 3"), "{refused}");
+        let message = common_config(&base, host, 5).unwrap_err().to_string();
+        assert!(message.contains("--nodes 3"), "{message}");
         assert_eq!(data_dir(&base, 1), base.join("1"));
         fs::write(base.join("meta"), "").unwrap();
         assert_eq!(data_dir(&base, 1), base);

@@ -20,16 +20,16 @@ use tracing_subscriber::EnvFilter;
 use types::ByteCount;
 
 /// A guard that flushes the log when dropped.
-pub(super) struct Logging(pub(super) Console);
+pub(super) struct Logging(pub(super) LogWriter);
 
 impl Logging {
     /// Installs the subscriber and the panic hook. Must be called only once per process. Fails if
     /// the writer thread cannot be spawned.
     pub(super) fn start(config: &NodeConfig) -> io::Result<Self> {
-        let console = Console::open()?;
+        let log = LogWriter::open()?;
         let filter =
             EnvFilter::try_new(config.log_level).unwrap_or_else(|_| EnvFilter::new("info"));
-        let writer = console.clone();
+        let writer = log.clone();
         let builder = tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_ansi(is_coloured())
@@ -39,8 +39,8 @@ impl Logging {
             LogFormat::Human => builder.with_target(false).init(),
             LogFormat::Json => builder.json().init(),
         }
-        tell_panics(console.clone());
-        Ok(Self(console))
+        log_panics(log.clone());
+        Ok(Self(log))
     }
 }
 
@@ -51,7 +51,7 @@ impl Drop for Logging {
 }
 
 /// Sends panics to the log, because the default hook could block on standard error.
-fn tell_panics(console: Console) {
+fn log_panics(log: LogWriter) {
     std::panic::set_hook(Box::new(move |panic| {
         let trace = Backtrace::capture();
         if trace.status() == BacktraceStatus::Captured {
@@ -59,25 +59,25 @@ fn tell_panics(console: Console) {
         } else {
             tracing::error!("{panic}");
         }
-        console.flush();
+        log.flush();
     }));
 }
 
 /// Colour is used on a terminal, unless `NO_COLOR` is set (no-color.org).
 fn is_coloured() -> bool {
-    let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    io::stderr().is_terminal() && !is_refused
+    let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    io::stderr().is_terminal() && !is_disabled
 }
 
 /// The maximum total size of queued lines.
-const WAITING_SIZE_MAX: ByteCount = ByteCount::mib(1);
+const QUEUE_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// The timeout of [`LogWriter::flush`].
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Non-blocking standard error. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Console(Arc<Shared>);
+pub(super) struct LogWriter(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -88,13 +88,13 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: VecDeque<Vec<u8>>,
-    waiting_size: ByteCount,
+    queue: VecDeque<Vec<u8>>,
+    queue_size: ByteCount,
     /// Whether the writer thread is waiting for a line.
     is_idle: bool,
 }
 
-impl Console {
+impl LogWriter {
     /// Spawns the writer thread.
     pub(super) fn open() -> io::Result<Self> {
         // Bypass the standard library's lock, which a blocked write would hold indefinitely.
@@ -103,12 +103,12 @@ impl Console {
     }
 
     fn writing_to(output: File) -> io::Result<Self> {
-        let console = Self(Arc::new(Shared {
+        let log = Self(Arc::new(Shared {
             state: Mutex::default(),
             changed: Condvar::new(),
             lost: Arc::default(),
         }));
-        let writing = console.clone();
+        let writing = log.clone();
         let builder = thread::Builder::new().name("console".to_owned());
         builder.spawn(move || {
             // The shards handle signals. One delivered to this thread would stop or end the
@@ -118,7 +118,7 @@ impl Console {
             }
             writing.write_all_lines(output);
         })?;
-        Ok(console)
+        Ok(log)
     }
 
     /// Returns the shared counter of dropped lines.
@@ -129,37 +129,37 @@ impl Console {
     /// Queues a line, which must end in a newline. Drops it if the queue is full.
     pub(super) fn push(&self, line: Vec<u8>) {
         let mut state = self.state();
-        let size = ByteCount(state.waiting_size.0 + ByteCount::of(&line).0);
-        if size > WAITING_SIZE_MAX {
-            self.lose_one();
+        let size = ByteCount(state.queue_size.0 + ByteCount::of(&line).0);
+        if size > QUEUE_SIZE_MAX {
+            self.count_lost();
             return;
         }
-        state.waiting_size = size;
-        state.waiting.push_back(line);
+        state.queue_size = size;
+        state.queue.push_back(line);
         drop(state);
         self.0.changed.notify_all();
     }
 
     /// Waits until the queue is empty, with a timeout so that the process can always exit.
     pub(super) fn flush(&self) {
-        let is_busy = |state: &mut State| !state.is_idle || !state.waiting.is_empty();
+        let is_busy = |state: &mut State| !state.is_idle || !state.queue.is_empty();
         let changed = &self.0.changed;
         // Lines that are still queued after the timeout are lost on exit.
         let _waited = changed.wait_timeout_while(self.state(), FLUSH_TIME_MAX, is_busy);
     }
 
     fn write_all_lines(&self, mut output: File) {
-        let mut told = 0;
+        let mut reported = 0;
         let mut is_torn = false;
         loop {
             let line = self.next_line();
             if write_line(&mut output, &line, &mut is_torn).is_err() {
-                self.lose_one();
+                self.count_lost();
                 continue;
             }
             let lost = self.0.lost.load(Ordering::Relaxed);
-            if lost > told {
-                told = lost;
+            if lost > reported {
+                reported = lost;
                 tracing::error!(
                     lost,
                     "log lines were lost: standard error was blocked, or its disk was full"
@@ -171,8 +171,8 @@ impl Console {
     fn next_line(&self) -> Vec<u8> {
         let mut state = self.state();
         loop {
-            if let Some(line) = state.waiting.pop_front() {
-                state.waiting_size.0 -= ByteCount::of(&line).0;
+            if let Some(line) = state.queue.pop_front() {
+                state.queue_size.0 -= ByteCount::of(&line).0;
                 state.is_idle = false;
                 return line;
             }
@@ -183,7 +183,7 @@ impl Console {
         }
     }
 
-    fn lose_one(&self) {
+    fn count_lost(&self) {
         self.0.lost.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -194,7 +194,7 @@ impl Console {
 }
 
 /// Each `write` must be one complete line, which is how `tracing` calls it.
-impl Write for Console {
+impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line.to_vec());
         Ok(line.len())
@@ -236,43 +236,43 @@ mod tests {
 
     use super::*;
 
-    fn piped() -> (Console, PipeReader) {
+    fn piped() -> (LogWriter, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
-        let console = Console::writing_to(OwnedFd::from(writer).into());
-        (console.unwrap(), reader)
+        let log = LogWriter::writing_to(OwnedFd::from(writer).into());
+        (log.unwrap(), reader)
     }
 
-    fn lost(console: &Console) -> u64 {
-        console.lost().load(Ordering::Relaxed)
+    fn lost(log: &LogWriter) -> u64 {
+        log.lost().load(Ordering::Relaxed)
     }
 
     #[test]
-    fn what_nobody_reads_is_lost_and_counted() {
-        let (console, reader) = piped();
+    fn lines_written_to_a_closed_pipe_are_counted_as_lost() {
+        let (log, reader) = piped();
         drop(reader);
         for _ in 0..3 {
-            console.push(b"line\n".to_vec());
+            log.push(b"line\n".to_vec());
         }
-        console.flush();
-        assert_eq!(lost(&console), 3);
+        log.flush();
+        assert_eq!(lost(&log), 3);
     }
 
     #[test]
-    fn who_does_not_read_on_keeps_nobody() {
-        let (console, reader) = piped();
+    fn a_stalled_reader_does_not_block_logging() {
+        let (log, reader) = piped();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        let count = 2 * WAITING_SIZE_MAX.0 / 1024;
+        let count = 2 * QUEUE_SIZE_MAX.0 / 1024;
         for _ in 0..count {
-            console.push(line.clone());
+            log.push(line.clone());
         }
-        assert!(lost(&console) > 0);
+        assert!(lost(&log) > 0);
         // Every line that fitted in the queue arrives intact.
-        let kept = count - lost(&console);
+        let kept = count - lost(&log);
         let mut lines = BufReader::new(reader).lines();
         for _ in 0..kept {
             assert_eq!(lines.next().unwrap().unwrap().len(), 1023);
         }
-        console.push(b"later\n".to_vec());
+        log.push(b"later\n".to_vec());
         assert_eq!(lines.next().unwrap().unwrap(), "later");
     }
 }

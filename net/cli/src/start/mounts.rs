@@ -12,9 +12,9 @@ pub(super) enum NotMounted {
         "no file system is mounted at the data directory {} or its parent; mount it, or set \
          data.mount.required = false", .path.display()
     )]
-    Nothing { path: PathBuf },
+    NoMount { path: PathBuf },
     #[error("cannot read the data directory {}", .path.display())]
-    Unknown {
+    Unreadable {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -26,11 +26,11 @@ pub(super) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
     for path in directories {
         let is_mounted = is_mounted(path).map_err(|source| {
             let path = path.clone();
-            NotMounted::Unknown { path, source }
+            NotMounted::Unreadable { path, source }
         })?;
         if !is_mounted {
             let path = path.clone();
-            return Err(NotMounted::Nothing { path });
+            return Err(NotMounted::NoMount { path });
         }
     }
     Ok(())
@@ -38,28 +38,28 @@ pub(super) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
 
 fn is_mounted(path: &Path) -> io::Result<bool> {
     let path = std::path::absolute(path)?;
-    let holder = |path: &Path| path.parent().map(Path::to_path_buf);
+    let parent = |path: &Path| path.parent().map(Path::to_path_buf);
     // Resolve symbolic links. For a directory that does not exist yet, only the parent is checked.
-    let (directory, holder) = match path.canonicalize() {
-        Ok(path) => (Some(path.clone()), holder(&path)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => (None, holder(&path)),
+    let (directory, parent) = match path.canonicalize() {
+        Ok(path) => (Some(path.clone()), parent(&path)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (None, parent(&path)),
         Err(error) => return Err(error),
     };
-    for place in directory.into_iter().chain(holder) {
-        match is_mount(&place) {
+    for candidate in directory.into_iter().chain(parent) {
+        match is_mount(&candidate) {
             Ok(false) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            told => return told,
+            result => return result,
         }
     }
     Ok(false)
 }
 
 /// Returns whether the path is a mount point other than `/`.
-fn is_mount(place: &Path) -> io::Result<bool> {
-    let found = statx(CWD, place, AtFlags::empty(), StatxFlags::empty())?;
+fn is_mount(candidate: &Path) -> io::Result<bool> {
+    let found = statx(CWD, candidate, AtFlags::empty(), StatxFlags::empty())?;
     let is_mount = found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
-    Ok(is_mount && place != Path::new("/"))
+    Ok(is_mount && candidate != Path::new("/"))
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_mounted_is_told_from_what_is_not() {
+    fn mount_points_and_their_children_count_as_mounted() {
         // These mounts exist on every Linux system that runs the tests.
         for mounted in [
             "/proc",
@@ -83,10 +83,10 @@ mod tests {
         for bare in [Path::new("/"), Path::new("/new"), &own, &own.join("a/b")] {
             assert!(!is_mounted(bare).unwrap(), "{}", bare.display());
         }
-        let told = check(&["/proc/new".into(), own.clone()]).unwrap_err();
+        let result = check(&["/proc/new".into(), own.clone()]).unwrap_err();
         assert!(
-            told.to_string().contains(&own.display().to_string()),
-            "{told}"
+            result.to_string().contains(&own.display().to_string()),
+            "{result}"
         );
     }
 }

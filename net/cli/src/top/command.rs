@@ -9,7 +9,7 @@ use client::blocking::{Admin, Cluster};
 use types::NodeId;
 
 use super::counters::Counters;
-use super::view::{Look, text};
+use super::view::{Snapshot, text};
 use crate::args::Bootstrap;
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -34,43 +34,43 @@ pub(crate) struct Top {
 const ADMIN_LISTENER: &str = "ADMIN";
 
 /// The interval between checks for signals.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Moves the cursor to the top left corner, so that new output overwrites the old.
 const HOME: &[u8] = b"\x1b[H";
 
 /// These erase the rest of the line and the rest of the screen.
-const WIPE_LINE: &str = "\x1b[K\n";
-const WIPE_REST: &[u8] = b"\x1b[J";
+const ERASE_LINE: &str = "\x1b[K\n";
+const ERASE_BELOW: &[u8] = b"\x1b[J";
 
 /// Shows node activity until interrupted.
 pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let interrupt = Interrupt::listen()?;
-    let is_watched = std::io::stdout().is_terminal() && !command.once;
-    let mut earlier = look(&mut cluster)?;
-    if is_watched {
+    let is_interactive = std::io::stdout().is_terminal() && !command.once;
+    let mut earlier = snapshot(&mut cluster)?;
+    if is_interactive {
         let mut stdout = Stdout::open()?;
         stdout.write(HOME)?;
-        stdout.write(WIPE_REST)?;
+        stdout.write(ERASE_BELOW)?;
         stdout.flush()?;
     }
     loop {
         let next = cluster.now().after(command.interval);
         while cluster.now() < next {
-            if interrupt.is_asked() {
+            if interrupt.is_requested() {
                 return Ok(());
             }
             // No request is in flight, so this only sleeps.
-            let _nothing = cluster.receive(LOOK);
+            let _idle = cluster.receive(POLL_INTERVAL);
         }
-        let now = look(&mut cluster)?;
+        let now = snapshot(&mut cluster)?;
         let text = text(&earlier, &now);
         let mut stdout = Stdout::open()?;
-        if is_watched {
+        if is_interactive {
             stdout.write(HOME)?;
-            stdout.write(text.replace('\n', WIPE_LINE).as_bytes())?;
-            stdout.write(WIPE_REST)?;
+            stdout.write(text.replace('\n', ERASE_LINE).as_bytes())?;
+            stdout.write(ERASE_BELOW)?;
         } else {
             stdout.write(text.as_bytes())?;
         }
@@ -95,14 +95,14 @@ pub(crate) fn admin_addresses(
 }
 
 /// Fetches the metrics of every node.
-fn look(cluster: &mut Cluster) -> Result<Look, Failure> {
-    let mut look = Look::new();
+fn snapshot(cluster: &mut Cluster) -> Result<Snapshot, Failure> {
+    let mut snapshot = Snapshot::new();
     for (node, address) in admin_addresses(cluster)? {
         let page = match &address {
             Some(address) => http::get(address, "/metrics").map_err(|error| error.to_string()),
-            None => Err("has no metrics: set admin.listen".to_owned()),
+            None => Err("no metrics; set admin.listen".to_owned()),
         };
-        look.insert(node, page.map(|page| Counters::read(&page, cluster.now())));
+        snapshot.insert(node, page.map(|page| Counters::read(&page, cluster.now())));
     }
-    Ok(look)
+    Ok(snapshot)
 }

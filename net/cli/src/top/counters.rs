@@ -98,13 +98,13 @@ fn add(histogram: &mut Histogram, end: Option<&str>, count: f64) {
 
 /// Returns a quantile of the observations between two samples, as the upper bound of its bucket in
 /// seconds.
-pub(super) fn percentile(now: &Histogram, earlier: &Histogram, part: f64) -> Option<f64> {
+pub(super) fn percentile(now: &Histogram, earlier: &Histogram, quantile: f64) -> Option<f64> {
     let since = |(key, (end, count)): (&u64, &(f64, f64))| {
         let before = earlier.get(key).map_or(0.0, |(_, count)| *count);
         (*end, count - before)
     };
     let (_, all) = now.last_key_value().map(since)?;
-    let wanted = all * part;
+    let wanted = all * quantile;
     let found = now.iter().map(since).find(|(_, count)| *count >= wanted);
     found.filter(|_| all > 0.0).map(|(end, _)| end)
 }
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_and_percentiles_are_of_the_time_between_two_looks() {
+    fn rates_and_percentiles_cover_the_interval_between_samples() {
         let page = |count: u32| {
             format!(
                 "riverrun_requests_total{{api=\"Produce\"}} {count}\n\

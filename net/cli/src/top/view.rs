@@ -8,30 +8,30 @@ use types::NodeId;
 
 use super::counters::{Counters, percentile};
 use crate::duration;
-use crate::table::{Side, Table, or_dash};
+use crate::table::{Align, Table, or_dash};
 
 /// The maximum number of topics shown.
 const TOPICS_MAX: usize = 15;
 
 /// The metrics of each node, or the error from fetching them.
-pub(super) type Look = BTreeMap<NodeId, Result<Counters, String>>;
+pub(super) type Snapshot = BTreeMap<NodeId, Result<Counters, String>>;
 
 /// Renders both tables.
-pub(super) fn text(earlier: &Look, now: &Look) -> String {
+pub(super) fn text(earlier: &Snapshot, now: &Snapshot) -> String {
     let mut nodes = Table::new([
-        ("node", Side::Right),
-        ("cpu", Side::Right),
-        ("memory", Side::Right),
-        ("written/s", Side::Right),
-        ("read/s", Side::Right),
-        ("requests/s", Side::Right),
-        ("produce p99", Side::Right),
-        ("sync p99", Side::Right),
-        ("stalls/s", Side::Right),
-        ("connections", Side::Right),
-        ("leads", Side::Right),
-        ("free disk", Side::Right),
-        ("problems", Side::Left),
+        ("node", Align::Right),
+        ("cpu", Align::Right),
+        ("memory", Align::Right),
+        ("written/s", Align::Right),
+        ("read/s", Align::Right),
+        ("requests/s", Align::Right),
+        ("produce p99", Align::Right),
+        ("sync p99", Align::Right),
+        ("stalls/s", Align::Right),
+        ("connections", Align::Right),
+        ("leads", Align::Right),
+        ("free disk", Align::Right),
+        ("problems", Align::Left),
     ]);
     for (node, counters) in now {
         match counters {
@@ -54,7 +54,7 @@ fn time(seconds: f64) -> String {
     match seconds {
         ..0.001 => format!("{:.0} µs", seconds * 1e6),
         ..1.0 => format!("{:.1} ms", seconds * 1e3),
-        _ => duration::written(Duration::from_secs_f64(seconds.min(1e6))),
+        _ => duration::format(Duration::from_secs_f64(seconds.min(1e6))),
     }
 }
 
@@ -93,14 +93,14 @@ fn row(node: NodeId, before: &Counters, now: &Counters) -> [String; 13] {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a rate is no whole number, and not negative"
+    reason = "the value is not negative, and its fraction is not shown"
 )]
 fn bytes(count: f64) -> String {
     HumanBytes(count as u64).to_string()
 }
 
 /// Sums each topic's rates over all nodes, and lists the busiest topics first.
-fn topics(earlier: &Look, now: &Look) -> Table<3> {
+fn topics(earlier: &Snapshot, now: &Snapshot) -> Table<3> {
     let mut rates: BTreeMap<&str, (f64, f64)> = BTreeMap::new();
     for (node, counters) in now {
         let (Ok(counters), Some(Ok(before))) = (counters, earlier.get(node)) else {
@@ -119,9 +119,9 @@ fn topics(earlier: &Look, now: &Look) -> Table<3> {
         .collect();
     busy.sort_by(|(_, one), (_, other)| (other.0 + other.1).total_cmp(&(one.0 + one.1)));
     let mut table = Table::new([
-        ("topic", Side::Left),
-        ("written/s", Side::Right),
-        ("read/s", Side::Right),
+        ("topic", Align::Left),
+        ("written/s", Align::Right),
+        ("read/s", Align::Right),
     ]);
     for (topic, (received, sent)) in busy.into_iter().take(TOPICS_MAX) {
         table.row([topic.to_owned(), bytes(received), bytes(sent)]);

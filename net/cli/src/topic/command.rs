@@ -10,19 +10,19 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::NodeId;
 
-use super::description::{describe, extent, known_id, size};
+use super::description::{describe, format_size, known_id, size};
 use super::recovery::recover;
 use crate::args::{Bootstrap, OutputFormat, Setting};
-use crate::config::{changes, document, told, unknown_key};
-use crate::connect::{connect, find_topic, missing};
+use crate::config::{changes, format_changes, to_json, unknown_key};
+use crate::connect::{connect, find_topic, topic_error};
 use crate::failure::Failure;
-use crate::moves::{self, brokers_up, carry_out, replicas_of, without_drained};
-use crate::output::Answer;
+use crate::moves::{self, brokers_up, execute, replicas_of, without_drained};
+use crate::output::Report;
 use crate::placement::Placement;
 
 pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
-    let answer = match &command.action {
+    let report = match &command.action {
         TopicAction::Create {
             name,
             partitions,
@@ -57,8 +57,8 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
         } => {
             find_topic(&mut cluster, name)?;
             if *cancel {
-                let places = moves::current_replicas(&mut cluster, Some(&[name.as_str()]))?;
-                moves::cancel(&mut cluster, &places)?
+                let replicas = moves::current_replicas(&mut cluster, Some(&[name.as_str()]))?;
+                moves::cancel(&mut cluster, &replicas)?
             } else {
                 let brokers: BTreeSet<NodeId> = brokers.iter().copied().map(NodeId).collect();
                 let target = (&brokers, replication.map(usize::from));
@@ -68,7 +68,7 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
         TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
         TopicAction::Delete { name } => delete(&mut cluster, name)?,
     };
-    Ok(answer.print(command.output)?)
+    Ok(report.print(command.output)?)
 }
 
 fn pair(setting: &Setting) -> (String, String) {
@@ -76,7 +76,7 @@ fn pair(setting: &Setting) -> (String, String) {
     (key.clone(), kafka_text(key, value))
 }
 
-fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Answer, Failure> {
+fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Report, Failure> {
     let name = topic.name.clone();
     let results = Admin::new(cluster).create_topics(&[topic])?;
     let result = results.into_iter().next().map(|(_, result)| result);
@@ -85,12 +85,12 @@ fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Answer, Failure> {
         .map_err(|refusal| format!("{name}: {refusal}"))?;
     let size = match (created.partitions, created.replication) {
         (Some(partitions), Some(replication)) => {
-            format!(" with {}", extent(partitions, replication))
+            format!(" with {}", format_size(partitions, replication))
         }
         // These fields are returned only since CreateTopics version 5.
         _ => String::new(),
     };
-    Ok(Answer {
+    Ok(Report {
         text: format!("created {name}{size}\n"),
         json: json!({
             "name": name,
@@ -101,7 +101,7 @@ fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Answer, Failure> {
     })
 }
 
-fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
+fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
     cluster.refresh(None, false)?;
     let topics = &cluster.metadata().topics;
     let width = topics.keys().map(String::len).max().unwrap_or(0).max(5);
@@ -123,7 +123,7 @@ fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
         }));
     }
     let json = Value::Array(rows);
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 fn alter(
@@ -131,27 +131,27 @@ fn alter(
     name: &str,
     changes: &[ConfigChange],
     partitions: Option<i32>,
-) -> Result<Answer, Failure> {
+) -> Result<Report, Failure> {
     let resource = ConfigResource::Topic(name.to_owned());
     let unknown = unknown_key(cluster, &resource, changes);
-    if let Some(unknown) = unknown.map_err(|error| missing(name, error))? {
+    if let Some(unknown) = unknown.map_err(|error| topic_error(name, error))? {
         return Err(unknown);
     }
     let mut admin = Admin::new(cluster);
     let mut text = String::new();
     if !changes.is_empty() {
         let altered = admin.alter_topic_configs(name, changes);
-        altered.map_err(|error| missing(name, error))?;
-        text.push_str(&told(name, changes));
+        altered.map_err(|error| topic_error(name, error))?;
+        text.push_str(&format_changes(name, changes));
     }
     if let Some(count) = partitions {
-        let widened = admin.create_partitions(name, count);
-        widened.map_err(|error| missing(name, error))?;
+        let increased = admin.create_partitions(name, count);
+        increased.map_err(|error| topic_error(name, error))?;
         writeln!(text, "{name}: {count} partitions")?;
     }
-    let configs = document(changes);
+    let configs = to_json(changes);
     let json = json!({ "name": name, "configs": configs, "partitions": partitions });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 /// Reassigns a topic to the `chosen` brokers, or to any broker if the set is empty.
@@ -159,12 +159,12 @@ fn reassign(
     cluster: &mut Cluster,
     name: &str,
     (chosen, count): (&BTreeSet<NodeId>, Option<usize>),
-    is_awaited: bool,
-) -> Result<Answer, Failure> {
+    should_wait: bool,
+) -> Result<Report, Failure> {
     let before = replicas_of(cluster, Some(&[name]))?;
     let mut brokers = brokers_up(cluster)?;
     if let Some(unknown) = chosen.iter().find(|node| !brokers.contains_key(node)) {
-        return Err(format!("there is no broker {unknown} that is up").into());
+        return Err(format!("broker {unknown} is unknown or down").into());
     }
     let allowed = if chosen.is_empty() {
         brokers = without_drained(cluster, brokers)?;
@@ -176,37 +176,38 @@ fn reassign(
         chosen.clone()
     };
     let mut placement = Placement::new(brokers, before.clone());
-    for (place, nodes) in &before {
+    for (key, nodes) in &before {
         let count = count.unwrap_or(nodes.len());
-        if !placement.place(place, &allowed, count) {
+        if !placement.assign(key, &allowed, count) {
             let has = allowed.len();
-            return Err(
-                format!("{count} replicas need {count} brokers, and there are {has}").into(),
-            );
+            return Err(format!(
+                "{count} replicas need {count} brokers, but only {has} are available"
+            )
+            .into());
         }
     }
     if !chosen.is_empty() {
         placement.balance();
     }
-    carry_out(cluster, &before, placement.replicas(), is_awaited, |it| {
+    execute(cluster, &before, placement.replicas(), should_wait, |it| {
         it.partition.0 == name
     })
 }
 
-fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
     let results = Admin::new(cluster).delete_topics(&[name])?;
     for (_, result) in results {
-        result.map_err(|refusal| missing_or(name, refusal))?;
+        result.map_err(|refusal| delete_error(name, refusal))?;
     }
-    Ok(Answer {
+    Ok(Report {
         text: format!("deleted {name}\n"),
         json: json!({ "name": name }),
     })
 }
 
-fn missing_or(name: &str, refusal: client::BrokerError) -> Failure {
+fn delete_error(name: &str, refusal: client::BrokerError) -> Failure {
     let subject = name.to_owned();
-    missing(name, client::Error::Refused { subject, refusal })
+    topic_error(name, client::Error::Refused { subject, refusal })
 }
 
 /// Arguments of `riverrun topic`.

@@ -6,44 +6,45 @@ use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use client::metadata;
 use serde_json::{Map, Value, json};
-use types::{LeaderEpoch, NodeId, TopicId};
+use types::{LeaderEpoch, TopicId};
 
-use crate::connect::{check_faults, find_topic, missing, places_of, reach_leaders};
+use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, topic_error};
 use crate::failure::Failure;
+use crate::moves::{format_nodes, node_ids};
 use crate::offsets::known_log_ends;
-use crate::output::Answer;
+use crate::output::Report;
 use crate::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
-fn led_places(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
-    let mut places = places_of(cluster, name);
-    places.retain(|(topic, index)| cluster.metadata().leader(topic, *index).is_some());
-    places
+fn partitions_with_leader(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
+    let mut keys = partitions_of(cluster, name);
+    keys.retain(|(topic, index)| cluster.metadata().leader(topic, *index).is_some());
+    keys
 }
 
 /// Checks that the topic's leaders are reachable, and returns the partitions that have one. The
 /// result may be empty.
-fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
+fn reachable_partitions(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
     find_topic(cluster, name)?;
     reach_leaders(cluster, name)?;
-    let places = led_places(cluster, name);
-    if places.is_empty() {
-        let all = places_of(cluster, name);
+    let keys = partitions_with_leader(cluster, name);
+    if keys.is_empty() {
+        let all = partitions_of(cluster, name);
         check_faults(cluster, &all)?;
     }
-    Ok(places)
+    Ok(keys)
 }
 
-pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
-    let places = reachable_places(cluster, name)?;
-    let ends = known_log_ends(cluster, &places)?;
+pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+    let keys = reachable_partitions(cluster, name)?;
+    let ends = known_log_ends(cluster, &keys)?;
     let configs = Admin::new(cluster).topic_configs(name);
-    let configs = configs.map_err(|error| missing(name, error))?;
+    let configs = configs.map_err(|error| topic_error(name, error))?;
     let topic = cluster.metadata().topics.get(name);
     let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
 
     let (partitions, replication) = size(topic);
-    let mut text = format!("{name}: {}\n", extent(partitions, replication));
+    let mut text = format!("{name}: {}\n", format_size(partitions, replication));
     if let Some(id) = known_id(topic.id) {
         writeln!(text, "id {id}")?;
     }
@@ -61,8 +62,8 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
             "{:>9}  {:>6}  {:12}  {:12}  {:>14}  {:>14}",
             partition.index,
             or_dash(partition.leader),
-            listed(&partition.replicas),
-            listed(&partition.in_sync),
+            format_nodes(&partition.replicas),
+            format_nodes(&partition.in_sync),
             or_dash(start),
             or_dash(end),
         )?;
@@ -70,8 +71,8 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
             "partition": partition.index,
             "leader": partition.leader.map(|node| node.0),
             "leader_epoch": partition.leader_epoch.map(LeaderEpoch::get),
-            "replicas": numbers(&partition.replicas),
-            "in_sync": numbers(&partition.in_sync),
+            "replicas": node_ids(&partition.replicas),
+            "in_sync": node_ids(&partition.in_sync),
             "first_offset": start,
             "next_offset": end,
         }));
@@ -81,9 +82,9 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
     match own {
         0 => writeln!(
             text,
-            "\nevery configuration has its default (all: --output json)"
+            "\nall configurations have their defaults (use --output json to show them)"
         )?,
-        _ => writeln!(text, "\nset for this topic (all: --output json)")?,
+        _ => writeln!(text, "\nset for this topic (use --output json to show all)")?,
     }
     let mut all = Map::new();
     for config in &configs {
@@ -101,20 +102,11 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Fail
         "partitions": rows,
         "configs": Value::Object(all),
     });
-    Ok(Answer { text, json })
-}
-
-fn numbers(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().map(|node| node.0).collect()
-}
-
-fn listed(nodes: &[NodeId]) -> String {
-    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    names.join(",")
+    Ok(Report { text, json })
 }
 
 /// Formats a partition count and a replication factor.
-pub(super) fn extent(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
+pub(super) fn format_size(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
     let (partitions, replication) = (partitions.into(), replication.into());
     let plural = |count: i64| if count == 1 { "" } else { "s" };
     format!(

@@ -10,9 +10,9 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
 
-use crate::connect::{find_topic, places_of};
+use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::Report;
 
 /// The time to retry elections. The controller needs the brokers' log end offsets, which a starting
 /// broker takes a moment to report.
@@ -23,75 +23,75 @@ const REWRITE_WAIT: Duration = Duration::from_mins(1);
 
 /// Elects the replica with the longest log for each leaderless partition, which may lose committed
 /// records. Then skips the records that are damaged or missing on all replicas.
-pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
     find_topic(cluster, name)?;
     let known = cluster.metadata().topics.get(name);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|it| it.leader.is_none());
-    let places: Vec<PartitionKey> = leaderless.map(|it| (name.to_owned(), it.index)).collect();
-    let mut left = places.clone();
-    let give_up = cluster.now().after(LOG_ENDS_WAIT);
+    let keys: Vec<PartitionKey> = leaderless.map(|it| (name.to_owned(), it.index)).collect();
+    let mut left = keys.clone();
+    let deadline = cluster.now().after(LOG_ENDS_WAIT);
     while !left.is_empty() {
         let results = Admin::new(cluster).elect_leaders(Election::Unclean, Some(&left))?;
-        let refused = results.into_iter().filter_map(|(place, result)| {
+        let refused = results.into_iter().filter_map(|(key, result)| {
             let refusal = result.err()?;
             // A leader was elected in the meantime.
-            (refusal.known() != Some(ErrorCode::ElectionNotNeeded)).then_some((place, refusal))
+            (refusal.known() != Some(ErrorCode::ElectionNotNeeded)).then_some((key, refusal))
         });
         let refused: Vec<_> = refused.collect();
         if let Some(((_, partition), refusal)) = refused.first()
-            && cluster.now() >= give_up
+            && cluster.now() >= deadline
         {
             return Err(format!("{name} partition {partition}: {refusal}").into());
         }
-        left = refused.into_iter().map(|(place, _)| place).collect();
+        left = refused.into_iter().map(|(key, _)| key).collect();
         if !left.is_empty() {
             cluster.pause();
         }
     }
     let mut text = String::new();
-    if places.is_empty() {
+    if keys.is_empty() {
         writeln!(text, "every partition of {name} has a leader")?;
     }
-    for (_, partition) in &places {
+    for (_, partition) in &keys {
         writeln!(text, "{name} partition {partition} has a leader again")?;
     }
     let readable = accept_loss(cluster, name)?;
     for partition in &readable {
         writeln!(text, "{name} partition {partition} can be read again")?;
     }
-    let recovered = places.iter().map(|(_, partition)| Value::from(*partition));
+    let recovered = keys.iter().map(|(_, partition)| Value::from(*partition));
     let json =
         json!({ "name": name, "recovered": recovered.collect::<Vec<_>>(), "readable": readable });
-    Ok(Answer { text, json })
+    Ok(Report { text, json })
 }
 
 /// Makes each faulty replica skip the records that no other replica has, and waits until it is
 /// readable. Returns the affected partitions.
 fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failure> {
-    let places = places_of(cluster, name);
-    let (faults, responding) = faults(cluster, &places);
-    for (_, place) in faults.keys() {
-        let partition = cluster.metadata().partition(name, place.1);
+    let keys = partitions_of(cluster, name);
+    let (faults, responding) = faults(cluster, &keys);
+    for (_, key) in faults.keys() {
+        let partition = cluster.metadata().partition(name, key.1);
         let mut replicas = partition.into_iter().flat_map(|it| &it.replicas);
         if let Some(node) = replicas.find(|node| !responding.contains(node)) {
             return Err(format!(
                 "{name} partition {} has records that cannot be read, and broker {node} may have them: start it, or \
                  remove its replica with `riverrun topic reassign`",
-                place.1
+                key.1
             )
             .into());
         }
     }
-    for (node, place) in faults.keys() {
-        Admin::new(cluster).accept_loss(*node, place)?;
+    for (node, key) in faults.keys() {
+        Admin::new(cluster).accept_loss(*node, key)?;
     }
-    let faulty: BTreeSet<PartitionKey> = faults.into_keys().map(|(_, place)| place).collect();
+    let faulty: BTreeSet<PartitionKey> = faults.into_keys().map(|(_, key)| key).collect();
     let faulty = Vec::from_iter(faulty);
-    let give_up = cluster.now().after(REWRITE_WAIT);
-    while let Some(((node, place), reason)) = self::faults(cluster, &faulty).0.pop_first() {
-        if cluster.now() >= give_up {
-            let partition = place.1;
+    let deadline = cluster.now().after(REWRITE_WAIT);
+    while let Some(((node, key), reason)) = self::faults(cluster, &faulty).0.pop_first() {
+        if cluster.now() >= deadline {
+            let partition = key.1;
             let text = format!(
                 "{name} partition {partition} is not readable yet on broker {node}: {reason}"
             );
@@ -105,17 +105,13 @@ fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failu
 /// Returns the fault of each faulty replica, and the brokers that responded.
 fn faults(
     cluster: &mut Cluster,
-    places: &[PartitionKey],
+    keys: &[PartitionKey],
 ) -> (BTreeMap<(NodeId, PartitionKey), String>, Vec<NodeId>) {
     let (mut faults, mut responding) = (BTreeMap::new(), Vec::new());
     let brokers: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
     for node in brokers {
-        if let Ok(found) = Admin::new(cluster).replica_faults(node, places) {
-            faults.extend(
-                found
-                    .into_iter()
-                    .map(|(place, reason)| ((node, place), reason)),
-            );
+        if let Ok(found) = Admin::new(cluster).replica_faults(node, keys) {
+            faults.extend(found.into_iter().map(|(key, reason)| ((node, key), reason)));
             responding.push(node);
         }
     }

@@ -12,31 +12,31 @@ use crate::group;
 use crate::offsets::reported_log_ends;
 
 /// The maximum number of groups whose offsets are fetched. The rest are listed without lag.
-const ASKED_MAX: usize = 1_000;
+const LAG_GROUPS_MAX: usize = 1_000;
 
 /// Lists all groups with their total lag.
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
     let mut committed: BTreeMap<&str, BTreeMap<PartitionKey, Offset>> = BTreeMap::new();
-    for group in groups.iter().take(ASKED_MAX) {
+    for group in groups.iter().take(LAG_GROUPS_MAX) {
         // This fails for groups of other types and for groups that were just deleted.
         if let Ok(offsets) = Admin::new(cluster).committed_offsets(&group.id) {
             let known = offsets
                 .into_iter()
-                .filter_map(|(place, it)| Some((place, it.ok()?.offset)));
+                .filter_map(|(key, it)| Some((key, it.ok()?.offset)));
             committed.insert(&group.id, known.collect());
         }
     }
-    let places: BTreeSet<&PartitionKey> = committed.values().flat_map(BTreeMap::keys).collect();
-    let places: Vec<PartitionKey> = places.into_iter().cloned().collect();
-    let ends = if places.is_empty() {
+    let keys: BTreeSet<&PartitionKey> = committed.values().flat_map(BTreeMap::keys).collect();
+    let keys: Vec<PartitionKey> = keys.into_iter().cloned().collect();
+    let ends = if keys.is_empty() {
         BTreeMap::new()
     } else {
-        reported_log_ends(cluster, &places)?
+        reported_log_ends(cluster, &keys)?
     };
     let lag = |offsets: &BTreeMap<PartitionKey, Offset>| {
-        let lags = offsets.iter().filter_map(|(place, &offset)| {
-            let range = ends.get(place)?.as_ref().ok()?;
+        let lags = offsets.iter().filter_map(|(key, &offset)| {
+            let range = ends.get(key)?.as_ref().ok()?;
             Some(range.end.since(offset.max(range.start)).unwrap_or(0))
         });
         lags.sum::<u64>()

@@ -6,4 +6,4 @@ mod records;
 mod topics;
 mod workers;
 
-pub(crate) use workers::{find_out, start};
+pub(crate) use workers::{execute_query, start};

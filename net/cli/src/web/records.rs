@@ -11,9 +11,9 @@ use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use serde_json::{Value, json};
 use types::{ByteCount, Offset, OffsetRange, TimestampMs};
 
-use crate::connect::{find_topic, places_of};
+use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
-use crate::json_record::Printed;
+use crate::json_record::JsonRecord;
 use crate::offsets::log_ends;
 use crate::start_at;
 
@@ -35,13 +35,13 @@ const PARTITIONS_AT_ONCE: usize = 50;
 
 /// Allows only one record query at a time. This bounds memory, because a batch is decompressed
 /// whole.
-static TURN: Mutex<()> = Mutex::new(());
+static READ_LOCK: Mutex<()> = Mutex::new(());
 
 /// The time limit for a query, because a topic may have few records in a large range of offsets.
 const TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The timeout of one poll for the next record.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Reads up to `count` records of one partition, or of all of them together.
 pub(super) fn read(
@@ -52,14 +52,14 @@ pub(super) fn read(
     count: usize,
 ) -> Result<Value, Failure> {
     find_topic(&mut cluster, topic)?;
-    let mut places = places_of(&cluster, topic);
-    places.retain(|(_, index)| partition.is_none_or(|wanted| wanted == *index));
-    if places.is_empty() {
+    let mut keys = partitions_of(&cluster, topic);
+    keys.retain(|(_, index)| partition.is_none_or(|wanted| wanted == *index));
+    if keys.is_empty() {
         return Err(format!("{topic} has no such partition").into());
     }
-    let ends = log_ends(&mut cluster, &places)?;
+    let ends = log_ends(&mut cluster, &keys)?;
     let start = from.map(start_at::parse).transpose()?;
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = READ_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let options = ConsumerOptions {
         wait_max: Duration::ZERO,
         fetch_size: FETCH_SIZE,
@@ -72,7 +72,7 @@ pub(super) fn read(
         .iter()
         .filter_map(|(&index, &range)| Some((index, start_in(range, start, count)?)));
     let unread: Vec<_> = unread.collect();
-    let give_up = consumer.cluster().now().after(TIME_MAX);
+    let deadline = consumer.cluster().now().after(TIME_MAX);
     let (mut shown, mut size) = (BTreeMap::new(), 0);
     // Without a start position, the newest records are known only after all partitions have been
     // read.
@@ -81,14 +81,14 @@ pub(super) fn read(
     let mut reading = BTreeSet::new();
     while !is_enough(shown.len()) && size < BYTES_MAX {
         if reading.is_empty() || consumer.is_at_end() {
-            let is_in_time = consumer.cluster().now() <= give_up;
+            let is_in_time = consumer.cluster().now() <= deadline;
             let Some(group) = groups.next().filter(|_| is_in_time) else {
                 break;
             };
             reading = assign(&mut consumer, topic, &reading, group)?;
         }
-        let Some(record) = consumer.next_record(LOOK)? else {
-            if consumer.cluster().now() > give_up {
+        let Some(record) = consumer.next_record(POLL_TIMEOUT)? else {
+            if consumer.cluster().now() > deadline {
                 break;
             }
             continue;
@@ -100,14 +100,14 @@ pub(super) fn read(
             consumer.unassign(topic, record.partition);
             reading.remove(&record.partition);
         }
-        let record = Shown::of(record);
+        let record = Preview::of(record);
         size += record.size();
         shown.insert(record.order(), record);
         if shown.len() > count {
             shown.pop_first();
         }
     }
-    let documents: Result<Vec<Value>, _> = shown.into_values().map(Shown::document).collect();
+    let documents: Result<Vec<Value>, _> = shown.into_values().map(Preview::into_json).collect();
     Ok(documents?.into())
 }
 
@@ -144,23 +144,23 @@ fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<St
 }
 
 /// A record truncated for display. Its bytes are copied, so it does not keep its batch in memory.
-struct Shown {
+struct Preview {
     record: ConsumedRecord,
     key_size: Option<usize>,
     value_size: Option<usize>,
 }
 
-impl Shown {
+impl Preview {
     fn of(mut record: ConsumedRecord) -> Self {
         let key_size = record.key.as_ref().map(Bytes::len);
         let value_size = record.value.as_ref().map(Bytes::len);
         for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
-            *bytes = cut(bytes, SHOWN_MAX);
+            *bytes = truncate(bytes, SHOWN_MAX);
         }
         let mut left = SHOWN_MAX;
         for (key, value) in &mut record.headers {
             for bytes in std::iter::once(key).chain(value) {
-                *bytes = cut(bytes, left);
+                *bytes = truncate(bytes, left);
                 left -= bytes.len();
             }
         }
@@ -187,8 +187,8 @@ impl Shown {
         1 + self.key_size.unwrap_or(0) + self.value_size.unwrap_or(0) + headers.sum::<usize>()
     }
 
-    fn document(self) -> Result<Value, serde_json::Error> {
-        let mut document = serde_json::to_value(Printed(&self.record))?;
+    fn into_json(self) -> Result<Value, serde_json::Error> {
+        let mut document = serde_json::to_value(JsonRecord(&self.record))?;
         document["key_bytes"] = json!(self.key_size);
         document["value_bytes"] = json!(self.value_size);
         Ok(document)
@@ -196,7 +196,7 @@ impl Shown {
 }
 
 /// Copies at most `size_max` bytes. UTF-8 text is truncated at a character boundary.
-fn cut(bytes: &[u8], size_max: usize) -> Bytes {
+fn truncate(bytes: &[u8], size_max: usize) -> Bytes {
     let text = std::str::from_utf8(bytes);
     let size = text.map_or(size_max, |text| text.floor_char_boundary(size_max));
     Bytes::copy_from_slice(bytes.get(..size).unwrap_or(bytes))
@@ -208,9 +208,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shown_record_does_not_keep_its_batch() {
+    fn a_preview_does_not_keep_its_batch_alive() {
         let batch = Bytes::from("é".repeat(SHOWN_MAX));
-        let shown = Shown::of(ConsumedRecord {
+        let shown = Preview::of(ConsumedRecord {
             topic: "t".into(),
             partition: 0,
             offset: Offset::ZERO,
@@ -220,7 +220,7 @@ mod tests {
             headers: vec![(Bytes::from("h"), Some(batch.clone()))],
         });
         assert!(batch.is_unique());
-        let document = shown.document().unwrap();
+        let document = shown.into_json().unwrap();
         assert_eq!(document["value"], "é".repeat(SHOWN_MAX / 2));
         assert_eq!(document["value_bytes"], 2 * SHOWN_MAX);
         assert_eq!(

@@ -7,7 +7,7 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
-use crate::connect::places_of;
+use crate::connect::partitions_of;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
 use crate::topic;
@@ -22,7 +22,7 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
         // If the request fails, the sizes on that broker stay unknown.
         let directories = Admin::new(cluster).log_directories(node);
         let logs = directories.into_iter().flatten().flat_map(|it| it.logs);
-        sizes.extend(logs.map(|(place, size)| ((node, place), size)));
+        sizes.extend(logs.map(|(key, size)| ((node, key), size)));
     }
     sizes
 }
@@ -31,27 +31,27 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     cluster.refresh(None, false)?;
     let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
-    let places: Vec<PartitionKey> = names
+    let keys: Vec<PartitionKey> = names
         .iter()
-        .flat_map(|name| places_of(cluster, name))
+        .flat_map(|name| partitions_of(cluster, name))
         .filter(|(topic, index)| cluster.metadata().leader(topic, *index).is_some())
         .collect();
-    let ends = reported_log_ends(cluster, &places)?;
+    let ends = reported_log_ends(cluster, &keys)?;
     let sizes = sizes(cluster);
     let row = |(name, topic): (&String, &client::metadata::Topic)| {
         let (mut size, mut records, mut written) = (0, 0, 0);
-        let (mut leaderless, mut incomplete) = (0, 0);
+        let (mut leaderless, mut under_replicated) = (0, 0);
         for partition in &topic.partitions {
-            let place = (name.clone(), partition.index);
-            if let Some(Ok(range)) = ends.get(&place) {
+            let key = (name.clone(), partition.index);
+            if let Some(Ok(range)) = ends.get(&key) {
                 records += range.end.since(range.start).unwrap_or(0);
                 written += range.end.get();
             }
             match partition.leader {
-                Some(leader) => size += sizes.get(&(leader, place)).map_or(0, |size| size.0),
+                Some(leader) => size += sizes.get(&(leader, key)).map_or(0, |size| size.0),
                 None => leaderless += 1,
             }
-            incomplete += usize::from(partition.in_sync.len() < partition.replicas.len());
+            under_replicated += usize::from(partition.in_sync.len() < partition.replicas.len());
         }
         let replicas = topic.partitions.first().map_or(0, |it| it.replicas.len());
         json!({
@@ -60,7 +60,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
             "partitions": topic.partitions.len(),
             "replication": replicas,
             "without_leader": leaderless,
-            "under_replicated": incomplete,
+            "under_replicated": under_replicated,
             "size_bytes": size,
             "records": records,
             "next_offsets": written,

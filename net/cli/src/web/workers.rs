@@ -25,7 +25,7 @@ const THREADS: usize = 2;
 const WAITING_MAX: usize = 32;
 
 /// The timeout for each step of a query.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Spawns the workers and returns a function that submits a request to them.
 pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
@@ -34,54 +34,54 @@ pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> 
     for _ in 0..THREADS {
         let receiver = Arc::clone(&receiver);
         let builder = thread::Builder::new().name("console".to_owned());
-        builder.spawn(move || answer_all(&receiver))?;
+        builder.spawn(move || serve_requests(&receiver))?;
     }
-    Ok(move |inquiry| {
-        if let Err(TrySendError::Full(inquiry)) = sender.try_send(inquiry) {
+    Ok(move |request| {
+        if let Err(TrySendError::Full(request)) = sender.try_send(request) {
             // This response fits in the socket buffer, so the write does not block. It fails only
             // if the client has disconnected.
-            let _hung_up = inquiry.reply.send(Err("too many questions at a time"));
+            let _disconnected = request.reply.send(Err("too many questions at a time"));
         }
     })
 }
 
-fn answer_all(inquiries: &Mutex<Receiver<ConsoleRequest>>) {
+fn serve_requests(requests: &Mutex<Receiver<ConsoleRequest>>) {
     loop {
-        let next = inquiries
+        let next = requests
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .recv();
         // The channel closes when the node stops.
-        let Ok(inquiry) = next else {
+        let Ok(request) = next else {
             return;
         };
-        let answer = answer(inquiry.broker, &inquiry.question);
-        let answer = answer.map_err(|error| with_causes(error.as_ref()));
+        let result = connect_and_execute(request.broker, &request.query);
+        let result = result.map_err(|error| with_causes(error.as_ref()));
         // The client may have disconnected.
-        let _hung_up = inquiry.reply.send(answer.as_ref().map_err(String::as_str));
+        let _disconnected = request.reply.send(result.as_ref().map_err(String::as_str));
     }
 }
 
 /// Connects to a broker and executes a query.
-fn answer(broker: SocketAddr, question: &ConsoleQuery) -> Result<Value, Failure> {
+fn connect_and_execute(broker: SocketAddr, query: &ConsoleQuery) -> Result<Value, Failure> {
     let options = ClusterOptions {
         client_id: "riverrun-console".to_owned(),
-        connect_timeout: PATIENCE,
-        request_timeout: PATIENCE,
-        topic_timeout: PATIENCE,
-        coordinator_timeout: PATIENCE,
-        failover_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
+        request_timeout: TIMEOUT,
+        topic_timeout: TIMEOUT,
+        coordinator_timeout: TIMEOUT,
+        failover_timeout: TIMEOUT,
         ..ClusterOptions::default()
     };
     let broker = reachable(broker).to_string();
-    find_out(Cluster::connect(&[&broker], options)?, question)
+    execute_query(Cluster::connect(&[&broker], options)?, query)
 }
 
-pub(crate) fn find_out(mut cluster: Cluster, question: &ConsoleQuery) -> Result<Value, Failure> {
-    match question {
+pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Result<Value, Failure> {
+    match query {
         ConsoleQuery::Cluster => {
             let mut document = describe(&mut cluster)?.json;
-            let health = health::Health::of(&mut cluster)?.answer().json;
+            let health = health::Health::of(&mut cluster)?.report().json;
             document["health"] = health;
             // DescribeQuorum can fail while the broker still serves clients.
             document["quorum"] = quorum::describe(&mut cluster).map_or(json!(null), |it| it.json);

@@ -5,14 +5,14 @@ use record::Header;
 use types::ByteCount;
 
 use super::args::Produce;
-use super::blocks::{Arrived, Blocks, IDLE_WAIT, InputFault};
+use super::blocks::{Blocks, IDLE_WAIT, InputError, NextBlock};
 use crate::args::RecordFormat;
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
-use crate::json_record::{self, Typed};
+use crate::json_record::{self, InputRecord};
 
 #[derive(Clone, Copy)]
-pub(super) struct Form<'a> {
+pub(super) struct LineParser<'a> {
     pub(super) args: &'a Produce,
     /// The topic's `max.message.bytes`, if known.
     pub(super) batch_size_max: Option<ByteCount>,
@@ -21,16 +21,16 @@ pub(super) struct Form<'a> {
 /// A record exceeds the topic's `max.message.bytes`.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the record has {} bytes, and a batch of {topic} at most {}; to allow more: \
+    "the record is {} bytes, but the batch limit of {topic} is {}; to allow more: \
      riverrun topic alter {topic} --config max.message.bytes=N", size.0, max.0
 )]
-pub(super) struct TooLong {
+pub(super) struct RecordTooLarge {
     size: ByteCount,
     max: ByteCount,
     topic: String,
 }
 
-impl<'a> Form<'a> {
+impl<'a> LineParser<'a> {
     /// Returns the headers that are added to every record.
     pub(super) fn headers(&self) -> Vec<Header<'a>> {
         let headers = self.args.headers.iter().map(|header| Header {
@@ -44,17 +44,17 @@ impl<'a> Form<'a> {
     pub(super) fn plain<'l>(
         &self,
         line: &'l [u8],
-    ) -> Result<(Option<&'l [u8]>, &'l [u8]), TooLong> {
+    ) -> Result<(Option<&'l [u8]>, &'l [u8]), RecordTooLarge> {
         let separator = self.args.key_separator.as_deref().map(str::as_bytes);
         let (key, value) = separator
-            .and_then(|separator| cut(line, separator))
+            .and_then(|separator| split_at_separator(line, separator))
             .map_or((None, line), |(key, value)| (Some(key), value));
         self.check_size(key, Some(value))?;
         Ok((key, value))
     }
 
     /// Parses a line of JSON. Returns `None` if the line is blank.
-    pub(super) fn json(&self, line: &[u8]) -> Result<Option<Typed>, Failure> {
+    pub(super) fn json(&self, line: &[u8]) -> Result<Option<InputRecord>, Failure> {
         let typed = json_record::parse(line)?;
         if let Some(typed) = &typed {
             self.check_size(typed.key.as_deref(), typed.value.as_deref())?;
@@ -71,14 +71,14 @@ impl<'a> Form<'a> {
             format!("line {}: {cause}; nothing was written", number + 1).into()
         };
         loop {
-            if interrupt.is_asked() {
+            if interrupt.is_requested() {
                 return Err(Stopped.into());
             }
-            let arrived = blocks.next(IDLE_WAIT);
-            let block = match arrived.map_err(|fault: InputFault| at(number, fault.into()))? {
-                Arrived::Block(block) => block,
-                Arrived::Nothing => continue,
-                Arrived::End => return Ok(()),
+            let next = blocks.next(IDLE_WAIT);
+            let block = match next.map_err(|fault: InputError| at(number, fault.into()))? {
+                NextBlock::Block(block) => block,
+                NextBlock::Nothing => continue,
+                NextBlock::End => return Ok(()),
             };
             for line in lines(&block) {
                 let checked = match self.args.format {
@@ -92,12 +92,12 @@ impl<'a> Form<'a> {
     }
 
     /// Rejects a record that the broker would certainly reject as too large.
-    fn check_size(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), TooLong> {
+    fn check_size(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), RecordTooLarge> {
         let size = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| ByteCount::of(bytes).0);
         let size = ByteCount(size(key) + size(value));
         match self.batch_size_max {
             // The compressed size is not known yet, so compressed records are not checked.
-            Some(max) if size > max && !self.args.is_compressed() => Err(TooLong {
+            Some(max) if size > max && !self.args.is_compressed() => Err(RecordTooLarge {
                 size,
                 max,
                 topic: self.args.topic.clone(),
@@ -114,11 +114,11 @@ pub(super) fn lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Splits a line at the first separator.
-fn cut<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let place = line
+fn split_at_separator<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let position = line
         .windows(separator.len())
         .position(|window| window == separator)?;
-    let (key, rest) = line.split_at_checked(place)?;
+    let (key, rest) = line.split_at_checked(position)?;
     Some((key, rest.strip_prefix(separator)?))
 }
 
@@ -128,11 +128,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_cut_at_its_first_separator() {
-        assert_eq!(cut(b"k:v:w", b":"), Some((&b"k"[..], &b"v:w"[..])));
-        assert_eq!(cut(b"k=>v", b"=>"), Some((&b"k"[..], &b"v"[..])));
-        assert_eq!(cut(b":", b":"), Some((&b""[..], &b""[..])));
-        assert_eq!(cut(b"=", b"=>"), None);
-        assert_eq!(cut(b"", b":"), None);
+    fn a_line_is_split_at_the_first_separator() {
+        assert_eq!(
+            split_at_separator(b"k:v:w", b":"),
+            Some((&b"k"[..], &b"v:w"[..]))
+        );
+        assert_eq!(
+            split_at_separator(b"k=>v", b"=>"),
+            Some((&b"k"[..], &b"v"[..]))
+        );
+        assert_eq!(split_at_separator(b":", b":"), Some((&b""[..], &b""[..])));
+        assert_eq!(split_at_separator(b"=", b"=>"), None);
+        assert_eq!(split_at_separator(b"", b":"), None);
     }
 }
