@@ -1,6 +1,6 @@
-"""The console in a real browser: what it shows, what hostile names and records do to it, keyboard, phone, darkness.
+"""Tests the console in a real browser: content, hostile names and records, keyboard use, phone layout and dark mode.
 
-usage: check.py RIVERRUN [--measure]   also prints how long the first paint takes, and what an open page costs the node
+usage: check.py RIVERRUN [--measure]   --measure also prints the time to first paint and the CPU cost of an open page
 """
 
 import os
@@ -24,7 +24,7 @@ PAGES = ["#/", "#/topics", "#/topic/records", "#/groups", "#/nodes", "#/settings
 
 
 class Node:
-    """A node with an admin port, in a folder of its own."""
+    """A node with an admin port and its own data directory."""
 
     def __init__(self, riverrun, folder, *arguments):
         self.riverrun = riverrun
@@ -56,9 +56,9 @@ class Node:
 
 
 def fill(node):
-    """Makes many topics and groups, and records that nobody would want to be taken for markup."""
+    """Creates many topics and groups, and records that must not be rendered as markup."""
     admin = KafkaAdminClient(bootstrap_servers=node.bootstrap)
-    # The groups bring one more topic.
+    # The offsets topic adds one more.
     names = ["records", *(f"topic-{number:04}" for number in range(TOPICS - 2))]
     for start in range(0, TOPICS, 500):
         admin.create_topics([NewTopic(name, 1, 1) for name in names[start : start + 500]], timeout_ms=60_000)
@@ -92,7 +92,7 @@ def check_pages(node, browser):
     expect(page.locator("dl")).to_contain_text("Produce, p99")
     expect(page.get_by_role("status")).to_contain_text("node 1")
 
-    # By the keyboard alone: to the list, to its search, to a topic.
+    # Navigate by keyboard only: to the list, to its search box, and to a topic.
     page.get_by_role("link", name="Topics").focus()
     page.keyboard.press("Enter")
     expect(page.get_by_label(f"Find among {TOPICS:,} topics")).to_be_visible()
@@ -181,7 +181,7 @@ def main():
         node = Node(riverrun, f"{folder}/open")
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         try:
-            # A page elsewhere that has its name resolved to this machine.
+            # DNS rebinding: a foreign page whose host name resolves to this machine.
             assert refused(f"{node.admin}/api/topics", "evil.example")
             fill(node)
             check_pages(node, browser)
@@ -192,7 +192,7 @@ def main():
             page.goto(node.admin)
             expect(page.get_by_text("All is well")).to_be_visible()
             node.end()
-            expect(page.get_by_role("status")).to_have_text("the node does not answer")
+            expect(page.get_by_role("status")).to_have_text("the node is not responding")
         finally:
             browser.close()
             node.end()

@@ -33,7 +33,7 @@ pub(crate) fn describe_client_quotas(
     let (response, outcome) = match QuotaFilter::parse(&components, body.strict) {
         Ok(filter) => (described(shard, &filter), Outcome::Served),
         Err(refusal) => {
-            let response = filter_refused(&refusal);
+            let response = filter_error_response(&refusal);
             let outcome = outcome([response.error_code]);
             (response, outcome)
         }
@@ -71,7 +71,7 @@ fn parts(entity: &QuotaEntity) -> impl Iterator<Item = describe_client_quotas::E
         })
 }
 
-fn filter_refused(refusal: &FilterRefusal) -> describe_client_quotas::Response {
+fn filter_error_response(refusal: &FilterRefusal) -> describe_client_quotas::Response {
     describe_client_quotas::Response {
         error_code: filter_code(refusal).code(),
         error_message: Some(error_text(refusal)),
@@ -99,7 +99,7 @@ pub(crate) async fn alter_client_quotas(
     };
     let control_request = Control::AlterQuotas { alterations, mode };
     let done = control_until(&shard.mesh, control_request, default_deadline(request));
-    let results: Vec<Refused> = match done.await {
+    let results: Vec<EntityError> = match done.await {
         Ok(Controlled::AlterQuotas(results)) => results
             .into_iter()
             .map(|result| result.err().map(|error| refused(&error)))
@@ -110,7 +110,7 @@ pub(crate) async fn alter_client_quotas(
             vec![Some(refused); entities.len()]
         }
     };
-    let results: BTreeMap<EntityParts, Refused> = entities.into_iter().zip(results).collect();
+    let results: BTreeMap<EntityParts, EntityError> = entities.into_iter().zip(results).collect();
     let entries: Vec<_> = results.into_iter().map(entry_result).collect();
     let codes = outcome(entries.iter().map(|entry| entry.error_code));
     let response = alter_client_quotas::Response {
@@ -121,7 +121,7 @@ pub(crate) async fn alter_client_quotas(
 }
 
 /// The error code and message for one entity, or `None` on success.
-type Refused = Option<(ErrorCode, String)>;
+type EntityError = Option<(ErrorCode, String)>;
 
 fn refused(error: &controller::DecideError) -> (ErrorCode, String) {
     (decide_code(error), error_text(error))
@@ -140,7 +140,7 @@ fn alteration(entry: alter_client_quotas::Entry) -> QuotaAlteration {
     }
 }
 
-fn entry_result(result: (EntityParts, Refused)) -> alter_client_quotas::EntryResult {
+fn entry_result(result: (EntityParts, EntityError)) -> alter_client_quotas::EntryResult {
     let (parts, refused) = result;
     let (code, message) = refused.map_or((ErrorCode::None, None), |(code, text)| {
         (code, Some(text).filter(|text| !text.is_empty()))

@@ -26,12 +26,12 @@ fn mode(validate_only: bool) -> Mode {
 }
 
 /// Returns one result per item. If the whole request failed, every item gets that failure.
-fn each<T, E>(
-    whole: Result<Vec<Result<T, E>>, Failure>,
+fn per_item<T, E>(
+    batch_result: Result<Vec<Result<T, E>>, Failure>,
     count: usize,
     failure_of: impl Fn(&E) -> Failure,
 ) -> Vec<Result<T, Failure>> {
-    match whole {
+    match batch_result {
         Ok(results) => results
             .into_iter()
             .map(|result| result.map_err(|error| failure_of(&error)))
@@ -64,7 +64,7 @@ fn repeated<T: Ord + Copy>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
 }
 
 /// Fails if `name` appears more than once in the request.
-fn once<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
+fn check_unique<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
     if repeated.contains(name) {
         let text = "appears more than once in the request".to_owned();
         return Err((ErrorCode::InvalidRequest, Some(text)));
@@ -74,7 +74,7 @@ fn once<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
 
 /// Fails if `topic` is the offsets topic. Deleting it or adding partitions would lose the offsets
 /// of all groups.
-fn spare_offsets(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
+fn protect_offsets_topic(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
     if topic == Some(OFFSETS_TOPIC) {
         let text = format!("{OFFSETS_TOPIC} {reason}");
         return Err((ErrorCode::InvalidTopic, Some(text)));
@@ -100,9 +100,9 @@ pub(super) async fn create(
     deadline: Monotonic,
 ) -> create_topics::Response {
     // Invalid names are rejected here, because the controller accepts only parsed ones.
-    let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
+    let duplicates = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_topics::Topic| {
-        once(&twice, &topic.name.as_str())?;
+        check_unique(&duplicates, &topic.name.as_str())?;
         new_topic(topic)
     };
     let parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
@@ -120,8 +120,8 @@ pub(super) async fn create(
         Controlled::CreateTopics(results) => Some(results),
         _ => None,
     };
-    let whole = execute(shard, control, deadline, pick).await;
-    let mut results = each(whole, count, refused).into_iter();
+    let batch_result = execute(shard, control, deadline, pick).await;
+    let mut results = per_item(batch_result, count, refused).into_iter();
     let topics: Vec<create_topics::TopicResult> = body
         .topics
         .iter()
@@ -186,7 +186,10 @@ fn created(
             topic_id: created.id,
             num_partitions: i32::try_from(created.partition_count).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(created.replication_factor).unwrap_or(i16::MAX),
-            configs: Some(configs::of_created_topic(shard, &set.into_iter().collect())),
+            configs: Some(configs::describe_created_topic(
+                shard,
+                &set.into_iter().collect(),
+            )),
             ..Default::default()
         },
         Err((code, error_message)) => create_topics::TopicResult {
@@ -206,23 +209,23 @@ pub(crate) async fn delete_topics(
     let shard = context.shard;
     let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
-    let asked = to_delete(body);
-    let twice = repeated(asked.iter().map(key));
+    let requested = to_delete(body);
+    let duplicates = repeated(requested.iter().map(key));
     let parse = |topic: &delete_topics::Topic| {
         let reference = reference(topic)?;
-        once(&twice, &key(topic))?;
+        check_unique(&duplicates, &key(topic))?;
         let image = shard.image();
         let name = match &reference {
             TopicReference::Name(name) => Some(name.as_str()),
             TopicReference::Id(id) => image.topic(*id).map(|topic| topic.name.as_str()),
         };
-        spare_offsets(
+        protect_offsets_topic(
             name,
             "contains the offsets of all groups; delete groups instead",
         )?;
         Ok(reference)
     };
-    let parsed: Vec<Result<TopicReference, Failure>> = asked.iter().map(parse).collect();
+    let parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
     let references: Vec<TopicReference> = parsed
         .iter()
         .filter_map(|reference| reference.as_ref().ok())
@@ -233,12 +236,12 @@ pub(crate) async fn delete_topics(
         Controlled::DeleteTopics(results) => Some(results),
         _ => None,
     };
-    let whole = execute(shard, Control::DeleteTopics(references), deadline, pick).await;
-    let mut results = each(whole, count, refused).into_iter();
-    let responses: Vec<delete_topics::TopicResult> = asked
+    let batch_result = execute(shard, Control::DeleteTopics(references), deadline, pick).await;
+    let mut results = per_item(batch_result, count, refused).into_iter();
+    let responses: Vec<delete_topics::TopicResult> = requested
         .into_iter()
         .zip(parsed)
-        .map(|(asked, parsed)| {
+        .map(|(requested, parsed)| {
             let result = parsed.and_then(|_| results.next().expect("one result per reference"));
             match result {
                 Ok(deleted) => delete_topics::TopicResult {
@@ -247,8 +250,8 @@ pub(crate) async fn delete_topics(
                     ..Default::default()
                 },
                 Err((code, error_message)) => delete_topics::TopicResult {
-                    name: asked.name,
-                    topic_id: asked.topic_id,
+                    name: requested.name,
+                    topic_id: requested.topic_id,
                     error_code: code.code(),
                     error_message,
                 },
@@ -302,14 +305,14 @@ pub(crate) async fn create_partitions(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: create_partitions::Request = decode(request)?;
-    let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
+    let duplicates = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_partitions::Topic| {
-        once(&twice, &topic.name.as_str())?;
-        spare_offsets(
+        check_unique(&duplicates, &topic.name.as_str())?;
+        protect_offsets_topic(
             Some(&topic.name),
             "cannot get more partitions: their number determines where each group's offsets are",
         )?;
-        more_partitions(topic)
+        new_partitions(topic)
     };
     let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
     let topics: Vec<NewPartitions> = parsed
@@ -326,8 +329,8 @@ pub(crate) async fn create_partitions(
         topics,
         mode: mode(body.validate_only),
     };
-    let whole = execute(shard, control, deadline(request, body.timeout_ms), pick).await;
-    let mut results = each(whole, count, refused).into_iter();
+    let batch_result = execute(shard, control, deadline(request, body.timeout_ms), pick).await;
+    let mut results = per_item(batch_result, count, refused).into_iter();
     let results: Vec<create_partitions::TopicResult> = body
         .topics
         .iter()
@@ -351,7 +354,7 @@ pub(crate) async fn create_partitions(
     respond(&response, request.version, codes)
 }
 
-fn more_partitions(topic: &create_partitions::Topic) -> Result<NewPartitions, Failure> {
+fn new_partitions(topic: &create_partitions::Topic) -> Result<NewPartitions, Failure> {
     let nodes = |assignment: &create_partitions::Assignment| {
         assignment.broker_ids.iter().map(|&id| NodeId(id)).collect()
     };

@@ -15,7 +15,7 @@ pub enum AddressUse {
     /// An address to bind. It may be a wildcard address, and port 0 selects a free port.
     Listen,
     /// An address that clients or other nodes connect to.
-    Tell,
+    Advertise,
 }
 
 /// An error from [`Address::parse`].
@@ -23,13 +23,13 @@ pub enum AddressUse {
 pub enum InvalidAddress {
     /// The text is not `host:port`.
     #[error("expected an address: host:port")]
-    Form,
+    Malformed,
     /// The text has a port but no host.
     #[error(
         "the host is missing; use host:{port}, or 0.0.0.0:{port} to listen on all addresses of this \
          machine"
     )]
-    PortAlone { port: u16 },
+    MissingHost { port: u16 },
     /// The protocol is not `PLAINTEXT`.
     #[error("{protocol} is not supported; use host:port, for connections without TLS and SASL")]
     Protocol { protocol: String },
@@ -38,7 +38,7 @@ pub enum InvalidAddress {
         "clients cannot connect to this address; use the name or address at which they reach this \
          node, as host:port"
     )]
-    Any,
+    Wildcard,
 }
 
 /// Kafka's name for a connection without TLS or SASL.
@@ -57,14 +57,14 @@ impl Address {
             None => text,
         };
         let (host, port) = address.rsplit_once(':').unwrap_or(("", address));
-        let port: u16 = port.parse().map_err(|_| InvalidAddress::Form)?;
+        let port: u16 = port.parse().map_err(|_| InvalidAddress::Malformed)?;
         let host = match host {
-            "" => return Err(InvalidAddress::PortAlone { port }),
-            host => bare(host).ok_or(InvalidAddress::Form)?,
+            "" => return Err(InvalidAddress::MissingHost { port }),
+            host => bare(host).ok_or(InvalidAddress::Malformed)?,
         };
         match purpose {
-            AddressUse::Tell if port == 0 => Err(InvalidAddress::Form),
-            AddressUse::Tell if is_any(host) => Err(InvalidAddress::Any),
+            AddressUse::Advertise if port == 0 => Err(InvalidAddress::Malformed),
+            AddressUse::Advertise if is_wildcard(host) => Err(InvalidAddress::Wildcard),
             _ => Ok(Self {
                 host: host.to_owned(),
                 port,
@@ -83,24 +83,24 @@ impl Address {
     }
 
     /// Returns whether the host is a wildcard address, such as `0.0.0.0`.
-    pub(super) fn is_any(&self) -> bool {
-        is_any(&self.host)
+    pub(super) fn is_wildcard(&self) -> bool {
+        is_wildcard(&self.host)
     }
 }
 
 /// Validates a host and strips its brackets. IPv6 addresses must have brackets, and other hosts
 /// must not.
 fn bare(host: &str) -> Option<&str> {
-    let strange = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']' | '/');
+    let is_invalid = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']' | '/');
     let bracketed = host
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));
     let bare = bracketed.unwrap_or(host);
-    let is_host = !bare.is_empty() && !bare.contains(strange);
+    let is_host = !bare.is_empty() && !bare.contains(is_invalid);
     (is_host && bare.contains(':') == bracketed.is_some()).then_some(bare)
 }
 
-fn is_any(host: &str) -> bool {
+fn is_wildcard(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(address) => address.to_canonical().is_unspecified(),
         // The system resolver treats `0` and `0.0` as `0.0.0.0`.
@@ -121,11 +121,11 @@ impl fmt::Display for Address {
 #[cfg(test)]
 mod tests {
 
-    use super::AddressUse::{Listen, Tell};
+    use super::AddressUse::{Advertise, Listen};
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_written_alike() {
+    fn addresses_round_trip() {
         for text in [
             "localhost:9092",
             "127.0.0.1:0",
@@ -135,14 +135,14 @@ mod tests {
         ] {
             let address = Address::parse(text, Listen).unwrap();
             assert_eq!(address.to_string(), text);
-            let kafkas = Address::parse(&format!("plaintext://{text}"), Listen);
-            assert_eq!(kafkas, Ok(address));
+            let with_protocol = Address::parse(&format!("plaintext://{text}"), Listen);
+            assert_eq!(with_protocol, Ok(address));
         }
         assert_eq!(Address::parse("[::1]:1", Listen).unwrap().host(), "::1");
     }
 
     #[test]
-    fn what_is_not_host_and_port_is_refused() {
+    fn malformed_addresses_are_rejected() {
         let bad = [
             "",
             "host",
@@ -162,23 +162,26 @@ mod tests {
         ];
         for text in bad {
             let parsed = Address::parse(text, Listen);
-            assert_eq!(parsed, Err(InvalidAddress::Form), "{text}");
+            assert_eq!(parsed, Err(InvalidAddress::Malformed), "{text}");
         }
-        assert_eq!(Address::parse("host:0", Tell), Err(InvalidAddress::Form));
+        assert_eq!(
+            Address::parse("host:0", Advertise),
+            Err(InvalidAddress::Malformed)
+        );
         for text in ["9092", ":9092", "PLAINTEXT://:9092"] {
             let port = 9092;
             let parsed = Address::parse(text, Listen);
-            assert_eq!(parsed, Err(InvalidAddress::PortAlone { port }), "{text}");
+            assert_eq!(parsed, Err(InvalidAddress::MissingHost { port }), "{text}");
         }
         let protocol = "SASL_SSL".to_owned();
         assert_eq!(
-            Address::parse("SASL_SSL://host:1", Tell),
+            Address::parse("SASL_SSL://host:1", Advertise),
             Err(InvalidAddress::Protocol { protocol })
         );
     }
 
     #[test]
-    fn clients_are_not_told_to_connect_to_any_address() {
+    fn a_wildcard_address_cannot_be_advertised() {
         for host in [
             "0.0.0.0",
             "[::]",
@@ -189,15 +192,18 @@ mod tests {
         ] {
             let text = format!("{host}:9092");
             assert_eq!(
-                Address::parse(&text, Tell),
-                Err(InvalidAddress::Any),
+                Address::parse(&text, Advertise),
+                Err(InvalidAddress::Wildcard),
                 "{host}"
             );
-            assert!(Address::parse(&text, Listen).unwrap().is_any(), "{host}");
+            assert!(
+                Address::parse(&text, Listen).unwrap().is_wildcard(),
+                "{host}"
+            );
         }
         for host in ["10.0.0.0", "[::1]", "0.example", "broker"] {
-            let address = Address::parse(&format!("{host}:9092"), Tell).unwrap();
-            assert!(!address.is_any(), "{host}");
+            let address = Address::parse(&format!("{host}:9092"), Advertise).unwrap();
+            assert!(!address.is_wildcard(), "{host}");
         }
     }
 }

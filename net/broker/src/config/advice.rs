@@ -1,7 +1,7 @@
 //! Suggests replacements for unknown keys, such as Kafka's keys, topic configs, and keys in another
 //! unit.
 
-use super::kafka_names::{self, Fact, NO_ENCRYPTION};
+use super::kafka_names::{self, Equivalent, NO_ENCRYPTION};
 use super::key::{Key, nearest};
 use super::kind::{Kind, Unit};
 use super::{node, topic_keys};
@@ -24,7 +24,7 @@ const UNITS: &[(&str, &str)] = &[
 ];
 
 /// Prefixes of Kafka keys that have no equivalent, each with the reason.
-const WITHOUT: &[(&str, &str)] = &[
+const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
     ("zookeeper.", "there is no ZooKeeper"),
     ("controller.", "each node is a broker and a controller"),
     (
@@ -36,14 +36,17 @@ const WITHOUT: &[(&str, &str)] = &[
     ("security.", "there is no TLS and no SASL yet"),
     ("listener.name.", "there is no TLS and no SASL yet"),
     ("transaction", "there are no transactions yet"),
-    ("replica.", "followers get records as soon as there are any"),
+    (
+        "replica.",
+        "followers receive records as soon as they are written",
+    ),
     (
         "num.replica.fetchers",
         "each shard of a follower has a connection to each shard of a leader",
     ),
     (
         "leader.imbalance.per.broker.percentage",
-        "every preferred replica becomes the leader again",
+        "leadership is always moved back to preferred replicas",
     ),
     (
         "num.recovery.threads.per.data.dir",
@@ -59,11 +62,11 @@ const WITHOUT: &[(&str, &str)] = &[
     ),
     (
         "log.message.format.version",
-        "every client version is supported at the same time",
+        "all client versions are always supported",
     ),
     (
         "inter.broker.protocol.version",
-        "every client version is supported at the same time",
+        "all client versions are always supported",
     ),
     (
         "socket.send.buffer.bytes",
@@ -91,8 +94,8 @@ const WITHOUT: &[(&str, &str)] = &[
 /// Suggests what to write instead of `name = typed`. Returns `None` if the name is not recognized.
 pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
     if let Some(row) = kafka_names::find(name) {
-        return match row.fact {
-            Fact::Key(key) | Fact::Listener(key) => Some(set(key, typed)),
+        return match row.equivalent {
+            Equivalent::Key(key) | Equivalent::Listener(key) => Some(set(key, typed)),
             _ => no_effect(name).map(|why| format!("remove it: {why}")),
         };
     }
@@ -108,22 +111,26 @@ pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
 /// Explains why a Kafka key has no effect. Returns `None` if the key has an equivalent or is not
 /// recognized.
 pub(super) fn no_effect(name: &str) -> Option<String> {
-    let of_kafka = || match kafka_names::find(name)?.fact {
-        Fact::Shards => Some("each core runs one thread for everything; `cores` sets their number"),
-        Fact::Protocols => Some(NO_ENCRYPTION),
-        Fact::Fixed { why, .. } => Some(why),
-        Fact::Key(_) | Fact::Listener(_) => None,
+    let of_kafka = || match kafka_names::find(name)?.equivalent {
+        Equivalent::Shards => {
+            Some("there is one thread per core; `cores` sets the number of cores")
+        }
+        Equivalent::Protocols => Some(NO_ENCRYPTION),
+        Equivalent::Fixed { why, .. } => Some(why),
+        Equivalent::Key(_) | Equivalent::Listener(_) => None,
     };
     let of_topics = || {
         let row = topic_keys::rows().find(|row| [row.name, row.key.name].contains(&name))?;
         let why = row.key.doc.strip_prefix("No effect: ");
-        why.or(Some("it is set for a topic, while the node runs"))
+        why.or(Some("it can only be set per topic, at runtime"))
     };
-    let by_beginning = || {
-        let row = WITHOUT.iter().find(|(start, _)| name.starts_with(start));
+    let by_prefix = || {
+        let row = UNSUPPORTED_PREFIXES
+            .iter()
+            .find(|(start, _)| name.starts_with(start));
         row.map(|&(_, why)| why)
     };
-    let why = of_kafka().or_else(of_topics).or_else(by_beginning)?;
+    let why = of_kafka().or_else(of_topics).or_else(by_prefix)?;
     let why = why.trim_end_matches('.');
     let (first, rest) = why.split_at(why.chars().next().map_or(0, char::len_utf8));
     Some(format!("{}{rest}", first.to_lowercase()))
@@ -149,7 +156,7 @@ pub(super) fn rank(unit: &str) -> usize {
 
 /// Suggests setting `key`, and includes the value if it is valid for that key.
 fn set(key: &'static str, typed: &str) -> String {
-    let row = node::find(key).expect("the table names keys");
+    let row = node::find(key).expect("the table refers to existing keys");
     let Ok(value) = row.read(typed) else {
         return format!("use {key}");
     };
@@ -161,9 +168,9 @@ fn set(key: &'static str, typed: &str) -> String {
 
 /// Returns the unit for a word in its singular or plural form.
 fn unit_of(word: &str) -> Option<&'static str> {
-    let is_it =
+    let is_match =
         |known: &str| known == word || known.len() > 2 && known.strip_suffix('s') == Some(word);
-    let found = UNITS.iter().find(|(known, _)| is_it(known));
+    let found = UNITS.iter().find(|(known, _)| is_match(known));
     found.map(|&(_, unit)| unit)
 }
 
@@ -172,12 +179,12 @@ fn unit_of(word: &str) -> Option<&'static str> {
 pub(super) fn in_another_unit(name: &str) -> Option<(&'static Key, &'static str)> {
     let (stem, word) = name.rsplit_once('.')?;
     let unit = unit_of(word)?;
-    let is_the_same = |key: &&Key| {
+    let is_equivalent = |key: &&Key| {
         let split = key.name.rsplit_once('.');
         let has_unit = split.is_some_and(|(known, word)| known == stem && unit_of(word).is_some());
         has_unit && measures(key, unit)
     };
-    node::keys().find(is_the_same).map(|key| (key, unit))
+    node::keys().find(is_equivalent).map(|key| (key, unit))
 }
 
 /// Returns whether a key and a unit measure the same quantity, size or time.

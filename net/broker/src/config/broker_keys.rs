@@ -18,7 +18,8 @@ const DRAINED_KEY: TopicKey = TopicKey {
         kind: Kind::Boolean,
         unit: Unit::None,
         default: Some("false"),
-        doc: "Whether the broker gets no replicas of new partitions. `riverrun cluster drain` sets it.",
+        doc: "If true, replicas of new partitions are not placed on this broker. Set by `riverrun \
+              cluster drain`.",
     },
 };
 
@@ -29,8 +30,8 @@ const VOTE_KEY: TopicKey = TopicKey {
         kind: Kind::Choice(&["configured", "true", "false"]),
         unit: Unit::None,
         default: Some("configured"),
-        doc: "Whether the node votes in the controller quorum. `configured`: if `quorum.voters` lists it. \
-              `riverrun cluster quorum --add` and `--remove` set it.",
+        doc: "Whether the node is a voter of the controller quorum. `configured` leaves this to \
+              `quorum.voters`. Set by `riverrun cluster quorum --add` and `--remove`.",
     },
 };
 
@@ -51,12 +52,12 @@ const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const THROTTLE_KEYS: &[TopicKey] = &[
     rate(
         LEADER_RATE,
-        "How many bytes per second the broker reads from disk for followers that are not in sync, of the replicas in \
+        "The maximum number of bytes per second that a leader reads from disk for out-of-sync followers. Applies to the replicas in \
          `leader.replication.throttled.replicas`.",
     ),
     rate(
         "follower.replication.throttled.rate",
-        "No effect: the leader limits its followers.",
+        "No effect: replication is throttled only by the leader.",
     ),
 ];
 
@@ -79,7 +80,7 @@ const fn rate(name: &'static str, doc: &'static str) -> TopicKey {
 /// outside the ISR. Returns `None` if the partition is not throttled.
 pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
     let listed = image.topic(id.topic)?.configs.get(LEADER_REPLICAS)?;
-    if !lists(listed, id.partition.get(), leader) {
+    if !contains_replica(listed, id.partition.get(), leader) {
         return None;
     }
     let own = image.broker_configs(leader);
@@ -89,7 +90,7 @@ pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> 
 }
 
 /// Returns whether a list of `partition:broker` pairs contains a replica. `*` matches all replicas.
-fn lists(replicas: &str, partition: i32, node: NodeId) -> bool {
+fn contains_replica(replicas: &str, partition: i32, node: NodeId) -> bool {
     let wanted = format!("{partition}:{node}");
     replicas == "*" || replicas.split(',').any(|replica| replica.trim() == wanted)
 }
@@ -101,8 +102,9 @@ mod tests {
 
     #[test]
     fn a_replica_is_listed_by_its_partition_and_broker() {
-        let lists = |replicas, partition, node| lists(replicas, partition, NodeId(node));
-        assert!(lists("*", 3, 7) && lists("0:1, 3:7", 3, 7));
-        assert!(!lists("", 3, 7) && !lists("3:77,7:3,13:7", 3, 7));
+        let contains =
+            |replicas, partition, node| contains_replica(replicas, partition, NodeId(node));
+        assert!(contains("*", 3, 7) && contains("0:1, 3:7", 3, 7));
+        assert!(!contains("", 3, 7) && !contains("3:77,7:3,13:7", 3, 7));
     }
 }

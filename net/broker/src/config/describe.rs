@@ -6,8 +6,8 @@ use controller::Image;
 use controller::image::Configs;
 
 use super::broker_keys;
-use super::kafka_names::{Fact, KAFKA_NAMES, KafkaName, NO_ENCRYPTION, listeners};
-use super::kept_keys::is_of_topics_alone;
+use super::kafka_names::{Equivalent, KAFKA_NAMES, KafkaName, NO_ENCRYPTION, listeners};
+use super::kept_keys::is_topic_only;
 use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
@@ -41,8 +41,8 @@ pub(crate) struct ConfigSynonym {
 /// Describes every config of a topic whose overrides are `set`.
 pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
-        let mut entry = live(row.name, &row.key, &layers(row, Some(set), node, image));
-        if is_of_topics_alone(row.name) {
+        let mut entry = dynamic_entry(row.name, &row.key, &layers(row, Some(set), node, image));
+        if is_topic_only(row.name) {
             let is_set = |synonym: &ConfigSynonym| synonym.source == ConfigSource::Topic;
             entry.synonyms.retain(is_set);
         }
@@ -54,14 +54,14 @@ pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) ->
 /// Describes every config of this node, followed by the Kafka names that tools look for.
 pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| match topic_keys::find_by_key(key.name) {
-        Some(row) => live(key.name, key, &layers(row, None, node, image)),
-        None => fixed(key, node),
+        Some(row) => dynamic_entry(key.name, key, &layers(row, None, node, image)),
+        None => static_entry(key, node),
     };
-    let at_runtime =
-        broker_keys::rows().map(|row| live(row.name, &row.key, &layers(row, None, node, image)));
-    let kafkas = KAFKA_NAMES.iter().map(|row| kafkas(row, node, shards));
+    let at_runtime = broker_keys::rows()
+        .map(|row| dynamic_entry(row.name, &row.key, &layers(row, None, node, image)));
+    let aliases = KAFKA_NAMES.iter().map(|row| kafka_alias(row, node, shards));
     let own = node::keys().map(describe);
-    own.chain(at_runtime).chain(kafkas).collect()
+    own.chain(at_runtime).chain(aliases).collect()
 }
 
 /// Describes the loggers of this node, which all share one level.
@@ -83,7 +83,7 @@ pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
         let (source, name) = (ConfigSource::AllBrokers, row.key.name);
         let value = set.get(name).filter(|value| row.key.parse(value).is_ok())?;
-        Some(live(
+        Some(dynamic_entry(
             name,
             &row.key,
             &[Layer {
@@ -97,7 +97,7 @@ pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     rows.filter_map(describe).collect()
 }
 
-fn live(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
+fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
     let synonym = |layer: &Layer<'_>| ConfigSynonym {
         name: layer.name,
         value: layer.value.to_owned(),
@@ -117,20 +117,25 @@ fn live(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
 }
 
 /// Describes a config under its Kafka name.
-fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
-    let entry = |name| fixed(node::find(name).expect("the table names keys"), node);
-    let described = match row.fact {
-        Fact::Key(key) => entry(key),
-        Fact::Shards => ConfigEntry {
+fn kafka_alias(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
+    let entry = |name| {
+        static_entry(
+            node::find(name).expect("the table refers to existing keys"),
+            node,
+        )
+    };
+    let described = match row.equivalent {
+        Equivalent::Key(key) => entry(key),
+        Equivalent::Shards => ConfigEntry {
             value: Some(shards.to_string()),
             ..entry("cores")
         },
-        Fact::Listener(key) => {
+        Equivalent::Listener(key) => {
             // If `advertised` is not set, clients get the address that they connected to. That is
             // the listen address, unless it is a wildcard.
-            let is_any = node.listen.iter().any(|it| it.address.is_any());
-            let is_dialled = entry(key).value.is_none() && !is_any;
-            let mut entry = entry(if is_dialled { "listen" } else { key });
+            let is_wildcard = node.listen.iter().any(|it| it.address.is_wildcard());
+            let uses_listen_address = entry(key).value.is_none() && !is_wildcard;
+            let mut entry = entry(if uses_listen_address { "listen" } else { key });
             entry.value = entry.value.map(|value| listeners(&value));
             for synonym in &mut entry.synonyms {
                 synonym.value = listeners(&synonym.value);
@@ -138,7 +143,7 @@ fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
             entry.kind = ConfigType::List;
             entry
         }
-        Fact::Protocols => {
+        Equivalent::Protocols => {
             let protocols = node
                 .listen
                 .iter()
@@ -146,7 +151,7 @@ fn kafkas(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
             let protocols = protocols.collect::<Vec<_>>().join(",");
             computed(row.name, ConfigType::String, protocols, NO_ENCRYPTION)
         }
-        Fact::Fixed { kind, value, why } => computed(row.name, kind, value.to_owned(), why),
+        Equivalent::Fixed { kind, value, why } => computed(row.name, kind, value.to_owned(), why),
     };
     ConfigEntry {
         name: row.name,
@@ -177,7 +182,7 @@ fn computed(
     }
 }
 
-fn fixed(key: &Key, node: &NodeConfig) -> ConfigEntry {
+fn static_entry(key: &Key, node: &NodeConfig) -> ConfigEntry {
     let layer = |source, value| Layer {
         source,
         name: key.name,
@@ -190,6 +195,6 @@ fn fixed(key: &Key, node: &NodeConfig) -> ConfigEntry {
     let layers: Vec<_> = given.into_iter().chain(default).collect();
     ConfigEntry {
         read_only: true,
-        ..live(key.name, key, &layers)
+        ..dynamic_entry(key.name, key, &layers)
     }
 }

@@ -16,10 +16,10 @@ pub fn explain(name: &str) -> Result<String, UnknownKey> {
             ),
             None => format!("{name} (topic config)\n"),
         };
-        return Ok(lead + &facts(&row.key, "at once"));
+        return Ok(lead + &details(&row.key, "at once"));
     }
     if let Some(row) = broker_keys::find(name) {
-        return Ok(format!("{name} (broker config)\n") + &facts(&row.key, "at once"));
+        return Ok(format!("{name} (broker config)\n") + &details(&row.key, "at once"));
     }
     if let Some(advice) = advice::instead(name, "") {
         return Ok(format!("{name} (not a key of riverrun)\n  {advice}\n"));
@@ -40,10 +40,10 @@ pub fn explain_all() -> String {
 
 fn explain_key(key: &Key) -> String {
     match topic_keys::find_by_key(key.name) {
-        None => format!("{}\n", key.name) + &facts(key, "at a restart"),
+        None => format!("{}\n", key.name) + &details(key, "at a restart"),
         Some(row) => {
             let lead = format!("{} (default of the topic config {})\n", key.name, row.name);
-            lead + &facts(
+            lead + &details(
                 key,
                 "at a restart, or at once through AlterConfigs on a broker",
             )
@@ -51,7 +51,7 @@ fn explain_key(key: &Key) -> String {
     }
 }
 
-fn facts(key: &Key, takes_effect: &str) -> String {
+fn details(key: &Key, takes_effect: &str) -> String {
     let unit = key
         .unit
         .name()
@@ -78,11 +78,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_explained_with_all_that_its_row_says() {
+    fn an_explanation_has_every_field_of_the_key() {
         assert_eq!(
             explain("num.partitions").unwrap(),
             "num.partitions\n\
-             \u{20} The number of partitions of a new topic, unless its creator specifies one.\n\
+             \u{20} The default number of partitions for a new topic.\n\
              \u{20} default  1\n\
              \u{20} range    1 to 10000\n\
              \u{20} changes  at a restart\n"

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_of_the_keys_are_those_of_the_engine() {
+    fn key_defaults_match_the_engine_defaults() {
         assert_eq!(
             NodeConfig::default().store_options(),
             StoreOptions::default()
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shards_share_what_compaction_may_take() {
+    fn compaction_limits_are_divided_among_shards() {
         let limits = NodeConfig::default().compaction_limits(4);
         assert_eq!(limits.keys_size_max, ByteCount::mib(32));
         assert_eq!(limits.bytes_per_second, None);

@@ -42,7 +42,7 @@ impl fmt::Display for Location {
 pub enum NodeConfigError {
     /// The file's encoding is invalid or unsupported.
     #[error(transparent)]
-    NotText(#[from] NotText),
+    Encoding(#[from] EncodingError),
     /// The file is not valid TOML.
     #[error("line {line}: {}", .error.message())]
     Syntax {
@@ -52,31 +52,31 @@ pub enum NodeConfigError {
         error: Box<toml::de::Error>,
     },
     /// The key is unknown.
-    #[error("{place}: {unknown}")]
+    #[error("{location}: {unknown}")]
     Unknown {
-        place: Location,
+        location: Location,
         unknown: UnknownKey,
     },
     /// The key is unknown, but there is a known replacement or a reason to remove it.
-    #[error("{place}: riverrun has no key {name}; {advice}")]
+    #[error("{location}: riverrun has no key {name}; {advice}")]
     Foreign {
-        place: Location,
+        location: Location,
         name: String,
         /// The suggested fix.
         advice: String,
     },
     /// The file sets the same key twice.
-    #[error("{place}: {key} is already set on {first}")]
-    Twice {
-        place: Location,
+    #[error("{location}: {key} is already set on {first}")]
+    Duplicate {
+        location: Location,
         key: &'static str,
         /// The location of the first occurrence.
         first: Location,
     },
     /// The value is invalid for the key.
-    #[error("{place}: {key} = {typed}: {refusal}{}", way_out(*.unit, .refusal))]
+    #[error("{location}: {key} = {typed}: {refusal}{}", format_hint(*.unit, .refusal))]
     Refused {
-        place: Location,
+        location: Location,
         key: &'static str,
         /// The value as it was typed.
         typed: String,
@@ -85,17 +85,17 @@ pub enum NodeConfigError {
         unit: Unit,
     },
     /// A list was given for a single-valued key, or a list is nested in another.
-    #[error("{place}: {key} takes {}", if *.is_list { "a list of values" } else { "one value, not a list" })]
+    #[error("{location}: {key} takes {}", if *.is_list { "a list of values" } else { "one value, not a list" })]
     Nested {
-        place: Location,
+        location: Location,
         key: &'static str,
         /// Whether the key takes a list.
         is_list: bool,
     },
     /// The file requires a security feature that is not supported.
-    #[error("{place}: {name} = {typed}: {why}")]
-    Unprotected {
-        place: Location,
+    #[error("{location}: {name} = {typed}: {why}")]
+    UnsupportedSecurity {
+        location: Location,
         name: String,
         typed: String,
         why: String,
@@ -113,7 +113,7 @@ pub enum NodeConfigError {
 }
 
 /// Returns a hint about the accepted formats if a number could not be parsed.
-fn way_out(unit: Unit, refusal: &InvalidValue) -> &'static str {
+fn format_hint(unit: Unit, refusal: &InvalidValue) -> &'static str {
     match (refusal, unit) {
         (InvalidValue::Config(ConfigRefusal::NotANumber { .. }), Unit::Bytes) => {
             "; use bytes, or a size such as 256MiB or 1.5GB"
@@ -151,10 +151,10 @@ impl NodeConfig {
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
         let config = Self::from_given(given);
         let is_known = |name: &str| config.listen.iter().any(|it| it.name == name);
-        if let Some(told) = config.advertised.iter().find(|it| !is_known(&it.name)) {
+        if let Some(advertised) = config.advertised.iter().find(|it| !is_known(&it.name)) {
             let known: Vec<&str> = config.listen.iter().map(|it| it.name.as_str()).collect();
             return Err(NodeConfigError::NoListener {
-                name: told.name.clone(),
+                name: advertised.name.clone(),
                 known: known.join(", "),
             });
         }
@@ -178,14 +178,18 @@ pub(super) fn settings<S: AsRef<str>>(
 pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     let toml = with_quotes(toml)?;
     let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, error))?;
-    let (mut given, mut places) = (Given::new(), BTreeMap::new());
+    let (mut given, mut locations) = (Given::new(), BTreeMap::new());
     for leaf in leaves(document.get_ref()) {
-        let place = Location::Line(line(&toml, leaf.position));
-        let key = find(place, &leaf.name, leaf.value)?;
-        let text = check(place, key, &text(place, key, leaf.value)?)?;
-        if let Some(first) = places.insert(key.name, place) {
+        let location = Location::Line(line(&toml, leaf.position));
+        let key = find(location, &leaf.name, leaf.value)?;
+        let text = check(location, key, &text(location, key, leaf.value)?)?;
+        if let Some(first) = locations.insert(key.name, location) {
             let key = key.name;
-            return Err(NodeConfigError::Twice { place, key, first });
+            return Err(NodeConfigError::Duplicate {
+                location,
+                key,
+                first,
+            });
         }
         given.insert(key.name, text);
     }
@@ -235,32 +239,36 @@ fn syntax(toml: &str, error: toml::de::Error) -> NodeConfigError {
 }
 
 /// Converts a key name to lower case, with dots as separators.
-pub(super) fn folded(name: &str) -> String {
+pub(super) fn normalized(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
-fn find(place: Location, name: &str, value: &DeValue<'_>) -> Result<&'static Key, NodeConfigError> {
-    let folded = folded(name);
-    if let Some(key) = node::find(&folded) {
+fn find(
+    location: Location,
+    name: &str,
+    value: &DeValue<'_>,
+) -> Result<&'static Key, NodeConfigError> {
+    let normalized = normalized(name);
+    if let Some(key) = node::find(&normalized) {
         return Ok(key);
     }
     let typed = scalar(value).unwrap_or_default();
     let name = name.to_owned();
-    if let Some(advice) = advice::instead(&folded, &typed) {
+    if let Some(advice) = advice::instead(&normalized, &typed) {
         return Err(NodeConfigError::Foreign {
-            place,
+            location,
             name,
             advice,
         });
     }
-    let nearest = advice::nearest_key(&folded);
+    let nearest = advice::nearest_key(&normalized);
     let unknown = UnknownKey { name, nearest };
-    Err(NodeConfigError::Unknown { place, unknown })
+    Err(NodeConfigError::Unknown { location, unknown })
 }
 
-pub(super) fn check(place: Location, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
+pub(super) fn check(location: Location, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
     key.read(typed).map_err(|refusal| NodeConfigError::Refused {
-        place,
+        location,
         key: key.name,
         typed: typed.to_owned(),
         refusal,
@@ -298,7 +306,7 @@ fn leaves<'a>(document: &'a DeTable<'a>) -> Vec<Leaf<'a>> {
 
 /// Converts a TOML value to the text that `--set` would take.
 fn text<'a>(
-    place: Location,
+    location: Location,
     key: &'static Key,
     value: &'a DeValue<'_>,
 ) -> Result<Cow<'a, str>, NodeConfigError> {
@@ -318,7 +326,7 @@ fn text<'a>(
     };
     let key = key.name;
     one.ok_or(NodeConfigError::Nested {
-        place,
+        location,
         key,
         is_list,
     })
@@ -357,20 +365,20 @@ fn quoted(toml: &str, position: usize) -> Option<String> {
     if value.is_empty() || key.contains('#') || !value.chars().all(is_bare) {
         return None;
     }
-    let behind = toml.get(start + line.len()..)?;
+    let after = toml.get(start + line.len()..)?;
     let before = toml.get(..start)?;
-    Some(format!("{before}{key}= '{value}'{behind}"))
+    Some(format!("{before}{key}= '{value}'{after}"))
 }
 
 /// Returns whether a character is allowed in an unquoted value. Quotes and the characters that
 /// start a list, a table or an escape are not.
-fn is_bare(letter: char) -> bool {
-    letter.is_alphanumeric() || " ./:_-+*,;@%$~#()&=".contains(letter)
+fn is_bare(character: char) -> bool {
+    character.is_alphanumeric() || " ./:_-+*,;@%$~#()&=".contains(character)
 }
 
 /// An error in the encoding of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
+pub enum EncodingError {
     /// The file contains invalid UTF-8.
     #[error("line {line} is not UTF-8: save the file as UTF-8")]
     NotUtf8 {
@@ -378,41 +386,41 @@ pub enum NotText {
         line: usize,
     },
     /// The file has a UTF-16 byte-order mark but is not valid UTF-16.
-    #[error("the file is broken UTF-16: save it as UTF-8")]
-    BrokenUtf16,
+    #[error("the file is not valid UTF-16: save it as UTF-8")]
+    InvalidUtf16,
     /// The file contains NUL characters, as UTF-32 or UTF-16 without a byte-order mark does.
     #[error("the file looks like UTF-16 or UTF-32: save it as UTF-8")]
     Wide,
 }
 
 /// Decodes a file as UTF-8 or UTF-16, and strips its byte-order mark.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, []) = bytes.as_chunks::<2>() else {
-            return Err(NotText::BrokenUtf16);
+            return Err(EncodingError::InvalidUtf16);
         };
         let units: Vec<u16> = units.iter().copied().map(unit).collect();
-        String::from_utf16(&units).map_err(|_| NotText::BrokenUtf16)
+        String::from_utf16(&units).map_err(|_| EncodingError::InvalidUtf16)
     };
     let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] => Err(NotText::Wide),
+        [0xff, 0xfe, 0, 0, ..] => Err(EncodingError::Wide),
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, text @ ..] | text => utf8(text),
     }?;
     if text.contains('\0') {
-        return Err(NotText::Wide);
+        return Err(EncodingError::Wide);
     }
     Ok(text)
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+fn utf8(bytes: &[u8]) -> Result<String, EncodingError> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),
         Err(error) => {
             let before = bytes.iter().take(error.valid_up_to());
             let line = 1 + before.filter(|&&byte| byte == b'\n').count();
-            Err(NotText::NotUtf8 { line })
+            Err(EncodingError::NotUtf8 { line })
         }
     }
 }
@@ -420,7 +428,7 @@ fn utf8(bytes: &[u8]) -> Result<String, NotText> {
 /// A setting that was accepted but has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ignored {
-    pub place: Location,
+    pub location: Location,
     /// The name of the property or environment variable.
     pub name: String,
     pub why: String,
@@ -431,7 +439,7 @@ impl fmt::Display for Ignored {
         write!(
             f,
             "{}: {} has no effect: {}",
-            self.place, self.name, self.why
+            self.location, self.name, self.why
         )
     }
 }
@@ -442,7 +450,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_without_quotes_gets_them_on_its_line_alone() {
+    fn quoting_changes_only_the_line_with_the_bare_value() {
         let toml = "a = 1\r\nb=/c d:1 # e\nf = 2";
         let want = "a = 1\r\nb= '/c d:1'\nf = 2";
         for position in [7, 9, 15] {
@@ -452,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_quotes_or_a_structure_is_left_alone() {
+    fn quoted_and_structured_values_are_left_alone() {
         for toml in [
             "",
             "a",
@@ -484,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn what_editors_save_is_read() {
+    fn common_encodings_are_decoded() {
         for bytes in [
             TEXT.as_bytes().to_vec(),
             format!("\u{feff}{TEXT}").into_bytes(),
@@ -497,17 +505,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn encoding_errors_are_identified() {
         let latin = b"node.id = 1\nrack = 'Gr\xfcn'\n";
-        assert_eq!(decode(latin), Err(NotText::NotUtf8 { line: 2 }));
+        assert_eq!(decode(latin), Err(EncodingError::NotUtf8 { line: 2 }));
         let mut odd = wide(u16::to_le_bytes, true);
         odd.pop();
-        assert_eq!(decode(&odd), Err(NotText::BrokenUtf16));
+        assert_eq!(decode(&odd), Err(EncodingError::InvalidUtf16));
         let ascii: Vec<u8> = "node.id = 1"
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();
-        assert_eq!(decode(&ascii), Err(NotText::Wide));
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(NotText::Wide));
+        assert_eq!(decode(&ascii), Err(EncodingError::Wide));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError::Wide));
     }
 }

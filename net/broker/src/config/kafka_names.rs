@@ -8,12 +8,12 @@ use super::key::ConfigType;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KafkaName {
     pub(super) name: &'static str,
-    pub(super) fact: Fact,
+    pub(super) equivalent: Equivalent,
 }
 
 /// The source of the value that is reported for a Kafka config.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fact {
+pub(super) enum Equivalent {
     /// The value of this key.
     Key(&'static str),
     /// The addresses in this key, in Kafka's listener format.
@@ -39,7 +39,7 @@ pub(super) fn find(name: &str) -> Option<&'static KafkaName> {
 
 /// Returns whether `name` is a Kafka broker config that is only reported for compatibility, and is
 /// not a riverrun key.
-pub fn is_kafkas_name(name: &str) -> bool {
+pub fn is_kafka_alias(name: &str) -> bool {
     find(name).is_some()
 }
 
@@ -64,25 +64,28 @@ pub(super) fn listeners(addresses: &str) -> String {
 ///
 /// Names and types match those that a Kafka 4.3 broker reports.
 pub(super) const KAFKA_NAMES: &[KafkaName] = &[
-    row("broker.id", Fact::Key("node.id")),
-    row("broker.rack", Fact::Key("rack")),
-    row("listeners", Fact::Listener("listen")),
-    row("advertised.listeners", Fact::Listener("advertised")),
-    row("controller.quorum.voters", Fact::Key("quorum.voters")),
-    row("log.dirs", Fact::Key("data.dir")),
-    row("log.dir", Fact::Key("data.dir")),
-    row("max.connections", Fact::Key("connections.max")),
+    row("broker.id", Equivalent::Key("node.id")),
+    row("broker.rack", Equivalent::Key("rack")),
+    row("listeners", Equivalent::Listener("listen")),
+    row("advertised.listeners", Equivalent::Listener("advertised")),
+    row("controller.quorum.voters", Equivalent::Key("quorum.voters")),
+    row("log.dirs", Equivalent::Key("data.dir")),
+    row("log.dir", Equivalent::Key("data.dir")),
+    row("max.connections", Equivalent::Key("connections.max")),
     row(
         "max.connections.per.ip",
-        Fact::Key("connections.per.address.max"),
+        Equivalent::Key("connections.per.address.max"),
     ),
-    row("connections.max.idle.ms", Fact::Key("connections.idle.ms")),
+    row(
+        "connections.max.idle.ms",
+        Equivalent::Key("connections.idle.ms"),
+    ),
     row(
         "max.incremental.fetch.session.cache.slots",
-        Fact::Key("fetch.sessions.max"),
+        Equivalent::Key("fetch.sessions.max"),
     ),
-    row("num.io.threads", Fact::Shards),
-    row("num.network.threads", Fact::Shards),
+    row("num.io.threads", Equivalent::Shards),
+    row("num.network.threads", Equivalent::Shards),
     fixed(
         "delete.topic.enable",
         ConfigType::Boolean,
@@ -107,7 +110,7 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         "broker,controller",
         "Each node is a broker and a controller.",
     ),
-    row("listener.security.protocol.map", Fact::Protocols),
+    row("listener.security.protocol.map", Equivalent::Protocols),
     fixed(
         "inter.broker.listener.name",
         ConfigType::String,
@@ -124,12 +127,12 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         "authorizer.class.name",
         ConfigType::String,
         "",
-        "There is no authorization: clients can do everything.",
+        "There is no authorization, so every client has full access.",
     ),
 ];
 
-const fn row(name: &'static str, fact: Fact) -> KafkaName {
-    KafkaName { name, fact }
+const fn row(name: &'static str, equivalent: Equivalent) -> KafkaName {
+    KafkaName { name, equivalent }
 }
 
 const fn fixed(
@@ -138,7 +141,7 @@ const fn fixed(
     value: &'static str,
     why: &'static str,
 ) -> KafkaName {
-    row(name, Fact::Fixed { kind, value, why })
+    row(name, Equivalent::Fixed { kind, value, why })
 }
 
 #[cfg(test)]
@@ -149,13 +152,13 @@ mod tests {
     use crate::config::{node, topic_keys};
 
     #[test]
-    fn every_name_is_kafkas_alone_and_stands_for_a_key_that_is_there() {
+    fn aliases_are_unique_and_refer_to_existing_keys() {
         let names: BTreeSet<_> = KAFKA_NAMES.iter().map(|row| row.name).collect();
         assert_eq!(names.len(), KAFKA_NAMES.len());
         for row in KAFKA_NAMES {
             assert!(node::find(row.name).is_none(), "{}", row.name);
             assert!(topic_keys::find(row.name).is_none(), "{}", row.name);
-            if let Fact::Key(key) | Fact::Listener(key) = row.fact {
+            if let Equivalent::Key(key) | Equivalent::Listener(key) = row.equivalent {
                 assert!(node::find(key).is_some(), "{}", row.name);
             }
         }

@@ -18,10 +18,10 @@ const LOCAL_RETENTION: Kind = Kind::Integer {
 };
 const NO_TIERS: &str = "No effect: there is no tiered storage.";
 const NO_UNCLEAN_ELECTION: &str =
-    "No effect: a replica that may lack committed records never becomes the leader by itself.";
-const LEADERS_THROTTLED: &str = "The replicas whose followers, while they are not in sync, get records from disk \
-                                 at most at the broker's `leader.replication.throttled.rate`.";
-const NO_THROTTLE: &str = "No effect: the leader limits its followers.";
+    "No effect: a replica that may lack committed records is never elected automatically.";
+const LEADERS_THROTTLED: &str = "The replicas that are throttled as leaders: they read from disk for out-of-sync followers \
+                                 no faster than the broker's `leader.replication.throttled.rate`.";
+const NO_THROTTLE: &str = "No effect: replication is throttled only by the leader.";
 const SYNCS: &str = "No effect: `durability` determines when records are synced, by default before \
                      they are acknowledged.";
 const LEVELS: &str = "No effect: the broker recompresses at the default level of the codec.";
@@ -50,7 +50,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         ANY_TIME,
         Unit::Milliseconds,
         "60000",
-        "No effect: the files of deleted segments are removed at once.",
+        "No effect: the files of deleted segments are removed immediately.",
     ),
     kept(
         ["preallocate", "log.preallocate"],
@@ -125,7 +125,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         },
         Unit::None,
         "false",
-        "No effect: there is no tiered storage, and `true` is refused.",
+        "No effect: there is no tiered storage, and `true` is rejected.",
     ),
     kept(
         ["remote.log.copy.disable"; 2],
@@ -158,7 +158,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
 ];
 
 /// Returns whether Kafka reports no broker-level synonym for a topic config.
-pub(super) fn is_of_topics_alone(name: &str) -> bool {
+pub(super) fn is_topic_only(name: &str) -> bool {
     name.starts_with("remote.") || name.ends_with(".throttled.replicas") || name == "flush.ms"
 }
 

@@ -39,7 +39,7 @@ impl Key {
     ///
     /// Panics if the default is invalid for the key, which a test rules out.
     pub(super) fn default_value(&self) -> Option<Value> {
-        let value = |text| self.parse(text).expect("a default is of its key's kind");
+        let value = |text| self.parse(text).expect("the default is valid for its key");
         self.default.map(value)
     }
 }
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_near() {
+    fn only_similar_names_are_suggested() {
         let names = || ["listen", "log.retention.ms", "log.retention.bytes"].into_iter();
         assert_eq!(nearest("listne", names()), Some("listen"));
         assert_eq!(nearest("listeners", names()), Some("listen"));

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_exact() {
+    fn choices_are_case_sensitive() {
         let kind = Kind::Choice(&["gzip", "zstd"]);
         assert_eq!(kind.parse("zstd"), Ok(Value::Choice("zstd")));
         let allowed: &[&str] = &["gzip", "zstd"];

@@ -35,13 +35,13 @@ impl fmt::Display for ListenerAddress {
 pub enum InvalidListeners {
     #[error(transparent)]
     Address(#[from] InvalidAddress),
-    #[error("{name:?} is no name for a listener; use letters, digits, - and _")]
+    #[error("{name:?} is not a valid listener name; use letters, digits, - and _")]
     Name { name: String },
     #[error(
         "two listeners are called {name}; use a name for each: inside://host:port,outside://host:port"
     )]
     Repeated { name: String },
-    #[error("two listeners have port {port}; each needs a port of its own")]
+    #[error("two listeners have port {port}; each needs its own port")]
     SamePort { port: u16 },
     #[error("there are {count} listeners; the maximum is {BROKER_ENDPOINTS_MAX}")]
     TooMany { count: usize },
@@ -113,12 +113,12 @@ mod tests {
             assert_eq!(shown(text, AddressUse::Listen).as_deref(), Ok(want));
         }
         // Advertised addresses may share a port, for example behind a proxy.
-        let told = shown("in://a:1,out://b:1", AddressUse::Tell);
-        assert_eq!(told.as_deref(), Ok("IN://a:1,OUT://b:1"));
+        let advertised = shown("in://a:1,out://b:1", AddressUse::Advertise);
+        assert_eq!(advertised.as_deref(), Ok("IN://a:1,OUT://b:1"));
     }
 
     #[test]
-    fn what_is_no_list_of_listeners_is_refused() {
+    fn invalid_listeners_are_rejected() {
         let many: Vec<_> = (1..=17).map(|it| format!("l{it}://h:{it}")).collect();
         for (text, want) in [
             ("", "expected an address"),
@@ -126,8 +126,8 @@ mod tests {
             ("1", "the host is missing; use host:1"),
             ("SSL://h:1", "SSL is not supported"),
             ("https://h:1", "HTTPS is not supported"),
-            ("a b://h:1", "is no name for a listener"),
-            ("://h:1", "is no name for a listener"),
+            ("a b://h:1", "is not a valid listener name"),
+            ("://h:1", "is not a valid listener name"),
             ("h:1,h:2", "two listeners are called PLAINTEXT"),
             ("a://h:1,A://h:2", "two listeners are called A"),
             ("a://h:1,b://g:1", "two listeners have port 1"),

@@ -52,7 +52,7 @@ impl Pool {
     }
 
     /// Returns the memory accounted to `count` producers.
-    pub(crate) fn of_producers(count: u64) -> ByteCount {
+    pub(crate) fn producer_memory(count: u64) -> ByteCount {
         ByteCount(count * PRODUCER_SIZE)
     }
 }
@@ -68,7 +68,7 @@ impl NodeConfig {
             Pool::Indexes => self.index_cache_max,
             Pool::Reads => self.read_buffers_max(),
             Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
-            Pool::Producers => Pool::of_producers(ByteCount::from(self.producers_max).0),
+            Pool::Producers => Pool::producer_memory(ByteCount::from(self.producers_max).0),
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
         }

@@ -41,13 +41,13 @@ pub(crate) use describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
 };
 pub use document::{explain, explain_all};
-pub use file::{Ignored, Location, NodeConfigError, NotText};
-pub use kafka_names::is_kafkas_name;
+pub use file::{EncodingError, Ignored, Location, NodeConfigError};
+pub use kafka_names::is_kafka_alias;
 pub use key::UnknownKey;
 pub use kind::{InvalidValue, Unit};
 pub use listeners::{InvalidListeners, ListenerAddress};
 pub(crate) use memory::Pool;
-pub use node::{ConsoleUse, LogFormat, NodeConfig};
+pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub use quantity::duration;
 pub(crate) use schema::Schema;

@@ -27,8 +27,8 @@ pub enum LogFormat {
 
 /// The clients that may use the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConsoleUse {
-    Nobody,
+pub enum ConsoleAccess {
+    Off,
     /// Only clients on this machine.
     Local,
     All,
@@ -106,14 +106,14 @@ node_keys! {
     /// The address that the broker advertises to clients. If not set, each client gets the address
     /// that it connected to. With several listeners, each client gets the advertised address with
     /// the same name as its listener.
-    advertised: Vec<ListenerAddress> = "advertised", Kind::Listeners(AddressUse::Tell), None, None;
+    advertised: Vec<ListenerAddress> = "advertised", Kind::Listeners(AddressUse::Advertise), None, None;
     /// The address of the HTTP admin port, which serves metrics, health checks and the web console.
     /// If not set, the admin port is disabled.
     admin_listen: Option<Address> = "admin.listen", Kind::Address(AddressUse::Listen), None, None;
     /// The clients that may use the web console on `admin.listen`: `local` for clients on this
     /// machine, `all` for any client that can reach the port, or `off` for none. The console shows
     /// the contents of records.
-    admin_console: ConsoleUse = "admin.console", Kind::Choice(CONSOLE_USES), None, Some("local");
+    admin_console: ConsoleAccess = "admin.console", Kind::Choice(CONSOLE_USES), None, Some("local");
     /// The voters of the controller quorum, each with the address at which other nodes reach it.
     /// Use the same list on every node of a cluster. If not set, the node runs standalone.
     quorum_voters: Vec<Voter> = "quorum.voters", Kind::Voters, None, None;
@@ -308,7 +308,7 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
 
 /// Returns the effective value of a key. The values in `given` must already be validated.
 fn value(given: &BTreeMap<&'static str, String>, name: &str) -> Option<Value> {
-    let key = find(name).expect("the list that made the rows made the names");
+    let key = find(name).expect("keys and fields come from the same list");
     let parse = |text: &String| key.parse(text).expect("given values were checked");
     given.get(name).map(parse).or_else(|| key.default_value())
 }
@@ -318,7 +318,10 @@ impl NodeConfig {
     ///
     /// Panics if there is no data directory, which `data.dir` does not allow.
     pub fn first_data_dir(&self) -> (&Path, &[PathBuf]) {
-        let (first, others) = self.data_dirs.split_first().expect("there is one at least");
+        let (first, others) = self
+            .data_dirs
+            .split_first()
+            .expect("data.dir is never empty");
         (first, others)
     }
 
@@ -483,11 +486,11 @@ impl Setting for &'static str {
     }
 }
 
-impl Setting for ConsoleUse {
+impl Setting for ConsoleAccess {
     fn from_value(value: Option<Value>) -> Self {
         match value {
             Some(Value::Choice("all")) => Self::All,
-            Some(Value::Choice("off")) => Self::Nobody,
+            Some(Value::Choice("off")) => Self::Off,
             _ => Self::Local,
         }
     }
@@ -510,7 +513,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_few_keys_each_with_a_name_of_its_own() {
+    fn keys_are_few_and_have_unique_names() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
         assert!(NODE_KEYS.len() <= 56, "{}", NODE_KEYS.len());
@@ -518,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_is_the_beginning_of_another() {
+    fn no_key_is_a_prefix_of_another() {
         // In TOML, a name cannot be both a value and a table.
         for long in keys() {
             for short in keys() {
@@ -548,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_takes_its_own_default_and_sets_its_field() {
+    fn every_key_accepts_its_default_and_sets_its_field() {
         let settings: Vec<String> = keys()
             .filter_map(|key| Some(format!("{}={}", key.name, key.default?)))
             .collect();

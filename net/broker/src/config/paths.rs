@@ -13,17 +13,17 @@ pub enum InvalidPaths {
     TooMany { count: usize, max: usize },
     /// The path has a variable or a `~` that only a shell could expand.
     #[error("riverrun does not expand {path}; use the full path")]
-    ForAShell { path: String },
+    NeedsExpansion { path: String },
     /// The path is a URL.
     #[error("{path} is a URL; use a path such as /var/lib/riverrun")]
-    Address { path: String },
+    Url { path: String },
 }
 
 /// Parses a non-empty list of distinct paths.
 pub(super) fn parse(text: &str, max: usize) -> Result<Vec<PathBuf>, InvalidPaths> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in text.split(',').map(str::trim) {
-        let path = opened(path, std::env::home_dir().as_deref())?;
+        let path = expand(path, std::env::home_dir().as_deref())?;
         // Paths are compared by component, so `a/` equals `a`.
         if paths.contains(&path) {
             return Err(InvalidPaths::Repeated { path });
@@ -38,19 +38,19 @@ pub(super) fn parse(text: &str, max: usize) -> Result<Vec<PathBuf>, InvalidPaths
 }
 
 /// Validates a path and expands a leading `~` to the home directory.
-fn opened(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
+fn expand(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
     if path.is_empty() {
         return Err(InvalidPaths::Empty);
     }
     if path.contains("://") || path.starts_with("file:") {
         let path = path.to_owned();
-        return Err(InvalidPaths::Address { path });
+        return Err(InvalidPaths::Url { path });
     }
-    let for_a_shell = || InvalidPaths::ForAShell {
+    let needs_expansion = || InvalidPaths::NeedsExpansion {
         path: path.to_owned(),
     };
     if path.split('/').any(|part| part.starts_with('$')) {
-        return Err(for_a_shell());
+        return Err(needs_expansion());
     }
     match path.strip_prefix('~') {
         None => Ok(path.into()),
@@ -60,11 +60,11 @@ fn opened(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
             let is_usable = |home: &&Path| {
                 home.is_absolute() && home.to_str().is_some_and(|home| !home.contains(','))
             };
-            let home = home.filter(is_usable).ok_or_else(for_a_shell)?;
+            let home = home.filter(is_usable).ok_or_else(needs_expansion)?;
             Ok(home.join(rest.trim_start_matches('/')))
         }
         // `~user` is not supported.
-        Some(_) => Err(for_a_shell()),
+        Some(_) => Err(needs_expansion()),
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_keep_their_order_and_none_comes_twice() {
+    fn paths_keep_their_order_and_must_be_distinct() {
         let paths = |paths: &[&str]| Ok(paths.iter().map(PathBuf::from).collect::<Vec<_>>());
         assert_eq!(parse("./b", 2), paths(&["./b"]));
         assert_eq!(parse(" /b , a c~$ ", 2), paths(&["/b", "a c~$"]));
@@ -93,21 +93,21 @@ mod tests {
     }
 
     #[test]
-    fn the_home_directory_is_opened_and_nothing_else_that_a_shell_would_open() {
-        let opened = |path| opened(path, Some(Path::new("/home/me")));
-        assert_eq!(opened("~"), Ok("/home/me".into()));
-        assert_eq!(opened("~/a b"), Ok("/home/me/a b".into()));
-        assert_eq!(opened("a~"), Ok("a~".into()));
+    fn only_the_home_directory_is_expanded() {
+        let expand = |path| expand(path, Some(Path::new("/home/me")));
+        assert_eq!(expand("~"), Ok("/home/me".into()));
+        assert_eq!(expand("~/a b"), Ok("/home/me/a b".into()));
+        assert_eq!(expand("a~"), Ok("a~".into()));
         for path in ["~you/a", "$HOME/a", "/data/${NAME}"] {
-            let refused = matches!(opened(path), Err(InvalidPaths::ForAShell { .. }));
+            let refused = matches!(expand(path), Err(InvalidPaths::NeedsExpansion { .. }));
             assert!(refused, "{path}");
         }
         for path in ["file:///a", "file:/a", "s3://a"] {
-            let refused = matches!(opened(path), Err(InvalidPaths::Address { .. }));
+            let refused = matches!(expand(path), Err(InvalidPaths::Url { .. }));
             assert!(refused, "{path}");
         }
         for home in [None, Some(Path::new("a")), Some(Path::new("/a,b"))] {
-            assert!(super::opened("~/a", home).is_err());
+            assert!(super::expand("~/a", home).is_err());
         }
     }
 }

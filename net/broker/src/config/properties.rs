@@ -36,8 +36,8 @@ pub(super) fn parse(text: &str) -> Vec<Property> {
     properties
 }
 
-fn is_blank(letter: char) -> bool {
-    matches!(letter, ' ' | '\t' | '\u{c}')
+fn is_blank(character: char) -> bool {
+    matches!(character, ' ' | '\t' | '\u{c}')
 }
 
 /// Returns whether a line ends in an unescaped backslash.
@@ -48,28 +48,28 @@ fn is_continued(line: &str) -> bool {
 
 /// Splits a line at its first `=`, `:` or white space.
 fn property(line: usize, text: &str) -> Property {
-    let mut letters = text.chars().peekable();
-    let name = unescaped(&mut letters, |it| is_blank(it) || matches!(it, '=' | ':'));
-    skip_blanks(&mut letters);
-    if letters.next_if(|it| matches!(it, '=' | ':')).is_some() {
-        skip_blanks(&mut letters);
+    let mut chars = text.chars().peekable();
+    let name = unescaped(&mut chars, |it| is_blank(it) || matches!(it, '=' | ':'));
+    skip_blanks(&mut chars);
+    if chars.next_if(|it| matches!(it, '=' | ':')).is_some() {
+        skip_blanks(&mut chars);
     }
-    let value = unescaped(&mut letters, |_| false).trim_end().to_owned();
+    let value = unescaped(&mut chars, |_| false).trim_end().to_owned();
     Property { line, name, value }
 }
 
-fn skip_blanks(letters: &mut Peekable<Chars<'_>>) {
-    while letters.next_if(|&it| is_blank(it)).is_some() {}
+fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
+    while chars.next_if(|&it| is_blank(it)).is_some() {}
 }
 
 /// Reads and unescapes text up to the first unescaped character for which `ends` is true.
-fn unescaped(letters: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> String {
+fn unescaped(chars: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> String {
     let mut text = String::new();
-    while let Some(letter) = letters.next_if(|&it| !ends(it)) {
-        let escaped = match letter {
-            '\\' => letters.next(),
-            letter => {
-                text.push(letter);
+    while let Some(character) = chars.next_if(|&it| !ends(it)) {
+        let escaped = match character {
+            '\\' => chars.next(),
+            character => {
+                text.push(character);
                 continue;
             }
         };
@@ -78,7 +78,7 @@ fn unescaped(letters: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Strin
             'n' => '\n',
             'r' => '\r',
             'f' => '\u{c}',
-            'u' => code_point(letters),
+            'u' => code_point(chars),
             other => other,
         }));
     }
@@ -86,14 +86,14 @@ fn unescaped(letters: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Strin
 }
 
 /// Reads up to four hexadecimal digits. A surrogate becomes the replacement character.
-fn code_point(letters: &mut Peekable<Chars<'_>>) -> char {
+fn code_point(chars: &mut Peekable<Chars<'_>>) -> char {
     let mut code = 0;
     for _ in 0..4 {
-        let Some(digit) = letters.peek().and_then(|it| it.to_digit(16)) else {
+        let Some(digit) = chars.peek().and_then(|it| it.to_digit(16)) else {
             break;
         };
         code = code * 16 + digit;
-        letters.next();
+        chars.next();
     }
     char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
@@ -140,7 +140,7 @@ mod tests {
     proptest! {
         /// Properties escaped as by `Properties.store` are read back unchanged.
         #[test]
-        fn what_is_escaped_comes_back(pairs in proptest::collection::vec(("\\PC{1,9}", "\\PC{0,9}"), 0..5)) {
+        fn escaped_properties_round_trip(pairs in proptest::collection::vec(("\\PC{1,9}", "\\PC{0,9}"), 0..5)) {
             let escaped = |text: &str| -> String {
                 text.chars().flat_map(|it| match it {
                     '\\' | ' ' | '=' | ':' | '#' | '!' => vec!['\\', it],

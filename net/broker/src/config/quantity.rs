@@ -64,24 +64,28 @@ pub(super) fn whole(text: &str) -> Option<i64> {
 fn sum(text: &str, mut units: &Units) -> Option<u64> {
     let (mut total, mut rest) = (None, text);
     while !rest.is_empty() {
-        let (number, behind) = cut(rest, |it| it.is_ascii_digit() || matches!(it, '.' | '_'));
-        let (name, behind) = cut(behind.trim_start(), char::is_alphabetic);
+        let (number, after) =
+            split_while(rest, |it| it.is_ascii_digit() || matches!(it, '.' | '_'));
+        let (name, after) = split_while(after.trim_start(), char::is_alphabetic);
         let is_named = |names: &[&str]| names.iter().any(|it| it.eq_ignore_ascii_case(name));
-        let place = units.iter().position(|(names, _)| is_named(names))?;
-        let (&(_, unit), smaller) = units.get(place..)?.split_first()?;
-        total = Some(u64::checked_add(total.unwrap_or(0), times(number, unit)?)?);
-        (units, rest) = (smaller, behind.trim_start());
+        let index = units.iter().position(|(names, _)| is_named(names))?;
+        let (&(_, unit), smaller) = units.get(index..)?.split_first()?;
+        total = Some(u64::checked_add(
+            total.unwrap_or(0),
+            multiply(number, unit)?,
+        )?);
+        (units, rest) = (smaller, after.trim_start());
     }
     total
 }
 
 /// Splits `text` after the longest prefix whose characters satisfy `is_wanted`.
-fn cut(text: &str, is_wanted: impl Fn(char) -> bool) -> (&str, &str) {
+fn split_while(text: &str, is_wanted: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|it| !is_wanted(it)).unwrap_or(text.len()))
 }
 
 /// Multiplies a decimal number by `unit`, rounding only the result.
-fn times(number: &str, unit: u64) -> Option<u64> {
+fn multiply(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let whole: u128 = digits(whole)?.parse().ok()?;
     let fraction = digits(fraction)?;
@@ -108,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_in_every_way_of_writing() {
+    fn all_duration_formats_are_parsed() {
         for (text, milliseconds) in [
             ("0s", 0),
             ("7d", 604_800_000),
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_read_by_thousands_and_by_1024() {
+    fn decimal_and_binary_sizes_are_parsed() {
         for (text, bytes) in [
             ("0B", 0),
             ("256MiB", 268_435_456),
@@ -146,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_meaning_or_two_is_not_read() {
+    fn invalid_and_ambiguous_quantities_are_rejected() {
         for text in [
             "",
             " ",
@@ -207,16 +211,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_with_a_unit_is_so_many_of_it(
-            count in 0..1_000_000_u64, thousandths in 0..1000_u64, place in 0..SIZES.len(),
+        fn a_number_is_multiplied_by_its_unit(
+            count in 0..1_000_000_u64, thousandths in 0..1000_u64, index in 0..SIZES.len(),
         ) {
-            let (names, unit) = SIZES[place];
+            let (names, unit) = SIZES[index];
             let text = format!("{count}.{thousandths:03}{}", names[0]);
             prop_assert_eq!(size(&text), Some(count * unit + thousandths * unit / 1000));
         }
 
         #[test]
-        fn a_sum_of_times_is_the_sum(counts in proptest::array::uniform6(0..10_000_u64)) {
+        fn the_parts_of_a_duration_are_summed(counts in proptest::array::uniform6(0..10_000_u64)) {
             let parts = counts.iter().zip(TIMES);
             let texts = parts.clone().map(|(count, unit)| format!("{count}{}", unit.0[0]));
             let text = texts.collect::<Vec<_>>().concat();
@@ -225,7 +229,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_stops_the_reader(text in "[0-9._ a-zA-ZµPT+-]{0,24}") {
+        fn parsing_never_panics(text in "[0-9._ a-zA-ZµPT+-]{0,24}") {
             let _read = (duration(&text), size(&text), whole(&text));
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::document::default_text;
-use super::kafka_names::{Fact, KAFKA_NAMES, NO_ENCRYPTION};
+use super::kafka_names::{Equivalent, KAFKA_NAMES, NO_ENCRYPTION};
 use super::key::Key;
 use super::{broker_keys, node, topic_keys};
 
@@ -25,21 +25,21 @@ fn markdown() -> String {
         text += &[
             "| `",
             row.name,
-            "` | the same, set at runtime. ",
+            "` | Can only be set at runtime. ",
             row.key.doc,
             " |\n",
         ]
         .concat();
     }
     for row in KAFKA_NAMES {
-        let stands = match row.fact {
-            Fact::Key(key) | Fact::Listener(key) => format!("`{key}`"),
-            Fact::Shards => "the number of shards".to_owned(),
-            Fact::Protocols => format!("`PLAINTEXT` for each listener. {NO_ENCRYPTION}"),
-            Fact::Fixed { value: "", why, .. } => format!("Empty. {why}"),
-            Fact::Fixed { value, why, .. } => format!("`{value}`. {why}"),
+        let equivalent = match row.equivalent {
+            Equivalent::Key(key) | Equivalent::Listener(key) => format!("`{key}`"),
+            Equivalent::Shards => "The number of shards.".to_owned(),
+            Equivalent::Protocols => format!("`PLAINTEXT` for each listener. {NO_ENCRYPTION}"),
+            Equivalent::Fixed { value: "", why, .. } => format!("Empty. {why}"),
+            Equivalent::Fixed { value, why, .. } => format!("`{value}`. {why}"),
         };
-        text += &["| `", row.name, "` | ", &stands, " |\n"].concat();
+        text += &["| `", row.name, "` | ", &equivalent, " |\n"].concat();
     }
     text += OTHERS;
     text
@@ -48,33 +48,35 @@ fn markdown() -> String {
 const INTRODUCTION: &str = "\
 # Configuration
 
-Generated from the tables in `net/broker/src/config/`; a test compares them (`UPDATE_DOCS=1 cargo test config` writes this file).
+This page is generated from the tables in `net/broker/src/config/`. To update it, run
+`UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date`.
 
 ## Configuration file
 
-`riverrun serve --config FILE` reads a TOML file: `log.retention.ms = 60000`, or `[log]` and `retention.ms = 60000`.
-Environment variables take precedence over the file, and `--set key=value` over both. Each key has a variable:
-`RIVERRUN_LOG_RETENTION_MS=60000`. `riverrun config check FILE` checks a file and shows what it sets.
+`riverrun serve --config FILE` reads a TOML file. Write a key in full (`log.retention.ms = 60000`) or in a table
+(`retention.ms = 60000` under `[log]`). Every key also has an environment variable, such as
+`RIVERRUN_LOG_RETENTION_MS=60000`. Environment variables override the file, and `--set key=value` overrides both.
+`riverrun config check FILE` validates a file and shows what it sets.
 
-Times and sizes can have units, here and in `riverrun config set`: `7d`, `1h30m`, `256MiB`, `1.5GB` (1 MiB is
-1024 KiB, 1 MB is 1000 kB). Quotes are optional, and the case of keys and keywords does not matter. If the file has a
-Kafka key that riverrun does not have, the error message says what to use instead.
+Durations and sizes can have units, both here and in `riverrun config set`: `7d`, `1h30m`, `256MiB`, `1.5GB` (1 MiB is
+1024 KiB, and 1 MB is 1000 kB). Quotes are optional, and keys and keywords are case-insensitive. If the file contains a Kafka
+key that riverrun does not have, the error message suggests what to use instead.
 
-A file whose name ends in `.properties` is read as Kafka's `server.properties`. Its keys are translated, and the log lists
-those without an effect. A file that asks for TLS, SASL or access control is refused, because there is none yet.
+A file whose name ends in `.properties` is read as Kafka's `server.properties`. Its keys are translated, and those that have
+no effect are logged. A file that requires TLS, SASL or access control is rejected, because riverrun does not support them yet.
 
 ## Listeners
 
-Clients connect to the address in `listen`, and are told to use the one in `advertised`. Clients inside and outside of a
-network may need different ones. Give each listener a name, and each client is told the address with the name of the
-listener that it came through:
+The broker accepts clients on the address in `listen`, and advertises the address in `advertised` to them. Clients inside and
+outside a network may need different addresses. In that case, give each listener a name. A client then gets the advertised
+address of the listener that it connected through:
 
 ```
 listen = \"inside://0.0.0.0:9092, outside://0.0.0.0:9094\"
 advertised = \"inside://node-1:9092, outside://broker.example.com:9094\"
 ```
 
-## Keys of a node
+## Node keys
 
 `riverrun config explain KEY` prints the same descriptions.
 
@@ -83,29 +85,29 @@ advertised = \"inside://node-1:9092, outside://broker.example.com:9094\"
 ";
 
 const TOPICS: &str = "
-## Configs of a topic
+## Topic configs
 
-These are the topic configs of Kafka 4.3, validated as in Kafka, and `durability`. Set them when you create a topic, or
-later with AlterConfigs or IncrementalAlterConfigs; they take effect at once. A topic without a value uses the node's
-key, which can also be changed at runtime, for one broker or for all of them. Any other name is refused with
-INVALID_CONFIG.
+riverrun accepts the topic configs of Kafka 4.3, validated as in Kafka, and adds `durability`. Set them when you create a
+topic, or later with AlterConfigs or IncrementalAlterConfigs. Changes take effect immediately. If a topic does not set a
+config, the node key in the second column applies. These node keys can also be changed at runtime, for one broker or for all
+brokers. Any other topic config is rejected with INVALID_CONFIG.
 
-| topic config | node's key | range | unit | description |
+| topic config | node key | range | unit | description |
 |---|---|---|---|---|
 ";
 
 const BROKERS: &str = "
-## Broker configs of Kafka
+## Kafka broker configs
 
-For a broker, DescribeConfigs returns every key of the node, and the following configs of Kafka, which tools ask for.
+For a broker, DescribeConfigs returns every node key, and also the following configs, most of which Kafka tools look for.
 Kafka's other broker configs have no equivalent and are not returned.
 
-| config in Kafka | equivalent in riverrun |
+| config | meaning in riverrun |
 |---|---|
 ";
 
 const OTHERS: &str = "
-Consumer groups and client metrics have no configs. All loggers of a broker have the level in `logging.level`.
+Consumer groups and client metrics have no configs. All loggers of a broker use the level in `logging.level`.
 ";
 
 fn line(name: &str, key: &Key, second: &str) -> String {
@@ -120,7 +122,7 @@ fn line(name: &str, key: &Key, second: &str) -> String {
 }
 
 #[test]
-fn the_documentation_is_what_the_table_says() {
+fn the_config_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/config.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, markdown()).unwrap();
@@ -128,6 +130,6 @@ fn the_documentation_is_what_the_table_says() {
     let kept = std::fs::read_to_string(&path).unwrap();
     assert!(
         kept == markdown(),
-        "docs/config.md is out of date: UPDATE_DOCS=1 cargo test config"
+        "docs/config.md is out of date: UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date"
     );
 }

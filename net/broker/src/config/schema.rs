@@ -63,17 +63,17 @@ impl ConfigSchema for Schema {
         configs: &Configs,
     ) -> Result<(), (&'static str, ConfigRefusal)> {
         let number = |name| {
-            let row = topic_keys::find(name).expect("the name stands in the table");
+            let row = topic_keys::find(name).expect("the config is in the table");
             let layers = layers(row, Some(configs), &self.node, image);
             match row.key.parse(layers.first()?.value) {
                 Ok(Value::Integer(number)) => Some(number),
                 _ => None,
             }
         };
-        let (least, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
-        match (kind, number(least), number(other)) {
+        let (min_name, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+        match (kind, number(min_name), number(other)) {
             (ResourceKind::Topic, Some(value), Some(max)) if value > max => {
-                Err((least, ConfigRefusal::MoreThan { value, other, max }))
+                Err((min_name, ConfigRefusal::MoreThan { value, other, max }))
             }
             _ => Ok(()),
         }
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_start_from_what_the_file_says() {
+    fn list_defaults_come_from_the_file() {
         let schema = schema();
         assert_eq!(
             schema.list_default(ResourceKind::Topic, "cleanup.policy"),

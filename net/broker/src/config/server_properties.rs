@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::address::PLAINTEXT;
-use super::file::{Given, Ignored, Location, NodeConfigError, check, folded, unquoted};
-use super::kafka_names::{Fact, KAFKA_NAMES};
+use super::file::{Given, Ignored, Location, NodeConfigError, check, normalized, unquoted};
+use super::kafka_names::{Equivalent, KAFKA_NAMES};
 use super::properties::{self, Property};
 use super::{advice, node};
 
@@ -20,7 +20,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
     let properties = properties::parse(text).into_iter().map(|mut property| {
         // Kafka would keep quotes and the spaces inside them, but they are never intended.
         property.value = unquoted(&property.value).trim().to_owned();
-        (folded(&property.name), property)
+        (normalized(&property.name), property)
     });
     let mut reader = Reader {
         // As in Java, the last occurrence of a name wins.
@@ -32,7 +32,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
     reader.quorum()?;
     reader.access()?;
     reader.same_names()?;
-    reader.kafkas_names()?;
+    reader.aliases()?;
     reader.other_units()?;
     let rest = std::mem::take(&mut reader.properties);
     for (name, property) in rest {
@@ -44,7 +44,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
         let why = why.unwrap_or_else(nearest);
         reader.ignore(property, why);
     }
-    reader.ignored.sort_by_key(|it| match it.place {
+    reader.ignored.sort_by_key(|it| match it.location {
         Location::Line(line) => line,
         _ => 0,
     });
@@ -77,7 +77,7 @@ impl Reader {
 
     fn ignore(&mut self, property: Property, why: impl Into<String>) {
         self.ignored.push(Ignored {
-            place: Location::Line(property.line),
+            location: Location::Line(property.line),
             name: property.name,
             why: why.into(),
         });
@@ -85,7 +85,7 @@ impl Reader {
 
     /// Sets a key from a property. If the key is already set, the property is ignored.
     fn set(&mut self, key: &str, property: Property, typed: &str) -> Result<(), NodeConfigError> {
-        let key = node::find(key).expect("the tables name keys");
+        let key = node::find(key).expect("the tables refer to existing keys");
         if self.given.contains_key(key.name) {
             self.ignore(property, format!("{} is already set", key.name));
             return Ok(());
@@ -127,13 +127,13 @@ impl Reader {
                     let why = format!(
                         "there is no {protocol} yet; use PLAINTEXT if clients may connect without it"
                     );
-                    return Err(unprotected(&property, why));
+                    return Err(unsupported_security(&property, why));
                 }
                 if protocol != PLAINTEXT {
                     let why = format!(
                         "{listener} is neither in listener.security.protocol.map nor in controller.listener.names"
                     );
-                    return Err(unprotected(&property, why));
+                    return Err(unsupported_security(&property, why));
                 }
                 match address.strip_prefix(':') {
                     Some(port) if key == "listen" => {
@@ -153,25 +153,25 @@ impl Reader {
 
     /// Translates the voters if there are several. A standalone node needs no quorum.
     fn quorum(&mut self) -> Result<(), NodeConfigError> {
-        const ALONE: &str = "a node without others needs no list of them";
+        const STANDALONE: &str = "a standalone node needs no list of voters";
         if let Some(property) = self.take("controller.quorum.voters") {
             if property.value.contains(',') {
                 let voters = property.value.clone();
                 self.set("quorum.voters", property, &voters)?;
             } else {
-                self.ignore(property, ALONE);
+                self.ignore(property, STANDALONE);
             }
         }
         if let Some(property) = self.take("controller.quorum.bootstrap.servers") {
             if property.value.contains(',') && !self.given.contains_key("quorum.voters") {
                 return Err(NodeConfigError::Foreign {
-                    place: Location::Line(property.line),
+                    location: Location::Line(property.line),
                     name: property.name,
                     advice: "use controller.quorum.voters = id@host:port,... with all voters"
                         .to_owned(),
                 });
             }
-            self.ignore(property, ALONE);
+            self.ignore(property, STANDALONE);
         }
         Ok(())
     }
@@ -181,8 +181,8 @@ impl Reader {
     fn access(&mut self) -> Result<(), NodeConfigError> {
         match self.take("authorizer.class.name") {
             Some(property) => {
-                let why = "there is no access control yet; remove the line if every client may do everything";
-                Err(unprotected(&property, why.to_owned()))
+                let why = "there is no access control yet; remove the line to give every client full access";
+                Err(unsupported_security(&property, why.to_owned()))
             }
             None => Ok(()),
         }
@@ -200,21 +200,21 @@ impl Reader {
     }
 
     /// Translates the properties that have a different name in riverrun.
-    fn kafkas_names(&mut self) -> Result<(), NodeConfigError> {
+    fn aliases(&mut self) -> Result<(), NodeConfigError> {
         for row in KAFKA_NAMES {
             let Some(property) = self.take(row.name) else {
                 continue;
             };
-            match row.fact {
-                Fact::Key("node.id") if property.value == "-1" => {}
-                Fact::Key(key) | Fact::Listener(key) => {
+            match row.equivalent {
+                Equivalent::Key("node.id") if property.value == "-1" => {}
+                Equivalent::Key(key) | Equivalent::Listener(key) => {
                     let typed = property.value.clone();
                     self.set(key, property, &typed)?;
                 }
-                Fact::Fixed { value, .. } if property.value.eq_ignore_ascii_case(value) => {}
-                Fact::Fixed { .. } | Fact::Shards | Fact::Protocols => {
+                Equivalent::Fixed { value, .. } if property.value.eq_ignore_ascii_case(value) => {}
+                Equivalent::Fixed { .. } | Equivalent::Shards | Equivalent::Protocols => {
                     let why = advice::no_effect(row.name);
-                    self.ignore(property, why.expect("the table says why"));
+                    self.ignore(property, why.expect("the table has a reason"));
                 }
             }
         }
@@ -240,9 +240,9 @@ impl Reader {
     }
 }
 
-fn unprotected(property: &Property, why: String) -> NodeConfigError {
-    NodeConfigError::Unprotected {
-        place: Location::Line(property.line),
+fn unsupported_security(property: &Property, why: String) -> NodeConfigError {
+    NodeConfigError::UnsupportedSecurity {
+        location: Location::Line(property.line),
         name: property.name.clone(),
         typed: property.value.clone(),
         why,
@@ -285,7 +285,7 @@ log.retention.check.interval.ms=300000
 ";
 
     #[test]
-    fn the_file_that_comes_with_kafka_is_taken() {
+    fn the_default_file_of_kafka_is_accepted() {
         let (given, ignored) = read_ok(STOCK);
         for (key, want) in [
             ("node.id", "1"),
@@ -301,7 +301,7 @@ log.retention.check.interval.ms=300000
         assert_eq!(given.get("quorum.voters"), None);
         let ignored: Vec<_> = ignored
             .iter()
-            .map(|it| (it.place, it.name.as_str()))
+            .map(|it| (it.location, it.name.as_str()))
             .collect();
         let line = |line, name| (Location::Line(line), name);
         assert_eq!(
@@ -320,7 +320,7 @@ log.retention.check.interval.ms=300000
     }
 
     #[test]
-    fn each_value_has_one_meaning() {
+    fn properties_are_translated_to_keys() {
         for (text, key, want) in [
             ("", "listen", Some("0.0.0.0:9092")),
             (
@@ -367,7 +367,7 @@ log.retention.check.interval.ms=300000
     }
 
     #[test]
-    fn what_is_not_done_is_told_or_refused() {
+    fn unsupported_properties_are_reported_or_rejected() {
         for (text, want) in [
             ("zookeeper.connect=x", "there is no ZooKeeper"),
             ("delete.topic.enable=false", "topics can always be deleted"),

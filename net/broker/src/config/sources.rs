@@ -44,7 +44,7 @@ impl NodeConfig {
             }
         };
         for (variable, value) in environment {
-            variables(variable, value, &mut given, &mut ignored)?;
+            apply_variable(variable, value, &mut given, &mut ignored)?;
         }
         file::settings(&mut given, settings)?;
         Ok((Self::from_checked(given)?, ignored))
@@ -53,7 +53,7 @@ impl NodeConfig {
 
 /// Applies an environment variable if it names a key. Other variables with the prefix are not
 /// errors, because Kubernetes sets `RIVERRUN_SERVICE_HOST` and others for a service named riverrun.
-fn variables(
+fn apply_variable(
     variable: &str,
     value: &str,
     given: &mut Given,
@@ -70,7 +70,7 @@ fn variables(
     } else if let Some(nearest) = advice::nearest_key(&name) {
         let nearest = nearest.to_ascii_uppercase().replace('.', "_");
         ignored.push(Ignored {
-            place: Location::Environment,
+            location: Location::Environment,
             name: variable.to_owned(),
             why: format!("there is no such key; did you mean {VARIABLE_PREFIX}{nearest}?"),
         });
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_is_between_the_file_and_the_settings() {
+    fn the_environment_overrides_the_file_but_not_the_settings() {
         let file = "node.id = 1\nnum.partitions = 1\nrack = 'a'";
         let environment = [
             ("RIVERRUN_NUM_PARTITIONS", "2"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_variable_is_told() {
+    fn invalid_variables_are_reported() {
         let error = load("", &[("RIVERRUN_NODE_ID", "x")], &[]).unwrap_err();
         let want = "environment: node.id = x: the value is not a 32-bit integer";
         assert_eq!(error.to_string(), want);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_kafkas_may_be_in_latin_1() {
+    fn a_properties_file_may_be_in_latin_1() {
         let text = ConfigText::Properties(b"# Gr\xfcn\nbroker.rack=Gr\xfcn\n");
         let (config, _) = NodeConfig::load::<&str>(text, &[], &[]).unwrap();
         assert_eq!(config.rack.as_deref(), Some("Grün"));

@@ -34,7 +34,7 @@ pub(crate) struct TopicConfig {
     timestamp_after_max_ms: u64,
     min_insync_replicas: usize,
     keys: Keys,
-    takes_deletions: bool,
+    allows_delete_records: bool,
     compaction: Option<Compaction>,
     durability: Durability,
 }
@@ -80,7 +80,7 @@ impl TopicConfig {
             } else {
                 Keys::Optional
             },
-            takes_deletions: policies != ["compact"],
+            allows_delete_records: policies != ["compact"],
             durability: match sources.word("durability") {
                 "os" if !is_internal => Durability::Os,
                 _ => Durability::Group,
@@ -151,8 +151,8 @@ impl TopicConfig {
     }
 
     /// Returns whether DeleteRecords is allowed. It is not if the only cleanup policy is `compact`.
-    pub(crate) fn takes_deletions(&self) -> bool {
-        self.takes_deletions
+    pub(crate) fn allows_delete_records(&self) -> bool {
+        self.allows_delete_records
     }
 
     /// Returns the compaction settings, or `None` if the topic is not compacted.
@@ -174,7 +174,7 @@ struct Sources<'a> {
 
 impl Sources<'_> {
     fn value(&self, name: &str) -> Value {
-        let row = topic_keys::find(name).expect("the name stands in the table");
+        let row = topic_keys::find(name).expect("the config is in the table");
         let layers = layers(row, Some(&self.topic.configs), self.node, self.image);
         let text = layers.first().expect("the last layer is the default").value;
         row.key

@@ -64,7 +64,7 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             unit: Unit::Bytes,
             default: Some("-1"),
             doc: "The oldest segments of a partition are deleted as long as the remaining ones \
-                  have at least this size. A negative value disables deletion by size.",
+                  still total this size. A negative value disables deletion by size.",
         },
     },
     TopicKey {
@@ -90,9 +90,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Milliseconds,
             default: Some("604800000"),
-            doc: "A new segment is started when the timestamp of a new batch is this much later \
-                  than that of the first batch in the current one, so that retention can delete \
-                  the old one.",
+            doc: "A segment is rolled when the timestamp of a new batch is this much later than \
+                  that of its first batch, so that retention can delete it.",
         },
     },
     TopicKey {
@@ -102,8 +101,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: ANY_TIME,
             unit: Unit::Milliseconds,
             default: Some("0"),
-            doc: "The maximum random time by which a partition starts a new segment earlier than \
-                  segment.ms says, so that many partitions do not do so at the same time.",
+            doc: "The maximum random time subtracted from `segment.ms`, so that partitions do not \
+                  all roll their segments at the same time.",
         },
     },
     TopicKey {
@@ -116,8 +115,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Bytes,
             default: Some("4096"),
-            doc: "The distance between index entries, in bytes of the log. Lower values find \
-                  offsets faster, higher values keep the index smaller.",
+            doc: "The number of log bytes between index entries. Lower values speed up offset \
+                  lookups, and higher values keep the index smaller.",
         },
     },
     TopicKey {
@@ -140,8 +139,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: Kind::Choice(COMPRESSIONS),
             unit: Unit::None,
             default: Some("producer"),
-            doc: "How batches are stored: as the producer sent them, or recompressed by the \
-                  broker.",
+            doc: "The codec of stored batches. `producer` keeps them as they were sent. With any \
+                  other value, the broker recompresses them.",
         },
     },
     TopicKey {
@@ -151,8 +150,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: Kind::Choice(TIMESTAMP_TYPES),
             unit: Unit::None,
             default: Some("CreateTime"),
-            doc: "Whether records keep the producer's timestamp, or get the time at which the \
-                  broker appends them.",
+            doc: "Whether records keep the producer's timestamp (`CreateTime`) or get the time at \
+                  which the broker appends them (`LogAppendTime`).",
         },
     },
     TopicKey {
@@ -165,8 +164,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Milliseconds,
             default: Some("9223372036854775807"),
-            doc: "A record whose timestamp is further in the past than this is refused. Only with \
-                  CreateTime.",
+            doc: "A record whose timestamp is further in the past than this is rejected. Applies \
+                  only with `CreateTime`.",
         },
     },
     TopicKey {
@@ -179,8 +178,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Milliseconds,
             default: Some("3600000"),
-            doc: "A record whose timestamp is further in the future than this is refused. Only \
-                  with CreateTime.",
+            doc: "A record whose timestamp is further in the future than this is rejected. Applies \
+                  only with `CreateTime`.",
         },
     },
     TopicKey {
@@ -193,8 +192,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::None,
             default: Some("1"),
-            doc: "With acks=all, a write is refused while fewer replicas than this are in sync. If \
-                  a partition has fewer replicas, all of them must be in sync.",
+            doc: "A write with `acks=all` is rejected while fewer replicas than this are in sync. \
+                  If a partition has fewer replicas, all of them must be in sync.",
         },
     },
     TopicKey {
@@ -204,9 +203,9 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: CLEANUP_POLICIES,
             unit: Unit::None,
             default: Some("delete"),
-            doc: "How old data is removed. delete: segments are deleted by age and size, as the \
-                  retention configs say. compact: records must have keys, and only the last \
-                  record of each key is kept. Without delete, nothing is deleted by age or size.",
+            doc: "The way old data is removed. With `delete`, segments are deleted according to \
+                  the retention limits. With `compact`, records must have keys, and only the last \
+                  record of each key is kept. Without `delete`, nothing is deleted by age or size.",
         },
     },
     TopicKey {
@@ -216,7 +215,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: Kind::Fraction,
             unit: Unit::None,
             default: Some("0.5"),
-            doc: "The proportion of a partition that must be new before it is compacted again.",
+            doc: "The fraction of a partition's log that must be uncompacted before compaction \
+                  runs again.",
         },
     },
     TopicKey {
@@ -240,7 +240,7 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             unit: Unit::Milliseconds,
             default: Some("9223372036854775807"),
             doc: "The maximum time before a record of a compacted topic is compacted. It also \
-                  limits the age of the last segment.",
+                  limits the age of the active segment.",
         },
     },
     TopicKey {
@@ -261,9 +261,9 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             kind: Kind::Choice(DURABILITIES),
             unit: Unit::None,
             default: Some("group"),
-            doc: "What an acknowledgement guarantees. group: the write is synced to disk; all \
-                  partitions of a core share one sync. os: the write is passed to the operating \
-                  system, and synced within 50 ms or 1 MiB.",
+            doc: "With `group`, a write is acknowledged after it is synced to disk, and all \
+                  partitions of a shard share one sync. With `os`, it is acknowledged once the \
+                  operating system has it, and synced within 50 ms or 1 MiB.",
         },
     },
 ];
@@ -276,14 +276,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_one_of_its_own_kind() {
+    fn every_default_is_valid() {
         for row in rows() {
             assert!(row.key.default_value().is_some(), "{}", row.name);
         }
     }
 
     #[test]
-    fn the_largest_batch_is_the_one_the_bounds_name() {
+    fn the_default_batch_size_matches_the_limits() {
         let default = find("max.message.bytes").and_then(|row| row.key.default);
         assert_eq!(default, Some(BATCH_SIZE_MAX_DEFAULT.0.to_string().as_str()));
     }

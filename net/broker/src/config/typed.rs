@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_type_becomes_kafkas_text() {
+    fn user_input_is_converted_to_kafkas_format() {
         for (name, typed, want) in [
             ("retention.ms", "7d", "604800000"),
             ("retention.ms", " -1 ", "-1"),

@@ -24,7 +24,7 @@ impl fmt::Display for Voter {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVoters {
     #[error("expected id@host:port, separated by commas, not {text:?}")]
-    Form { text: String },
+    Malformed { text: String },
     #[error("the address of node {node}: {error}")]
     Address { node: NodeId, error: InvalidAddress },
     #[error("node {node} is listed twice")]
@@ -37,16 +37,16 @@ pub enum InvalidVoters {
 pub(super) fn parse(text: &str) -> Result<Vec<Voter>, InvalidVoters> {
     let mut voters: Vec<Voter> = Vec::new();
     for item in text.split(',').map(str::trim) {
-        let form = || InvalidVoters::Form {
+        let malformed = || InvalidVoters::Malformed {
             text: item.to_owned(),
         };
-        let (id, address) = item.split_once('@').ok_or_else(form)?;
-        let id: i32 = id.trim().parse().map_err(|_| form())?;
+        let (id, address) = item.split_once('@').ok_or_else(malformed)?;
+        let id: i32 = id.trim().parse().map_err(|_| malformed())?;
         let node = NodeId(id);
         if id < 0 {
-            return Err(form());
+            return Err(malformed());
         }
-        let address = Address::parse(address, AddressUse::Tell)
+        let address = Address::parse(address, AddressUse::Advertise)
             .map_err(|error| InvalidVoters::Address { node, error })?;
         if voters.iter().any(|voter| voter.node == node) {
             return Err(InvalidVoters::Repeated { node });
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_written_as_it_is_read() {
+    fn voters_round_trip() {
         let text = "1@a.example:9093,2@10.0.0.2:9093,30@[::1]:7";
         let voters = parse(text).unwrap();
         let nodes: Vec<i32> = voters.iter().map(|voter| voter.node.0).collect();
@@ -77,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_of_voters_is_refused() {
+    fn invalid_voters_are_rejected() {
         for text in ["", "a:1", "x@a:1", "-1@a:1", "1@a:1,", "1@a:1 2@b:2"] {
             let refused = parse(text).unwrap_err();
-            let is_form = matches!(refused, InvalidVoters::Form { .. });
+            let is_malformed = matches!(refused, InvalidVoters::Malformed { .. });
             let is_address = matches!(refused, InvalidVoters::Address { .. });
-            assert!(is_form || is_address, "{text}: {refused}");
+            assert!(is_malformed || is_address, "{text}: {refused}");
         }
         // Other nodes could not connect to these addresses.
         for text in ["1@0.0.0.0:1", "1@a:0", "1@a"] {

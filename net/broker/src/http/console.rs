@@ -12,13 +12,13 @@ use crate::metrics::{NodeReport, ShardReport};
 use crate::shard::Shard;
 
 /// The timeout for each write of a response to the browser.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of records in one response.
 const RECORDS_MAX: usize = 500;
 
 /// The number of records if the query has no `count`.
-const RECORDS: usize = 50;
+const RECORDS_DEFAULT: usize = 50;
 
 /// A console query that is served by running a Kafka client against the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub enum ConsoleQuery {
 
 /// A console query, with the connection that is waiting for the response.
 pub struct ConsoleRequest {
-    pub question: ConsoleQuery,
+    pub query: ConsoleQuery,
     /// The Kafka address of this node.
     pub broker: SocketAddr,
     pub reply: Reply,
@@ -62,11 +62,11 @@ pub struct Reply {
 
 impl Reply {
     /// Sends a JSON document, or an error message with status 502. Fails if the connection fails.
-    pub fn send(mut self, answer: Result<&Value, &str>) -> std::io::Result<()> {
+    pub fn send(mut self, result: Result<&Value, &str>) -> std::io::Result<()> {
         use std::io::Write as _;
 
-        self.stream.set_write_timeout(Some(PATIENCE))?;
-        let response = match answer {
+        self.stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
+        let response = match result {
             Ok(document) => Response::json("200 OK", document),
             Err(reason) => {
                 let document = json!({ "error": reason });
@@ -107,7 +107,7 @@ impl ConsoleQuery {
                 from: value("from"),
                 count: match value("count") {
                     Some(number) => number.parse::<usize>().ok()?.clamp(1, RECORDS_MAX),
-                    None => RECORDS,
+                    None => RECORDS_DEFAULT,
                 },
             },
             "/api/groups" => Self::Groups,
@@ -196,7 +196,7 @@ pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &
         "apis": apis,
         "errors": errors,
         "syncs": histogram(&syncs),
-        "shards": reports.iter().map(of_shard).collect::<Vec<_>>(),
+        "shards": reports.iter().map(shard_document).collect::<Vec<_>>(),
         "disks": node.disks.iter().map(|(directory, space)| json!({
             "directory": directory.display().to_string(),
             "size_bytes": space.total.0,
@@ -206,7 +206,7 @@ pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &
     })
 }
 
-fn of_shard(report: &ShardReport) -> Value {
+fn shard_document(report: &ShardReport) -> Value {
     json!({
         "shard": report.shard.0,
         "ready": report.ready,
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_read_with_what_they_name() {
+    fn queries_are_parsed_with_their_parameters() {
         let topic = ConsoleQuery::Topic {
             name: "a b&c/ä".to_owned(),
         };
@@ -243,12 +243,12 @@ mod tests {
             })
         };
         let parse = |query| ConsoleQuery::parse("/api/records", query);
-        assert_eq!(parse("topic=t"), records(None, None, RECORDS));
+        assert_eq!(parse("topic=t"), records(None, None, RECORDS_DEFAULT));
         let query = "topic=t&partition=3&from=17&count=9999999";
         assert_eq!(parse(query), records(Some(3), Some("17"), RECORDS_MAX));
         assert_eq!(
             parse("topic=t&partition=&from="),
-            records(None, None, RECORDS)
+            records(None, None, RECORDS_DEFAULT)
         );
         for bad in [
             "",
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_console_is_small_and_loads_nothing_from_elsewhere() {
+    fn the_console_is_small_and_loads_no_external_resources() {
         let size: usize = FILES.iter().map(|(.., content)| content.len()).sum();
         assert!(size < 200_000, "{size}");
         for (name, _, content) in FILES {

@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use crate::groups::GroupLag;
 use crate::metrics::{
-    Exposition, Family, Kind, NodeReport, PartitionReport, ROWS_AT_ONCE, ShardReport, traffic,
+    Exposition, Family, Kind, NodeReport, PartitionReport, ROWS_PER_YIELD, ShardReport, traffic,
 };
 
 macro_rules! aliases {
@@ -28,46 +28,46 @@ macro_rules! aliases {
 }
 
 aliases! {
-    BROKERS = "kafka_brokers", Gauge, [], "Brokers that are up.";
+    BROKERS = "kafka_brokers", Gauge, [], "Brokers in the cluster that are up.";
     CONTROLLER = "kafka_controller_kafkacontroller_activecontrollercount", Gauge, [],
-        "1 if the active controller is on this node.";
+        "1 if this node is the active controller, otherwise 0.";
     OFFLINE = "kafka_controller_kafkacontroller_offlinepartitionscount", Gauge, [],
-        "Partitions without a leader, told by the active controller.";
+        "Partitions without a leader. Nodes other than the active controller report 0.";
     PARTITION_COUNT = "kafka_server_replicamanager_partitioncount", Gauge, [],
-        "Partitions of this node.";
+        "Partitions with an online replica on this node.";
     LEADER_COUNT = "kafka_server_replicamanager_leadercount", Gauge, [],
         "Partitions that this node leads.";
     UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions", Gauge, [],
-        "Partitions that this node leads and whose replicas are not all in sync.";
+        "Partitions led by this node that have a replica outside the ISR.";
     UNDER_MIN = "kafka_server_replicamanager_underminisrpartitioncount", Gauge, [],
-        "Partitions that this node leads with fewer replicas in sync than `min.insync.replicas`.";
+        "Partitions led by this node whose ISR is smaller than `min.insync.replicas`.";
     BYTES_IN = "kafka_server_brokertopicmetrics_bytesin_total", Counter, ["topic"],
-        "Bytes that producers wrote.";
+        "Bytes that producers wrote to the topic on this node.";
     BYTES_OUT = "kafka_server_brokertopicmetrics_bytesout_total", Counter, ["topic"],
-        "Bytes that consumers read.";
+        "Bytes that consumers read from the topic on this node.";
     PARTITIONS = "kafka_topic_partitions", Gauge, ["topic"],
         "Partitions of the topic that this node leads.";
     CURRENT_OFFSET = "kafka_topic_partition_current_offset", Gauge, ["topic", "partition"],
-        "High watermark.";
+        "High watermark of the partition.";
     OLDEST_OFFSET = "kafka_topic_partition_oldest_offset", Gauge, ["topic", "partition"],
-        "Log start offset.";
-    REPLICAS = "kafka_topic_partition_replicas", Gauge, ["topic", "partition"], "Replicas.";
+        "Log start offset of the partition.";
+    REPLICAS = "kafka_topic_partition_replicas", Gauge, ["topic", "partition"], "Number of replicas of the partition.";
     IN_SYNC = "kafka_topic_partition_in_sync_replica", Gauge, ["topic", "partition"],
-        "Replicas that are in sync.";
+        "Number of in-sync replicas of the partition.";
     LEADER = "kafka_topic_partition_leader", Gauge, ["topic", "partition"],
-        "The broker ID of the leader.";
+        "Broker ID of the partition's leader.";
     IS_PREFERRED = "kafka_topic_partition_leader_is_preferred", Gauge, ["topic", "partition"],
-        "1 if the preferred replica leads.";
+        "1 if the partition's leader is its preferred replica, otherwise 0.";
     IS_UNDER_REPLICATED = "kafka_topic_partition_under_replicated_partition", Gauge,
-        ["topic", "partition"], "1 if not all replicas are in sync.";
+        ["topic", "partition"], "1 if the partition has a replica outside the ISR, otherwise 0.";
     GROUP_OFFSET = "kafka_consumergroup_current_offset", Gauge,
-        ["consumergroup", "topic", "partition"], "Committed offset.";
+        ["consumergroup", "topic", "partition"], "Offset that the consumer group has committed for the partition.";
     GROUP_LAG = "kafka_consumergroup_lag", Gauge, ["consumergroup", "topic", "partition"],
-        "Records that the group has not read.";
+        "Records in the partition that the consumer group has not consumed yet.";
     LAG_RECORDS = "kafka_consumergroup_group_lag", Gauge, ["group", "topic", "partition"],
-        "The same.";
+        "Records in the partition that the consumer group has not consumed yet, under Kafka Lag Exporter's name.";
     LAG_SECONDS = "kafka_consumergroup_group_lag_seconds", Gauge, ["group", "topic", "partition"],
-        "Age of the first record that the group has not read.";
+        "Age of the first record that the consumer group has not consumed yet.";
 }
 
 /// Renders `/metrics/kafka`.
@@ -84,22 +84,25 @@ pub(super) async fn render_as_kafka(
         led.iter().filter(|partition| is_counted(partition)).count()
     };
     let cluster = node.cluster;
-    let offline = if cluster.controls {
+    let offline = if cluster.is_active_controller {
         cluster.partitions_without_leader
     } else {
         0
     };
     for (family, value) in [
         (&BROKERS, cluster.brokers_up),
-        (&CONTROLLER, cluster.controls.into()),
+        (&CONTROLLER, cluster.is_active_controller.into()),
         (&OFFLINE, offline),
         (
             &PARTITION_COUNT,
             reports.iter().map(|it| it.partitions.len()).sum(),
         ),
         (&LEADER_COUNT, led.len()),
-        (&UNDER_REPLICATED, count(|it| it.replicas.is_incomplete())),
-        (&UNDER_MIN, count(|it| it.replicas.are_too_few())),
+        (
+            &UNDER_REPLICATED,
+            count(|it| it.replicas.is_under_replicated()),
+        ),
+        (&UNDER_MIN, count(|it| it.replicas.is_under_min_isr())),
     ] {
         page.family(family).add(&[], value);
     }
@@ -132,18 +135,18 @@ const PARTITION_FAMILIES: &[PartitionFamily] = &[
         (it.replicas.leader == it.replicas.preferred).into()
     }),
     (&IS_UNDER_REPLICATED, |it| {
-        it.replicas.is_incomplete().into()
+        it.replicas.is_under_replicated().into()
     }),
 ];
 
 fn number(count: usize) -> i64 {
-    i64::try_from(count).expect("replicas are few")
+    i64::try_from(count).expect("a replica count fits in an i64")
 }
 
 async fn by_partition(page: &mut Exposition, led: &[&PartitionReport]) {
     for (family, value) in PARTITION_FAMILIES {
         let mut samples = page.family(family);
-        for rows in led.chunks(ROWS_AT_ONCE) {
+        for rows in led.chunks(ROWS_PER_YIELD) {
             for partition in rows {
                 let index = partition.partition.to_string();
                 samples.add(&[&partition.topic, &index], value(partition));
@@ -168,7 +171,7 @@ const LAG_FAMILIES: &[LagFamily] = &[
 async fn by_group(page: &mut Exposition, lags: &[GroupLag]) {
     for (family, value) in LAG_FAMILIES {
         let mut samples = page.family(family);
-        for rows in lags.chunks(ROWS_AT_ONCE) {
+        for rows in lags.chunks(ROWS_PER_YIELD) {
             for lag in rows {
                 if let Some(value) = value(lag) {
                     let of = &lag.committed;

@@ -15,10 +15,10 @@ use super::protocol::{HttpRequest, Parsed, Part, REQUEST_SIZE_MAX, Response, par
 pub(crate) const CONNECTIONS_MAX: u64 = 256;
 
 /// The time limit for a whole connection.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time that a client has to close the connection after the response is sent.
-const FAREWELL: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of metrics pages, and separately of health pages, that are built
 /// concurrently. Each build visits every partition.
@@ -37,19 +37,19 @@ struct Site {
 
 impl Site {
     /// Builds a page. If the body is large, also returns the permit for its memory.
-    async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> (Page, Option<Permit>) {
-        let _turn = match asked.path.as_str() {
+    async fn page(&self, http_request: &HttpRequest, peer: IpAddr) -> (Page, Option<Permit>) {
+        let _permit = match http_request.path.as_str() {
             "/metrics" | "/metrics/kafka" | "/api/live" => self.metrics.acquire(1).await,
             "/healthz" => self.health.acquire(1).await,
-            _ => return (self.pages.page(asked, peer).await, None),
+            _ => return (self.pages.page(http_request, peer).await, None),
         };
-        let page = self.pages.page(asked, peer).await;
+        let page = self.pages.page(http_request, peer).await;
         let memory = match &page {
-            Page::Here(response) if response.body.len() > REQUEST_SIZE_MAX => {
+            Page::Ready(response) if response.body.len() > REQUEST_SIZE_MAX => {
                 let size = ByteCount::of(&response.body).min(BODIES_SIZE_MAX);
                 Some(self.bodies.acquire(size.0).await)
             }
-            Page::Here(_) | Page::Elsewhere(_) => None,
+            Page::Ready(_) | Page::Console(_) => None,
         };
         (page, memory)
     }
@@ -86,9 +86,9 @@ impl Admin {
 
 async fn serve(site: Rc<Site>, listener: Listener) {
     let connections = TaskGroup::new();
-    let room = Semaphore::new(CONNECTIONS_MAX);
+    let permits = Semaphore::new(CONNECTIONS_MAX);
     loop {
-        let place = room.acquire(1).await;
+        let permit = permits.acquire(1).await;
         let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -98,16 +98,20 @@ async fn serve(site: Rc<Site>, listener: Listener) {
         };
         let site = Rc::clone(&site);
         connections.spawn(Queue::Background, async move {
-            let served = runtime::timeout(PATIENCE, Box::pin(answer(&site, accepted))).await;
+            let served = runtime::timeout(
+                CONNECTION_TIMEOUT,
+                Box::pin(serve_connection(&site, accepted)),
+            )
+            .await;
             if let Ok(Err(error)) = served {
                 tracing::debug!(%error, "an admin connection failed");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
+async fn serve_connection(site: &Site, accepted: Accepted) -> std::io::Result<()> {
     let peer = accepted.peer_addr().ip();
     let connection = accepted.into_connection()?;
     let (mut reader, mut writer) = connection.split();
@@ -119,22 +123,24 @@ async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
         request.extend_from_slice(&bytes);
         let refusal = match parse(&request) {
             Parsed::Partial => continue,
-            Parsed::Complete(asked) => match site.page(&asked, peer).await {
-                (Page::Here(response), memory) => break (response, asked.part, memory),
-                (Page::Elsewhere(question), _) => {
+            Parsed::Complete(http_request) => match site.page(&http_request, peer).await {
+                (Page::Ready(response), memory) => break (response, http_request.part, memory),
+                (Page::Console(query), _) => {
                     let accepted = Accepted::reunite(reader, writer).await?;
                     if let Some(stream) = accepted.into_stream()? {
-                        site.pages.serve_console(question, stream, asked.part);
+                        site.pages.serve_console(query, stream, http_request.part);
                     }
                     return Ok(());
                 }
             },
-            Parsed::Method => Response::text("405 Method Not Allowed", "only GET and HEAD\n"),
+            Parsed::MethodNotAllowed => {
+                Response::text("405 Method Not Allowed", "only GET and HEAD\n")
+            }
             Parsed::TooLarge => {
                 let status = "431 Request Header Fields Too Large";
                 Response::text(status, "the request header is too long\n")
             }
-            Parsed::Bad => Response::text(
+            Parsed::Malformed => Response::text(
                 "400 Bad Request",
                 "not HTTP: this is the admin port; Kafka clients must use another port\n",
             ),
@@ -148,7 +154,7 @@ async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
     drop(memory);
     // Drain any unread input, such as a request body. Closing a socket with unread data makes the
     // kernel reset the connection, and the client could lose the response.
-    let hung_up = async { while let Ok(Some(_)) = reader.bytes().await {} };
-    let _waited = runtime::timeout(FAREWELL, hung_up).await;
+    let drained = async { while let Ok(Some(_)) = reader.bytes().await {} };
+    let _waited = runtime::timeout(LINGER_TIMEOUT, drained).await;
     Ok(())
 }

@@ -18,51 +18,52 @@ use crate::shard::SHARD_METRICS;
 const INTRODUCTION: &str = "\
 # Metrics
 
-Generated from the metric families in `net/broker/src`; a test compares them (`UPDATE_DOCS=1 cargo test metrics` writes this file).
+This page is generated from the metric families in `net/broker/src`. To update it, run
+`UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date`.
 
-With `admin.listen` set, or `dev --admin HOST:PORT`, a node serves metrics in the Prometheus text format at `/metrics`.
-[operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, which use the same port, and links to a
-dashboard and alerts.
+If you set `admin.listen` or run `riverrun dev --admin HOST:PORT`, the node serves metrics in the Prometheus text format at
+`/metrics`. [operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, which are on the same port, and
+provides a dashboard and alert rules.
 
-The last column gives the condition for an alert. The other metrics help with diagnosis.
+The last column suggests when to alert. Metrics without an alert condition are for diagnosing problems.
 
 | metric | type | labels | meaning | alert if it |
 |---|---|---|---|---|
 ";
 
 const NOTES: &str = "
-Counters start at 0 when the node starts. Histograms have buckets from 1 µs to 16.8 s, each twice as large as the one
-before. [cli.md](cli.md#lag) explains how lag is measured.
+Counters start at 0 when the node starts. Histogram buckets double in size from 1 µs to 16.8 s.
+[cli.md](cli.md#lag) explains how lag is measured.
 
 ## Labels
 
 | label | value |
 |---|---|
-| `shard` | the number of the shard, from 0; there is one per core |
+| `shard` | the shard number, starting at 0 (there is one shard per core) |
 | `directory` | the path of the data directory |
-| `api` | the API of the Kafka protocol, such as `Produce` |
-| `quota` | the kind of quota, such as `producer_byte_rate` |
+| `api` | the Kafka API, such as `Produce` |
+| `quota` | the quota type, such as `producer_byte_rate` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
-| `reason` | the reason that a connection ended; see the next table |
+| `reason` | the reason why a connection was closed, from the next table |
 
-| `reason` | the connection ended because |
+| `reason` | the connection was closed because |
 |---|---|
-| `idle` | there was no request for `connections.idle.ms` |
-| `io` | the connection failed, for example by a reset |
-| `half_closed` | the client closed its side, and its last responses were not ready in time or other requests were waiting for memory |
-| `slow_writer`, `slow_reader` | the client stopped in the middle of a request, or does not read its responses |
+| `idle` | the client sent no request for `connections.idle.ms` |
+| `io` | an I/O error occurred, such as a connection reset |
+| `half_closed` | the client shut down its side, and the remaining responses were not ready in time |
+| `slow_writer`, `slow_reader` | the client stalled in the middle of a request, or stopped reading responses |
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
-| `unknown_key`, `unknown_version` | the client sent an API or a version that riverrun does not support |
+| `unknown_key`, `unknown_version` | the client used an API or version that riverrun does not support |
 | `refused` | the client sent an invalid request |
 | `shutdown` | the node stopped before the client had read its responses |
 
-If the client was at fault, the node logs a warning with the client's address, its ID and the request.
+If the client was at fault, the node logs a warning with the client's address, its client ID and the request.
 ";
 
-const NAMES_OF_KAFKA: &str = "
+const KAFKA_ALIASES: &str = "
 ## Names of Kafka's metrics
 
-For existing Kafka dashboards and alerts, `/metrics/kafka` serves the metrics of kafka_exporter and Kafka Lag Exporter,
+Existing Kafka dashboards and alerts can use `/metrics/kafka`. It serves the metrics of kafka_exporter and Kafka Lag Exporter,
 and the most common of Kafka's JMX metrics. Configure Prometheus to scrape every node:
 
 ```yaml
@@ -73,7 +74,7 @@ scrape_configs:
       - targets: [\"node-1:9180\", \"node-2:9180\", \"node-3:9180\"]
 ```
 
-Each partition and each group is reported by exactly one node, so values can be summed across nodes.
+Each partition and each group is reported by exactly one node, so sums over all nodes are correct.
 
 | metric | labels | meaning |
 |---|---|---|
@@ -116,11 +117,11 @@ fn markdown() -> String {
         format!("| `{}` | {labels} | {} |\n", family.name, family.help)
     };
     let aliases: String = ALIASES.iter().map(alias).collect();
-    [INTRODUCTION, &rows, NOTES, NAMES_OF_KAFKA, &aliases].concat()
+    [INTRODUCTION, &rows, NOTES, KAFKA_ALIASES, &aliases].concat()
 }
 
 #[test]
-fn the_documentation_is_what_the_table_says() {
+fn the_metrics_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, markdown()).unwrap();
@@ -128,12 +129,12 @@ fn the_documentation_is_what_the_table_says() {
     let kept = std::fs::read_to_string(&path).unwrap();
     assert!(
         kept == markdown(),
-        "docs/metrics.md is out of date: UPDATE_DOCS=1 cargo test metrics"
+        "docs/metrics.md is out of date: UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date"
     );
 }
 
 #[test]
-fn the_page_has_every_metric_of_the_table_in_its_order() {
+fn the_pages_have_every_documented_metric_in_order() {
     let page = empty_page();
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let families = families();

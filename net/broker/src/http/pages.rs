@@ -19,7 +19,7 @@ use super::console::{ConsoleQuery, ConsoleRequest, Reply, live_document, static_
 use super::kafka_metrics::render_as_kafka;
 use super::metrics::render;
 use super::protocol::{HttpRequest, Part, Response};
-use crate::config::ConsoleUse;
+use crate::config::ConsoleAccess;
 use crate::controller::ControllerDriver;
 use crate::groups::LagMonitor;
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
@@ -34,9 +34,9 @@ const PARTITIONS_NAMED_MAX: usize = 100;
 /// The result of routing a request.
 pub(crate) enum Page {
     /// The response is ready.
-    Here(Response),
+    Ready(Response),
     /// The query must be handed to a console thread, which runs it as a Kafka client.
-    Elsewhere(ConsoleQuery),
+    Console(ConsoleQuery),
 }
 
 /// Hands a console request to a thread that is not a shard.
@@ -71,63 +71,63 @@ impl Pages {
     }
 
     /// Builds the response to a request, or returns the console query that will produce it.
-    pub(crate) async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> Page {
-        let path = asked.path.as_str();
+    pub(crate) async fn page(&self, request: &HttpRequest, peer: IpAddr) -> Page {
+        let path = request.path.as_str();
         if let Some(file) = static_file(path) {
-            return Page::Here(match self.refuses_console(asked, peer) {
+            return Page::Ready(match self.deny_console(request, peer) {
                 Some(refusal) => refusal,
                 None => file,
             });
         }
         if path.starts_with("/api/") {
-            if let Some(refusal) = self.refuses_console(asked, peer) {
-                return Page::Here(refusal);
+            if let Some(refusal) = self.deny_console(request, peer) {
+                return Page::Ready(refusal);
             }
             if path == "/api/live" {
                 let reports = self.shard.reports().await;
                 let document = live_document(&self.report().await, &reports, &self.shard);
-                return Page::Here(Response::json("200 OK", &document));
+                return Page::Ready(Response::json("200 OK", &document));
             }
-            if let Some(question) = ConsoleQuery::parse(path, &asked.query) {
-                return Page::Elsewhere(question);
+            if let Some(query) = ConsoleQuery::parse(path, &request.query) {
+                return Page::Console(query);
             }
         }
-        Page::Here(self.page_for_machines(path).await)
+        Page::Ready(self.monitoring_page(path).await)
     }
 
     /// Returns a 403 response if the client may not use the console.
     ///
     /// A local client must also use `localhost` or an IP address as the host. This prevents DNS
     /// rebinding, by which another site could read the console through a browser on this machine.
-    fn refuses_console(&self, asked: &HttpRequest, peer: IpAddr) -> Option<Response> {
-        let host = asked.host.as_str();
+    fn deny_console(&self, request: &HttpRequest, peer: IpAddr) -> Option<Response> {
+        let host = request.host.as_str();
         let is_local = peer.to_canonical().is_loopback()
             && (host.is_empty()
                 || host.eq_ignore_ascii_case("localhost")
                 || host.parse::<IpAddr>().is_ok());
         let is_allowed = match self.shard.config.admin_console {
-            ConsoleUse::Nobody => false,
-            ConsoleUse::Local => is_local,
-            ConsoleUse::All => true,
+            ConsoleAccess::Off => false,
+            ConsoleAccess::Local => is_local,
+            ConsoleAccess::All => true,
         };
         (!is_allowed).then(|| {
             let text =
-                "the console is not served to you: see admin.console in the node's configuration\n";
+                "access to the console is denied: see admin.console in the node's configuration\n";
             Response::text("403 Forbidden", text)
         })
     }
 
     /// Hands a query and its connection to the console's worker threads.
-    pub(crate) fn serve_console(&self, question: ConsoleQuery, stream: TcpStream, part: Part) {
-        let inquiry = ConsoleRequest {
-            question,
+    pub(crate) fn serve_console(&self, query: ConsoleQuery, stream: TcpStream, part: Part) {
+        let request = ConsoleRequest {
+            query,
             broker: self.acceptor.local_addrs()[0],
             reply: Reply { stream, part },
         };
-        (self.serve_console)(inquiry);
+        (self.serve_console)(request);
     }
 
-    async fn page_for_machines(&self, path: &str) -> Response {
+    async fn monitoring_page(&self, path: &str) -> Response {
         match path {
             "/metrics" => Response {
                 status: "200 OK",
@@ -137,7 +137,7 @@ impl Pages {
             "/metrics/kafka" => Response {
                 status: "200 OK",
                 content_type: METRICS,
-                body: self.metrics_of_kafka().await.into(),
+                body: self.kafka_metrics().await.into(),
             },
             "/healthz" => self.health().await,
             "/readyz" => self.readiness().await,
@@ -157,7 +157,7 @@ impl Pages {
     }
 
     /// Renders the metrics under the names that Kafka dashboards expect.
-    async fn metrics_of_kafka(&self) -> String {
+    async fn kafka_metrics(&self) -> String {
         let shard = &self.shard;
         let reports = shard.reports().await;
         let lags = self.lags.measure(shard, &reports).await;
@@ -187,7 +187,7 @@ impl Pages {
         let brokers_down = image.brokers().filter(|(_, it)| it.is_fenced).count();
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
         ClusterReport {
-            controls: shard
+            is_active_controller: shard
                 .try_service::<ControllerDriver>()
                 .is_some_and(|it| it.leads()),
             brokers_up: image.brokers().count() - brokers_down,
@@ -267,13 +267,13 @@ fn problems(reports: &[ShardReport]) -> String {
     let mut unnamed = 0;
     for (index, fault) in faults.enumerate() {
         if index < PARTITIONS_NAMED_MAX {
-            writeln!(text, "{fault}").expect("a string takes what is written");
+            writeln!(text, "{fault}").expect("writing to a String cannot fail");
         } else {
             unnamed += 1;
         }
     }
     if unnamed > 0 {
-        writeln!(text, "and {unnamed} more partitions").expect("a string takes what is written");
+        writeln!(text, "and {unnamed} more partitions").expect("writing to a String cannot fail");
     }
     text
 }
@@ -296,7 +296,7 @@ fn readiness_obstacle(
         return Some("the controller has fenced this broker".to_owned());
     }
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
-    let lagging = partitions.filter(|it| is_missed(it, node)).count();
+    let lagging = partitions.filter(|it| is_lagging_on(it, node)).count();
     (lagging > 0).then(|| format!("replicas that are not in sync: {lagging}"))
 }
 
@@ -304,7 +304,7 @@ fn readiness_obstacle(
 ///
 /// A partition without a leader does not count, because no replica can catch up. Nor does a replica
 /// that a reassignment is adding, because the partition never relied on it.
-fn is_missed(partition: &Partition, node: NodeId) -> bool {
+fn is_lagging_on(partition: &Partition, node: NodeId) -> bool {
     let replica = partition.replica(node);
     partition.leader.is_some()
         && replica.is_some_and(|it| {
@@ -318,9 +318,9 @@ pub fn unknown_logs_notice(data_dir: &Path) -> Option<String> {
     let directory = data_dir.join(storage::UNKNOWN_LOGS);
     // If the directory is missing or unreadable, there is nothing to report.
     let count = std::fs::read_dir(&directory).ok()?.count();
-    let place = directory.display();
-    let how = storage::UNKNOWN_LOGS_HINT;
+    let path = directory.display();
+    let hint = storage::UNKNOWN_LOGS_HINT;
     (count > 0).then(|| {
-        format!("{count} logs of partitions missing from the metadata are in {place}: {how}")
+        format!("{count} logs of partitions missing from the metadata are in {path}: {hint}")
     })
 }

@@ -22,11 +22,11 @@ pub(super) enum Parsed {
     Partial,
     Complete(HttpRequest),
     /// The method is neither GET nor HEAD.
-    Method,
+    MethodNotAllowed,
     /// The head has too many bytes or too many fields.
     TooLarge,
     /// The input is not HTTP.
-    Bad,
+    Malformed,
 }
 
 /// The parts of an HTTP request that the admin port uses.
@@ -61,7 +61,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
             let part = match request.method {
                 Some("GET") => Part::Whole,
                 Some("HEAD") => Part::Head,
-                _ => return Parsed::Method,
+                _ => return Parsed::MethodNotAllowed,
             };
             let path = path_of(request.path.unwrap_or_default());
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
@@ -76,7 +76,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
                 part,
             })
         }
-        Err(_) => Parsed::Bad,
+        Err(_) => Parsed::Malformed,
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(path: &str, part: Part) -> Parsed {
+    fn complete(path: &str, part: Part) -> Parsed {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let (path, query) = (path.to_owned(), query.to_owned());
         let host = String::new();
@@ -161,32 +161,32 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_read_as_they_arrive() {
+    fn requests_are_parsed_incrementally() {
         let whole = b"GET /metrics?x=1 HTTP/1.1\r\n\r\n";
         for end in 0..whole.len() {
             assert_eq!(parse(&whole[..end]), Parsed::Partial, "{end} bytes");
         }
-        assert_eq!(parse(whole), asked("/metrics?x=1", Part::Whole));
+        assert_eq!(parse(whole), complete("/metrics?x=1", Part::Whole));
         let head = parse(b"HEAD /readyz HTTP/1.0\r\n\r\n");
-        assert_eq!(head, asked("/readyz", Part::Head));
-        assert_eq!(parse(b"POST / HTTP/1.1\r\n\r\n"), Parsed::Method);
-        assert_eq!(parse(b"\0\0\0\x10nonsense\r\n\r\n"), Parsed::Bad);
+        assert_eq!(head, complete("/readyz", Part::Head));
+        assert_eq!(parse(b"POST / HTTP/1.1\r\n\r\n"), Parsed::MethodNotAllowed);
+        assert_eq!(parse(b"\0\0\0\x10nonsense\r\n\r\n"), Parsed::Malformed);
     }
 
     #[test]
-    fn a_target_may_name_the_server() {
+    fn a_target_may_be_an_absolute_url() {
         for (target, path) in [
             ("http://127.0.0.1:9/metrics?a=/b", "/metrics?a=/b"),
             ("http://host", "/"),
             ("/healthz", "/healthz"),
         ] {
             let request = format!("GET {target} HTTP/1.1\r\n\r\n");
-            assert_eq!(parse(request.as_bytes()), asked(path, Part::Whole));
+            assert_eq!(parse(request.as_bytes()), complete(path, Part::Whole));
         }
     }
 
     #[test]
-    fn the_name_of_the_server_has_no_port() {
+    fn the_port_is_stripped_from_the_host() {
         for (host, want) in [
             ("a:1", "a"),
             ("[::1]:80", "::1"),
@@ -194,15 +194,15 @@ mod tests {
             ("127.0.0.1", "127.0.0.1"),
         ] {
             let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
-            let Parsed::Complete(asked) = parse(request.as_bytes()) else {
+            let Parsed::Complete(parsed) = parse(request.as_bytes()) else {
                 panic!("{host}");
             };
-            assert_eq!(asked.host, want);
+            assert_eq!(parsed.host, want);
         }
     }
 
     #[test]
-    fn a_head_that_does_not_end_is_refused() {
+    fn an_oversized_head_is_rejected() {
         let endless = format!("GET / HTTP/1.1\r\ncookie: {}", "a".repeat(REQUEST_SIZE_MAX));
         assert_eq!(parse(endless.as_bytes()), Parsed::TooLarge);
         let fields = "a: b\r\n".repeat(HEADERS_MAX + 1);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_tells_of_the_body_that_it_leaves_out() {
+    fn a_head_response_has_the_content_length_but_no_body() {
         let pieces = |part| Response::text("200 OK", "ok\n").into_pieces(part);
         let (whole, head) = (pieces(Part::Whole), pieces(Part::Head));
         assert_eq!(whole.len(), 2);

@@ -40,7 +40,7 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
     let body: api_versions::Request = decode(request)?;
     if version >= SOFTWARE_VERSION {
         let (name, software) = (body.client_software_name, body.client_software_version);
-        if !is_software(&name) || !is_software(&software) {
+        if !is_valid_software(&name) || !is_valid_software(&software) {
             let error_code = ErrorCode::InvalidRequest.code();
             let response = api_versions::Response {
                 error_code,
@@ -65,7 +65,7 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
 
 /// Validates a client's software name or version. KIP-511 allows letters, digits, dots and dashes,
 /// and the first and last character must be a letter or digit.
-fn is_software(text: &str) -> bool {
+fn is_valid_software(text: &str) -> bool {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
     let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     text.len() <= SOFTWARE_LENGTH_MAX
@@ -87,9 +87,9 @@ pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) 
     if body.endpoint_type == ENDPOINT_BROKERS {
         shard.cluster_id().clone_into(&mut response.cluster_id);
         response.controller_id = controller_id(shard);
-        let told = |broker: &KnownBroker| body.include_fenced_brokers || !broker.is_fenced;
+        let is_listed = |broker: &KnownBroker| body.include_fenced_brokers || !broker.is_fenced;
         response.brokers = brokers(shard, session)
-            .filter(told)
+            .filter(is_listed)
             .map(|broker| describe_cluster::Broker {
                 broker_id: broker.node.0,
                 host: broker.address.host,
@@ -151,7 +151,7 @@ pub(crate) async fn describe_quorum(
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
         ..Default::default()
     };
-    let known = is_about_metadata(&body);
+    let known = names_metadata_partition(&body);
     if known {
         result = match quorum_status(&shard.mesh).await {
             Some(status) => quorum(shard, &status, request.version),
@@ -179,13 +179,13 @@ pub(crate) async fn describe_quorum(
             }
         })
         .collect();
-    let told = if known && request.version >= NODES_VERSION {
+    let nodes_max = if known && request.version >= NODES_VERSION {
         usize::MAX
     } else {
         0
     };
     let nodes = brokers(shard, session)
-        .take(told)
+        .take(nodes_max)
         .map(|broker| describe_quorum::Node {
             node_id: broker.node.0,
             listeners: listeners(broker),
@@ -217,7 +217,7 @@ fn listeners(broker: KnownBroker) -> Vec<describe_quorum::Listener> {
 
 /// Returns whether the request names exactly the metadata partition, the only one that can be
 /// described.
-fn is_about_metadata(body: &describe_quorum::Request) -> bool {
+fn names_metadata_partition(body: &describe_quorum::Request) -> bool {
     match body.topics.as_slice() {
         [topic] if topic.topic_name == METADATA_TOPIC => {
             matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0)

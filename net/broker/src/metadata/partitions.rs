@@ -30,17 +30,17 @@ pub(crate) fn describe_topic_partitions(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: Body = decode(request)?;
-    let asked = usize::try_from(body.response_partition_limit).unwrap_or(0);
-    if asked == 0 {
+    let limit = usize::try_from(body.response_partition_limit).unwrap_or(0);
+    if limit == 0 {
         let response = Response::default();
         return respond(&response, request.version, Outcome::Served);
     }
-    if let Some(refused) = without_cursor(&body) {
+    if let Some(refused) = invalid_cursor_response(&body) {
         let codes = outcome(refused.topics.iter().map(|topic| topic.error_code));
         return respond(&refused, request.version, codes);
     }
     let mut page = Page {
-        left: asked.min(PAGE_PARTITIONS_MAX),
+        left: limit.min(PAGE_PARTITIONS_MAX),
         topics: Vec::new(),
         next: None,
     };
@@ -71,11 +71,11 @@ pub(crate) fn describe_topic_partitions(
         names.sort_unstable();
         names.dedup();
         for name in names.into_iter().filter(|&name| name >= from_topic) {
-            let whole = match image.topic_named(name) {
+            let fits = match image.topic_named(name) {
                 Some(topic) => page.add(shard, topic, first(name)),
                 None => page.add_unknown(name),
             };
-            if !whole {
+            if !fits {
                 break;
             }
         }
@@ -90,13 +90,13 @@ pub(crate) fn describe_topic_partitions(
 }
 
 /// Returns an error response if the request lists topics and the cursor's topic is not among them.
-fn without_cursor(body: &Body) -> Option<Response> {
+fn invalid_cursor_response(body: &Body) -> Option<Response> {
     let cursor = body.cursor.as_ref()?;
-    let is_asked = body
+    let is_requested = body
         .topics
         .iter()
         .any(|topic| topic.name == cursor.topic_name);
-    if body.topics.is_empty() || is_asked {
+    if body.topics.is_empty() || is_requested {
         return None;
     }
     let refused = |topic: &RequestTopic| TopicResult {
@@ -124,16 +124,16 @@ impl Page {
         let rest = topic.partitions.len() - start;
         let taken = rest.min(self.left);
         let partitions = PartitionState::of(shard, topic).skip(start).take(taken);
-        let partitions = partitions.map(|told| PartitionResult {
-            error_code: told.error_code,
-            partition_index: told.index,
-            leader_id: told.leader,
-            leader_epoch: told.leader_epoch,
-            replica_nodes: told.replicas,
-            isr_nodes: told.in_sync,
-            eligible_leader_replicas: Some(told.eligible),
-            last_known_elr: Some(told.last_known_eligible),
-            offline_replicas: told.offline,
+        let partitions = partitions.map(|state| PartitionResult {
+            error_code: state.error_code,
+            partition_index: state.index,
+            leader_id: state.leader,
+            leader_epoch: state.leader_epoch,
+            replica_nodes: state.replicas,
+            isr_nodes: state.in_sync,
+            eligible_leader_replicas: Some(state.eligible),
+            last_known_elr: Some(state.last_known_eligible),
+            offline_replicas: state.offline,
         });
         self.topics.push(TopicResult {
             name: Some(name.to_owned()),

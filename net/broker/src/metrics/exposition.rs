@@ -37,7 +37,7 @@ pub(crate) struct Family {
     /// not indicate a problem.
     #[cfg_attr(
         not(test),
-        expect(dead_code, reason = "for the documentation, which a test writes")
+        expect(dead_code, reason = "read only by the test that generates the docs")
     )]
     pub(crate) alert: &'static str,
 }
@@ -137,7 +137,7 @@ impl Exposition {
     fn line(&mut self, line: fmt::Arguments<'_>) {
         self.text
             .write_fmt(line)
-            .expect("a string takes what is written");
+            .expect("writing to a String cannot fail");
         self.text.push('\n');
     }
 }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_has_cumulated_buckets_a_sum_and_a_count() {
+    fn a_histogram_has_cumulative_buckets_a_sum_and_a_count() {
         let mut latencies = Latencies::default();
         for millis in [1, 1, 20_000] {
             latencies.record(Duration::from_millis(millis));

@@ -79,4 +79,4 @@ pub(crate) fn traffic(
 
 /// The number of group or partition rows to process before yielding to other tasks. There may be a
 /// million rows.
-pub(crate) const ROWS_AT_ONCE: usize = 1_000;
+pub(crate) const ROWS_PER_YIELD: usize = 1_000;

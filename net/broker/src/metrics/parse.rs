@@ -49,12 +49,12 @@ fn labels(rest: &mut Chars<'_>) -> Option<Vec<(String, String)>> {
     let mut labels = Vec::new();
     loop {
         let text = rest.as_str().trim_start_matches([',', ' ']);
-        if let Some(behind) = text.strip_prefix('}') {
-            *rest = behind.chars();
+        if let Some(after) = text.strip_prefix('}') {
+            *rest = after.chars();
             return Some(labels);
         }
-        let (name, behind) = text.split_once("=\"")?;
-        *rest = behind.chars();
+        let (name, after) = text.split_once("=\"")?;
+        *rest = after.chars();
         labels.push((name.to_owned(), quoted(rest)?));
     }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(one in "\\PC{0,12}|[\\\\\"\n,}= ]{0,9}", other in "\\PC{0,9}", value in -1e9..1e12_f64) {
+        fn samples_round_trip(one in "\\PC{0,12}|[\\\\\"\n,}= ]{0,9}", other in "\\PC{0,9}", value in -1e9..1e12_f64) {
             let mut page = Exposition::default();
             page.family(&FAMILY).add(&[&one, &other], value);
             let page = page.finish();

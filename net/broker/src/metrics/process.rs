@@ -36,7 +36,7 @@ families! {
     /// Size of the file system that holds a data directory.
     DISK_SIZE = "riverrun_disk_size_bytes", Gauge, ["directory"], "";
     /// Free space on the file system that holds a data directory.
-    DISK_FREE = "riverrun_disk_free_bytes", Gauge, ["directory"], "is below what the next days need";
+    DISK_FREE = "riverrun_disk_free_bytes", Gauge, ["directory"], "will run out within days";
 }
 
 pub(crate) fn write_process_metrics(

@@ -76,7 +76,7 @@ pub(crate) struct NodeReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterReport {
     /// Whether this node is the active controller.
-    pub(crate) controls: bool,
+    pub(crate) is_active_controller: bool,
     pub(crate) brokers_up: usize,
     pub(crate) brokers_down: usize,
     pub(crate) partitions_without_leader: usize,
@@ -129,12 +129,12 @@ pub(crate) struct ReplicaCounts {
 
 impl ReplicaCounts {
     /// Returns whether any replica is outside the ISR.
-    pub(crate) fn is_incomplete(self) -> bool {
+    pub(crate) fn is_under_replicated(self) -> bool {
         self.in_sync < self.count
     }
 
     /// Returns whether the ISR is too small for writes with `acks=all`.
-    pub(crate) fn are_too_few(self) -> bool {
+    pub(crate) fn is_under_min_isr(self) -> bool {
         self.in_sync < self.in_sync_min.min(self.count)
     }
 }

@@ -74,23 +74,28 @@ pub(crate) fn alter_user_scram_credentials(
 /// change, that SCRAM is not supported.
 fn refusals(body: &alter::Request) -> Vec<alter::UserResult> {
     let mut refused = BTreeMap::new();
-    for gone in &body.deletions {
+    for deletion in &body.deletions {
         let absent = "Attempt to delete a user credential that does not exist";
         let absent = (ErrorCode::ResourceNotFound, absent);
-        let reason = check(&gone.name, gone.mechanism, None).unwrap_or(absent);
-        refused.entry(gone.name.as_str()).or_insert(reason);
+        let reason = check(&deletion.name, deletion.mechanism, None).unwrap_or(absent);
+        refused.entry(deletion.name.as_str()).or_insert(reason);
     }
-    let useless = "SCRAM is not supported: riverrun has no authentication";
-    let useless = (ErrorCode::UnsupportedSaslMechanism, useless);
-    let twice = "A user credential cannot be altered twice in the same request";
-    let twice = (ErrorCode::DuplicateResource, twice);
-    for set in &body.upsertions {
-        let reason = check(&set.name, set.mechanism, Some(set.iterations)).unwrap_or(useless);
-        let first = refused.entry(set.name.as_str());
+    let unsupported = "SCRAM is not supported: riverrun has no authentication";
+    let unsupported = (ErrorCode::UnsupportedSaslMechanism, unsupported);
+    let duplicate = "A user credential cannot be altered twice in the same request";
+    let duplicate = (ErrorCode::DuplicateResource, duplicate);
+    for upsertion in &body.upsertions {
+        let reason = check(
+            &upsertion.name,
+            upsertion.mechanism,
+            Some(upsertion.iterations),
+        )
+        .unwrap_or(unsupported);
+        let first = refused.entry(upsertion.name.as_str());
         first
             .and_modify(|first| {
-                if *first == useless {
-                    *first = twice;
+                if *first == unsupported {
+                    *first = duplicate;
                 }
             })
             .or_insert(reason);

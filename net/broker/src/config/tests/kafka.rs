@@ -63,7 +63,7 @@ fn is_larger_than_any_batch(name: &str, value: &str) -> bool {
 }
 
 #[test]
-fn every_value_is_kept_or_refused_as_kafka_does() {
+fn values_are_accepted_or_rejected_as_in_kafka() {
     for row in rows() {
         let check = |value| schema().check(ResourceKind::Topic, row.name, value);
         for (value, kept) in row.kept {
@@ -86,12 +86,12 @@ fn every_value_is_kept_or_refused_as_kafka_does() {
 }
 
 #[test]
-fn every_config_is_told_as_kafka_tells_it() {
+fn configs_are_described_as_in_kafka() {
     let entries = describe_topic(&NodeConfig::default(), &Image::empty(), &Configs::new());
     let rows = rows();
     for row in &rows {
         let entry = entries.iter().find(|entry| entry.name == row.name);
-        let entry = entry.unwrap_or_else(|| panic!("{} is not told", row.name));
+        let entry = entry.unwrap_or_else(|| panic!("{} is not described", row.name));
         assert_eq!(entry.value.as_deref(), Some(row.default), "{}", row.name);
         assert_eq!(entry.kind, row.kind, "{}", row.name);
         assert_eq!(entry.source, ConfigSource::Default, "{}", row.name);
@@ -114,7 +114,7 @@ fn every_config_is_told_as_kafka_tells_it() {
 }
 
 #[test]
-fn a_record_is_not_compacted_later_than_at_the_latest() {
+fn the_minimum_compaction_lag_cannot_exceed_the_maximum() {
     let together = |node: &[&str], configs: &[(&str, &str)]| {
         let schema = Schema::new(Arc::new(NodeConfig::parse("", node).unwrap()));
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());

@@ -162,7 +162,7 @@ fn a_config_is_refused_in_a_scope_where_it_would_have_no_effect() {
 }
 
 #[test]
-fn the_nearest_to_the_topic_wins() {
+fn the_most_specific_source_wins() {
     let mut fixture = Fixture::new(&["log.retention.ms=2"]);
     let age = |fixture: &Fixture| fixture.effective().retention_age();
     let milliseconds = |count| Some(Duration::from_millis(count));
@@ -248,7 +248,7 @@ fn every_config_of_a_topic_reaches_its_field() {
 }
 
 #[test]
-fn every_compression_is_told_apart() {
+fn every_compression_type_maps_to_its_codec() {
     let wanted = [
         ("producer", None),
         ("uncompressed", Some(Compression::None)),
@@ -273,7 +273,7 @@ fn an_empty_cleanup_policy_keeps_everything() {
 }
 
 #[test]
-fn compaction_is_configured_where_the_policy_asks_for_it() {
+fn compaction_follows_the_cleanup_policy() {
     let mut fixture = Fixture::new(&["log.cleaner.max.compaction.lag.ms=4"]);
     assert_eq!(fixture.effective().compaction(), None);
     for (name, value) in [
@@ -309,7 +309,7 @@ fn compaction_is_configured_where_the_policy_asks_for_it() {
 }
 
 #[test]
-fn retention_and_durability_of_an_internal_topic_are_not_configured() {
+fn internal_topics_ignore_retention_and_durability_configs() {
     let named = |name| {
         let mut fixture = Fixture::with_topic(name, &["log.retention.ms=1"]);
         fixture.set_topic("cleanup.policy", "compact,delete");
@@ -370,8 +370,8 @@ fn a_broker_describes_every_key_and_which_of_them_are_fixed() {
 }
 
 #[test]
-fn a_broker_answers_kafkas_names_with_its_own_facts() {
-    let told = |settings: &[&str], name: &str| {
+fn kafka_aliases_report_the_equivalent_values() {
+    let described = |settings: &[&str], name: &str| {
         let node = NodeConfig::parse("", settings).unwrap();
         let entries = describe_broker(&node, &Image::empty(), 3);
         let entry = entries
@@ -396,7 +396,7 @@ fn a_broker_answers_kafkas_names_with_its_own_facts() {
         ("max.connections", "5", ConfigType::Int),
     ] {
         let want = (value.to_owned(), ConfigSource::File, kind);
-        assert_eq!(told(&settings, name), want, "{name}");
+        assert_eq!(described(&settings, name), want, "{name}");
     }
     for (name, value, kind) in [
         ("num.io.threads", "3", ConfigType::Int),
@@ -405,10 +405,10 @@ fn a_broker_answers_kafkas_names_with_its_own_facts() {
         ("offsets.topic.replication.factor", "3", ConfigType::Int),
     ] {
         let want = (value.to_owned(), ConfigSource::Default, kind);
-        assert_eq!(told(&settings, name), want, "{name}");
+        assert_eq!(described(&settings, name), want, "{name}");
     }
     // Without `advertised`, the listen address is reported, unless it is a wildcard.
-    let advertised = |settings: &[&str]| told(settings, "advertised.listeners").0;
+    let advertised = |settings: &[&str]| described(settings, "advertised.listeners").0;
     assert_eq!(advertised(&settings), "");
     assert_eq!(advertised(&["listen=h:9"]), "PLAINTEXT://h:9");
     let both = ["listen=0.0.0.0:9", "advertised=broker:9"];
@@ -416,7 +416,7 @@ fn a_broker_answers_kafkas_names_with_its_own_facts() {
 }
 
 #[test]
-fn all_brokers_describe_only_what_is_set_for_them() {
+fn cluster_defaults_list_only_configs_that_are_set() {
     let mut fixture = Fixture::new(&[]);
     fixture.set(ConfigResource::AllBrokers, "log.roll.ms", "9");
     let entries = describe_all_brokers(fixture.controller.image());

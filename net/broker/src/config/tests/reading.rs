@@ -2,7 +2,7 @@
 
 use crate::config::node::NodeConfig;
 
-fn refusal(toml: &str) -> String {
+fn error_message(toml: &str) -> String {
     NodeConfig::parse::<&str>(toml, &[])
         .unwrap_err()
         .to_string()
@@ -21,38 +21,38 @@ fn tables_and_dotted_names_are_the_same() {
 #[test]
 fn errors_name_the_line_and_the_nearest_key() {
     assert_eq!(
-        refusal("node.id = 1\n\nlisten_on = 'x:1'\n"),
+        error_message("node.id = 1\n\nlisten_on = 'x:1'\n"),
         "line 3: unknown configuration key \"listen_on\"; did you mean listen?"
     );
     assert_eq!(
-        refusal("node.id = -1"),
+        error_message("node.id = -1"),
         "line 1: node.id = -1: the value is -1; it must be from 0 to 2147483647"
     );
     assert_eq!(
-        refusal("node.id = 99999999999999999999"),
+        error_message("node.id = 99999999999999999999"),
         "line 1: node.id = 99999999999999999999: the value is not a 32-bit integer"
     );
     assert_eq!(
-        refusal("auto.create.topics.enable = 'yes'"),
+        error_message("auto.create.topics.enable = 'yes'"),
         "line 1: auto.create.topics.enable = yes: the value must be true or false"
     );
     assert_eq!(
-        refusal("admin.listen = ['h:1']"),
+        error_message("admin.listen = ['h:1']"),
         "line 1: admin.listen takes one value, not a list"
     );
     assert_eq!(
-        refusal("logging.format = 'xml'"),
+        error_message("logging.format = 'xml'"),
         "line 1: logging.format = xml: the value must be one of: human, json"
     );
     assert_eq!(
-        refusal("log.segment.bytes = 2.68e8"),
+        error_message("log.segment.bytes = 2.68e8"),
         "line 1: log.segment.bytes = 2.68e8: the value is not a 32-bit integer; \
          use bytes, or a size such as 256MiB or 1.5GB"
     );
 }
 
 #[test]
-fn what_people_type_from_habit_is_taken_as_meant() {
+fn lenient_spellings_are_accepted() {
     let home = std::env::home_dir().unwrap();
     let home = format!("{}/riverrun", home.display());
     for (line, key, want) in [
@@ -121,7 +121,7 @@ fn what_people_type_from_habit_is_taken_as_meant() {
 }
 
 #[test]
-fn for_other_keys_it_is_said_what_to_write() {
+fn errors_suggest_a_replacement_for_foreign_keys() {
     for (line, advice) in [
         (
             "log.retention.hours=168",
@@ -159,8 +159,8 @@ fn for_other_keys_it_is_said_what_to_write() {
     ] {
         let name = line.split([' ', '=']).next().unwrap();
         let want = format!("line 1: riverrun has no key {name}; {advice}");
-        let told = refusal(line);
-        assert!(told.starts_with(&want), "{line}: {told}");
+        let message = error_message(line);
+        assert!(message.starts_with(&want), "{line}: {message}");
     }
     // A key with a similar spelling but a different unit is not suggested.
     for (line, hint) in [
@@ -169,12 +169,12 @@ fn for_other_keys_it_is_said_what_to_write() {
     ] {
         let name = line.trim_end_matches(" = 1");
         let want = format!("line 1: unknown configuration key {name:?}{hint}");
-        assert_eq!(refusal(line), want);
+        assert_eq!(error_message(line), want);
     }
 }
 
 #[test]
-fn what_has_no_one_meaning_is_refused() {
+fn invalid_and_ambiguous_values_are_rejected() {
     for (line, want) in [
         ("listen = 21100", "use host:21100"),
         (
@@ -199,27 +199,31 @@ fn what_has_no_one_meaning_is_refused() {
             "line 2: num.partitions is already set on line 1",
         ),
     ] {
-        let told = refusal(line);
-        assert!(told.contains(want), "{line}: {told}");
+        let message = error_message(line);
+        assert!(message.contains(want), "{line}: {message}");
     }
 }
 
 #[test]
-fn the_first_error_of_the_file_is_told() {
+fn the_first_error_in_the_file_is_reported() {
     let toml = "z = 1\na = 2\n";
-    assert!(refusal(toml).starts_with("line 1: "), "{}", refusal(toml));
+    assert!(
+        error_message(toml).starts_with("line 1: "),
+        "{}",
+        error_message(toml)
+    );
 }
 
 #[test]
-fn what_is_not_toml_is_told_with_its_line() {
-    let told = refusal("node.id = 1\nlisten = \n");
-    assert!(told.starts_with("line 2: "), "{told}");
-    let told = refusal("node.id = 1\nnode.id = 2\n");
-    assert!(told.starts_with("line 2: "), "{told}");
+fn syntax_errors_are_reported_with_their_line() {
+    let message = error_message("node.id = 1\nlisten = \n");
+    assert!(message.starts_with("line 2: "), "{message}");
+    let message = error_message("node.id = 1\nnode.id = 2\n");
+    assert!(message.starts_with("line 2: "), "{message}");
 }
 
 #[test]
-fn settings_are_told_apart_from_the_file() {
+fn errors_in_settings_name_the_set_flag() {
     let refuse = |setting| NodeConfig::parse("", &[setting]).unwrap_err().to_string();
     assert_eq!(
         refuse("listen"),
@@ -247,12 +251,12 @@ fn every_truncation_and_swapped_byte_of_a_file_is_read_or_refused_with_its_line(
     let mut refused = 0;
     let mut read = |text: &str| {
         if let Err(error) = NodeConfig::parse::<&str>(text, &[]) {
-            let told = error.to_string();
-            let line = told
+            let message = error.to_string();
+            let line = message
                 .strip_prefix("line ")
                 .and_then(|rest| rest.split(':').next());
             let line: usize = line.and_then(|line| line.parse().ok()).unwrap_or(0);
-            assert!((1..=lines + 1).contains(&line), "{told}");
+            assert!((1..=lines + 1).contains(&line), "{message}");
             refused += 1;
         }
     };

@@ -1,11 +1,11 @@
-// The console: what the node and its cluster say, as pages. Texts of users are only ever put into text nodes.
+// The web console. User-supplied strings are only ever inserted as text nodes, which prevents script injection.
 
 const content = document.getElementById("content");
 const status = document.getElementById("status");
 
-// --- Making elements and words ---
+// --- DOM and formatting helpers ---
 
-/** Makes an element; strings become text. */
+/** Creates an element. String children become text nodes. */
 function el(name, attributes = {}, ...children) {
   const element = document.createElement(name);
   for (const [key, value] of Object.entries(attributes)) {
@@ -48,9 +48,9 @@ const seconds = (value) => {
   return `${Math.round(value / 86400)} days`;
 };
 
-// --- Asking the node ---
+// --- API requests ---
 
-async function ask(path, signal) {
+async function getJson(path, signal) {
   const response = await fetch(`/api/${path}`, { signal });
   const text = await response.text();
   if (response.ok) return JSON.parse(text);
@@ -58,22 +58,22 @@ async function ask(path, signal) {
   try {
     reason = JSON.parse(text).error;
   } catch {
-    // Not a document: the text is the reason.
+    // The body is not JSON, so use it as the error message.
   }
-  throw new Error(reason || `the node answered ${response.status}`);
+  throw new Error(reason || `the node responded with status ${response.status}`);
 }
 
 const query = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value !== "")).toString();
 
-// --- What the node does now ---
+// --- Live metrics ---
 
-const KEPT = 150;
+const HISTORY_MAX = 150;
 const INTERVAL = 2000;
-/** Rates and percentiles of the last minutes, the newest last. */
+/** Rates and percentiles for the last five minutes, oldest first. */
 const history = [];
 let last = null;
 
-/** Returns the time below which a part of the requests between two looks at a histogram took. */
+/** Estimates a latency quantile, in seconds, from the difference between two snapshots of a histogram. */
 function percentile(now, before, part) {
   const counts = now.map((value, index) => value - (before?.[index] ?? 0));
   const total = counts.reduce((sum, value) => sum + value, 0);
@@ -81,7 +81,7 @@ function percentile(now, before, part) {
   let left = part * total;
   for (const [index, value] of counts.entries()) {
     if (value > 0 && left <= value) {
-      // Buckets end at 1 µs, 2 µs, 4 µs and so on.
+      // The upper bounds of the buckets are 1 µs, 2 µs, 4 µs and so on.
       const end = 2 ** index / 1e6;
       return end / 2 + (end / 2) * (left / value);
     }
@@ -118,7 +118,7 @@ function observe(now) {
     sync99: percentile(now.syncs, before.syncs, 0.99),
     errors,
   });
-  if (history.length > KEPT) history.shift();
+  if (history.length > HISTORY_MAX) history.shift();
 }
 
 // --- Pages ---
@@ -146,13 +146,13 @@ function table(columns, rows, options = {}) {
   );
 }
 
-const SHOWN = 200;
+const ROWS_MAX = 200;
 
-/** A long list with a search; keeps what was typed when it is drawn again. */
+/** Renders a table with a search box. The search text survives redraws. */
 function searchable(view, name, columns, rows, text) {
   const wanted = (view.search ?? "").toLowerCase();
   const found = rows.filter((row) => text(row).toLowerCase().includes(wanted));
-  const shown = view.all ? found : found.slice(0, SHOWN);
+  const shown = view.all ? found : found.slice(0, ROWS_MAX);
   const search = el("input", {
     type: "search",
     id: "search",
@@ -199,9 +199,9 @@ function tile(name, value, note) {
   );
 }
 
-/** Draws up to two lines over the last minutes. */
+/** Draws a chart of the recent history, with up to two lines. */
 function chart(title, format, lines) {
-  // A young page shows less time.
+  // The time axis starts short and grows with the history.
   const points = Math.max(history.length, 30);
   const all = lines.flatMap((line) => history.map((it) => it[line.key])).filter((value) => value !== null);
   const top = Math.max(...all, 0) * 1.08 || 1;
@@ -217,7 +217,7 @@ function chart(title, format, lines) {
       data += `${pen}${x.toFixed(2)} ${(40 - (it[key] / top) * 40).toFixed(2)}`;
       pen = "L";
     });
-    // A value without neighbours would not be seen.
+    // Draw an isolated point as a short line, or it would be invisible.
     return data.replace(/M([\d.]+) ([\d.]+)(?=M|$)/g, "M$1 $2h0.4");
   };
   const now = history.at(-1);
@@ -254,7 +254,7 @@ function chart(title, format, lines) {
 }
 
 function problems(cluster) {
-  if (cluster === null) return el("div", { class: "banner" }, "Asking the cluster…");
+  if (cluster === null) return el("div", { class: "banner" }, "Loading…");
   const found = cluster.health.problems;
   const faults = last?.faults ?? [];
   if (found.length + faults.length === 0) {
@@ -282,7 +282,7 @@ function problems(cluster) {
 const pages = {
   overview: {
     live: true,
-    ask: () => "cluster",
+    path: () => "cluster",
     draw(view) {
       const now = history.at(-1);
       const recent = (key) => history.reduce((sum, it) => sum + it[key], 0);
@@ -349,9 +349,9 @@ const pages = {
   },
 
   topics: {
-    ask: () => "topics",
-    take(data, view, time) {
-      // Records a second, from where the logs ended when they were last looked at.
+    path: () => "topics",
+    prepare(data, view, time) {
+      // Compute records per second from the change in end offsets since the previous refresh.
       const ends = new Map(data.map((topic) => [topic.name, topic.next_offsets]));
       if (view.ends) {
         const passed = (time - view.time) / 1000;
@@ -390,7 +390,7 @@ const pages = {
   },
 
   topic: {
-    ask: (view) => `topic?${query({ name: view.name })}`,
+    path: (view) => `topic?${query({ name: view.name })}`,
     draw(view) {
       const own = Object.entries(view.data.configs).filter(([, config]) => config.own);
       const columns = [
@@ -429,7 +429,7 @@ const pages = {
   },
 
   groups: {
-    ask: () => "groups",
+    path: () => "groups",
     draw(view) {
       const columns = [
         {
@@ -447,7 +447,7 @@ const pages = {
   },
 
   group: {
-    ask: (view) => `group?${query({ name: view.name })}`,
+    path: (view) => `group?${query({ name: view.name })}`,
     draw(view) {
       const { data } = view;
       const columns = [
@@ -477,7 +477,7 @@ const pages = {
   },
 
   nodes: {
-    ask: () => "cluster",
+    path: () => "cluster",
     draw(view) {
       const { data } = view;
       const member = (id) => data.quorum?.members.find((it) => it.node === id);
@@ -536,9 +536,9 @@ const pages = {
   },
 
   settings: {
-    ask: () => "configs",
-    take({ brokers, configs }) {
-      // One row for all nodes that agree.
+    path: () => "configs",
+    prepare({ brokers, configs }) {
+      // Merge nodes with the same value and source into one row.
       const rows = new Map();
       for (const config of configs) {
         const key = JSON.stringify([config.key, config.value, config.source]);
@@ -558,7 +558,7 @@ const pages = {
         { name: "Set in", kind: "wide", value: (it) => it.source },
       ];
       return [
-        el("h1", {}, "What differs from the defaults"),
+        el("h1", {}, "Non-default settings"),
         searchable(view, "settings", columns, view.data, (it) => `${it.key} ${it.value}`),
       ];
     },
@@ -581,7 +581,7 @@ const FORMATS = {
 
 const decoded = (base64) => Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
 
-/** Writes bytes as a dump: 16 in a row, with what of them is text. */
+/** Formats a hex dump with 16 bytes per row and an ASCII column. */
 function hex(raw) {
   const rows = [];
   for (let start = 0; start < raw.length; start += 16) {
@@ -614,10 +614,10 @@ function records(view) {
   const load = async () => {
     const { partition, from, count: most } = wanted;
     try {
-      view.records = await ask(`records?${query({ topic: view.name, partition, from, count: most })}`);
-      view.trouble = null;
+      view.records = await getJson(`records?${query({ topic: view.name, partition, from, count: most })}`);
+      view.recordsError = null;
     } catch (error) {
-      view.trouble = error.message;
+      view.recordsError = error.message;
     }
     view.draw();
   };
@@ -637,7 +637,7 @@ function records(view) {
       { class: "record" },
       el(
         "div",
-        { class: "place" },
+        { class: "position" },
         `partition ${record.partition}, offset ${record.offset}, ${new Date(record.timestamp).toISOString()}`,
         headers.length > 0 ? `, ${headers.join(", ")}` : "",
       ),
@@ -687,7 +687,7 @@ function records(view) {
       ),
       el("button", { class: "plain", id: "reload", onclick: load }, "Reload"),
     ),
-    view.trouble ? el("p", { class: "bad" }, view.trouble) : null,
+    view.recordsError ? el("p", { class: "bad" }, view.recordsError) : null,
     list === null
       ? el("p", { class: "quiet" }, "Reading…")
       : list.length === 0
@@ -696,7 +696,7 @@ function records(view) {
   ];
 }
 
-// --- Going from page to page ---
+// --- Routing and refreshing ---
 
 let view = null;
 
@@ -721,14 +721,14 @@ function route() {
   refresh(here);
 }
 
-/** Puts the page in place of the last one; the focus stays where it was. */
+/** Redraws the current page, preserving focus and scroll position. */
 function draw() {
   const focused = document.activeElement;
   const { id, selectionStart } = focused ?? {};
   const scrolled = scrollY;
   let parts;
   if (view.error) parts = [el("div", { class: "banner bad", role: "alert" }, view.error)];
-  else if (view.data === null && !view.page.live) parts = [el("p", { class: "quiet" }, "Asking the cluster…")];
+  else if (view.data === null && !view.page.live) parts = [el("p", { class: "quiet" }, "Loading…")];
   else parts = view.page.draw(view);
   content.replaceChildren(...parts.flat(3).filter((part) => part !== null && part !== undefined));
   const again = id && id !== "content" ? document.getElementById(id) : null;
@@ -741,29 +741,29 @@ function draw() {
   scrollTo(0, scrolled);
 }
 
-const later = (time) => new Promise((resolve) => setTimeout(resolve, time));
+const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
 
-/** Asks again as long as the page is open, but never keeps the cluster busy for more than a small part of the time. */
+/** Polls while the page is open. The interval grows with the response time, to limit the load on the cluster. */
 async function refresh(here) {
   while (here === view) {
     const begun = performance.now();
     try {
-      const data = await ask(here.page.ask(here), here.stop.signal);
-      here.data = here.page.take ? here.page.take(data, here, performance.now()) : data;
+      const data = await getJson(here.page.path(here), here.stop.signal);
+      here.data = here.page.prepare ? here.page.prepare(data, here, performance.now()) : data;
       here.error = null;
     } catch (error) {
       if (error.name === "AbortError") return;
-      // What was known stays; the node itself tells how it is.
+      // Keep showing the previous data. The status line shows whether the node is reachable.
       if (here.data === null) here.error = error.message;
     }
     if (!isBusy()) here.draw();
     const took = performance.now() - begun;
-    await later(Math.max(5000, took * 150));
-    while (document.hidden) await later(1000);
+    await sleep(Math.max(5000, took * 150));
+    while (document.hidden) await sleep(1000);
   }
 }
 
-/** Whether somebody is choosing or reading something that would go away. */
+/** Returns whether a redraw would close a drop-down list or clear the user's text selection. */
 function isBusy() {
   const { activeElement } = document;
   return activeElement?.tagName === "SELECT" || String(getSelection()) !== "";
@@ -772,16 +772,16 @@ function isBusy() {
 async function watch() {
   for (;;) {
     try {
-      observe(await ask("live"));
+      observe(await getJson("live"));
       status.textContent = `node ${last.node}, version ${last.version}`;
       status.className = "";
     } catch {
-      status.textContent = "the node does not answer";
+      status.textContent = "the node is not responding";
       status.className = "bad";
     }
     if (view.page.live && !isBusy()) view.draw();
-    await later(history.length === 0 ? 500 : INTERVAL);
-    while (document.hidden) await later(1000);
+    await sleep(history.length === 0 ? 500 : INTERVAL);
+    while (document.hidden) await sleep(1000);
   }
 }
 
