@@ -12,7 +12,7 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> (u16, String) {
     let mut text = String::new();
     stream
         .read_to_string(&mut text)
-        .expect("an answer, then the end");
+        .expect("a response, then EOF");
     let status = text
         .split(' ')
         .nth(1)
@@ -33,7 +33,7 @@ pub(crate) fn sample(page: &str, start: &str) -> f64 {
 }
 
 #[test]
-fn metrics_tell_what_happened() {
+fn metrics_reflect_produced_records() {
     let scratch = Scratch::new("metrics");
     let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
     let producer = Producer::new(&broker.bootstrap(), &[]);
@@ -69,10 +69,10 @@ fn metrics_tell_what_happened() {
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
         .sum();
     assert!(rounds >= 1.0, "{page}");
-    let (status, of_kafka) = get(broker.admin(), "/metrics/kafka");
+    let (status, kafka_page) = get(broker.admin(), "/metrics/kafka");
     assert_eq!(status, 200);
     let offset = "kafka_topic_partition_current_offset{topic=\"counted\",partition=\"0\"}";
-    assert_eq!(sample(&of_kafka, offset).to_bits(), 100_f64.to_bits());
+    assert_eq!(sample(&kafka_page, offset).to_bits(), 100_f64.to_bits());
     // Every sample belongs to a family with a TYPE line.
     for line in page.lines().filter(|line| !line.starts_with('#')) {
         let name = line.split(['{', ' ']).next().unwrap();
@@ -86,7 +86,7 @@ fn metrics_tell_what_happened() {
 }
 
 #[test]
-fn health_and_readiness_are_told() {
+fn health_and_readiness_endpoints_respond() {
     let scratch = Scratch::new("health");
     let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
     assert_eq!(get(broker.admin(), "/healthz"), (200, "ok\n".to_owned()));
@@ -99,34 +99,34 @@ fn health_and_readiness_are_told() {
 }
 
 /// Sends a raw request and returns the whole response.
-fn sent(address: SocketAddr, request: &[u8]) -> String {
+fn send_raw(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).expect("the admin port accepts");
     stream.write_all(request).unwrap();
     let mut text = String::new();
     stream
         .read_to_string(&mut text)
-        .expect("an answer, then the end");
+        .expect("a response, then EOF");
     text
 }
 
 #[test]
-fn other_methods_and_odd_clients_get_a_whole_answer() {
+fn other_methods_and_malformed_requests_get_a_complete_response() {
     let scratch = Scratch::new("http");
     let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
     let admin = broker.admin();
-    let whole = sent(admin, b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
-    let head = sent(admin, b"HEAD /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
+    let whole = send_raw(admin, b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
+    let head = send_raw(admin, b"HEAD /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(whole, format!("{head}ok\n"));
     assert!(head.contains("content-length: 3\r\n"), "{head}");
     // The server does not read the body, but the client must still get the response.
     let body = "x".repeat(100_000);
     let post = format!("POST /metrics HTTP/1.1\r\ncontent-length: 100000\r\n\r\n{body}");
-    let refused = sent(admin, post.as_bytes());
+    let refused = send_raw(admin, post.as_bytes());
     assert!(refused.starts_with("HTTP/1.1 405 "), "{refused}");
     assert!(refused.contains("allow: GET, HEAD\r\n"), "{refused}");
     let cookies = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(20_000));
-    assert!(sent(admin, cookies.as_bytes()).starts_with("HTTP/1.1 431 "));
+    assert!(send_raw(admin, cookies.as_bytes()).starts_with("HTTP/1.1 431 "));
     // A Kafka client that connects to the wrong port.
-    let refused = sent(admin, b"\0\0\0\x0a\0\x12\0\0\0\0\0\0\xff\xff");
+    let refused = send_raw(admin, b"\0\0\0\x0a\0\x12\0\0\0\0\0\0\xff\xff");
     assert!(refused.starts_with("HTTP/1.1 400 "), "{refused}");
 }

@@ -9,8 +9,7 @@ use wire::messages::{
 };
 
 use crate::admin::{get, sample};
-use crate::support::coordinators::await_coordinators;
-use crate::support::requests::{create_topic, produce_request};
+use crate::support::requests::{await_coordinators, create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "asked-for";
@@ -31,17 +30,17 @@ fn start(name: &str) -> (Scratch, Broker, Caller) {
 }
 
 #[test]
-fn offsets_named_too_often_are_not_told_each_time() {
+fn repeated_partitions_and_groups_are_capped_in_responses() {
     let (_scratch, _broker, mut caller) = start("amplifying-offsets");
     await_coordinators(&mut caller);
-    let note = "n".repeat(4_000);
+    let metadata = "n".repeat(4_000);
     let commit = offset_commit::Request {
         group_id: "noted".to_owned(),
         generation_id_or_member_epoch: -1,
         topics: vec![offset_commit::Topic {
             name: TOPIC.to_owned(),
             partitions: vec![offset_commit::Partition {
-                committed_metadata: Some(note.clone()),
+                committed_metadata: Some(metadata.clone()),
                 ..Default::default()
             }],
             ..Default::default()
@@ -62,7 +61,7 @@ fn offsets_named_too_often_are_not_told_each_time() {
     };
     let fetched = caller.call(&fetch, 7);
     assert!(FEW.contains(&fetched.topics[0].partitions.len()));
-    assert_eq!(fetched.topics[0].partitions[0].metadata, Some(note));
+    assert_eq!(fetched.topics[0].partitions[0].metadata, Some(metadata));
     let describe = describe_groups::Request {
         groups: vec!["noted".to_owned(); MANY],
         ..Default::default()
@@ -71,7 +70,7 @@ fn offsets_named_too_often_are_not_told_each_time() {
 }
 
 #[test]
-fn what_is_described_is_not_described_each_time() {
+fn repeated_resources_are_capped_in_describe_responses() {
     let (_scratch, _broker, mut caller) = start("amplifying-described");
     let resource = describe_configs::Resource {
         resource_type: describe_configs::RESOURCE_TOPIC,
@@ -106,7 +105,7 @@ fn what_is_described_is_not_described_each_time() {
 }
 
 #[test]
-fn not_every_refusal_of_a_long_request_has_a_text() {
+fn error_messages_are_capped_in_long_responses() {
     let (_scratch, _broker, mut caller) = start("amplifying-texts");
     let unknown = "u".repeat(32_000);
     let elect = elect_leaders::Request {
@@ -120,8 +119,8 @@ fn not_every_refusal_of_a_long_request_has_a_text() {
     let elected = caller.call(&elect, 2);
     let results = &elected.replica_election_results[0].partition_result;
     assert_eq!(results.len(), 200_000);
-    let texts = results.iter().filter_map(|it| it.error_message.as_ref());
-    let sizes: Vec<usize> = texts.map(String::len).collect();
+    let messages = results.iter().filter_map(|it| it.error_message.as_ref());
+    let sizes: Vec<usize> = messages.map(String::len).collect();
     assert!((1..MANY).contains(&sizes.len()));
     assert!(sizes.iter().all(|&size| size < 500));
 
@@ -135,14 +134,14 @@ fn not_every_refusal_of_a_long_request_has_a_text() {
     };
     let altered = caller.call(&alter, 0);
     let results = &altered.responses[0].partitions;
-    let texts = results.iter().filter_map(|it| it.error_message.as_ref());
-    let sizes: Vec<usize> = texts.map(String::len).collect();
+    let messages = results.iter().filter_map(|it| it.error_message.as_ref());
+    let sizes: Vec<usize> = messages.map(String::len).collect();
     assert!((1..MANY).contains(&sizes.len()));
     assert!(sizes.iter().all(|&size| size < 500));
 }
 
 #[test]
-fn batches_for_one_partition_are_few_in_a_request() {
+fn batches_for_one_partition_are_capped_in_a_request() {
     let (_scratch, broker, mut caller) = start("amplifying-batches");
     let mut request = produce_request(TOPIC, b"value");
     let garbage = produce::PartitionData {
@@ -150,14 +149,14 @@ fn batches_for_one_partition_are_few_in_a_request() {
         records: Some(Bytes::from_static(b"garbage")),
     };
     request.topic_data[0].partition_data = vec![garbage; MANY];
-    let answer = caller.call(&request, 9);
-    let results = &answer.responses[0].partition_responses;
+    let response = caller.call(&request, 9);
+    let results = &response.responses[0].partition_responses;
     assert_eq!(results.len(), MANY);
     let refused = |it: &&produce::PartitionResponse| {
         it.error_code == ErrorCode::InvalidRequest.code() && it.error_message.is_none()
     };
-    let looked_at = MANY - results.iter().filter(refused).count();
-    assert!(FEW.contains(&looked_at), "{looked_at}");
+    let validated = MANY - results.iter().filter(refused).count();
+    assert!(FEW.contains(&validated), "{validated}");
 
     // A request with more partitions than a cluster can have closes the connection, and the broker
     // keeps running.
@@ -168,12 +167,12 @@ fn batches_for_one_partition_are_few_in_a_request() {
     request.topic_data[0].partition_data = vec![element; 200_001];
     assert!(caller.try_call(&request, 9).is_none());
     let mut other = Caller::new(broker.address(), "other");
-    let answer = other.call(&produce_request(TOPIC, b"value"), 9);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = other.call(&produce_request(TOPIC, b"value"), 9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
 #[test]
-fn producers_that_a_client_makes_up_displace_each_other() {
+fn invented_producer_ids_evict_only_each_other() {
     const PARTITIONS: i32 = 50;
     let scratch = Scratch::new("amplifying-producers");
     let settings = ["--cores", "1", "--admin", "127.0.0.1:0"];
@@ -189,8 +188,8 @@ fn producers_that_a_client_makes_up_displace_each_other() {
             records: Some(first_batch(id)),
         });
         request.topic_data[0].partition_data = partitions.collect();
-        let answer = caller.call(&request, 9);
-        let results = &answer.responses[0].partition_responses;
+        let response = caller.call(&request, 9);
+        let results = &response.responses[0].partition_responses;
         assert!(results.iter().all(|it| it.error_code == 0), "{results:?}");
         results[0].base_offset
     };

@@ -16,9 +16,9 @@ use crate::support::requests::{fetch_request, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
 
 #[test]
-fn nothing_acknowledged_is_lost_repeated_or_moved_whichever_node_dies() {
+fn acknowledged_records_survive_the_death_of_any_node() {
     let mut nodes = Nodes::start("cluster-deaths", 3);
-    nodes.printed("topic create t -p 3 -c min.insync.replicas=2", b"");
+    nodes.run_ok("topic create t -p 3 -c min.insync.replicas=2", b"");
     let producer = Producer::new(&nodes.bootstrap(), &[("enable.idempotence", "true")]);
     let mut numbers = 0..;
     let mut send = |count| {
@@ -36,7 +36,7 @@ fn nothing_acknowledged_is_lost_repeated_or_moved_whichever_node_dies() {
     }
     let mut delivered: [BTreeMap<i64, usize>; 3] = Default::default();
     for report in producer.flush() {
-        let (partition, offset) = report.place.expect("it was acknowledged");
+        let (partition, offset) = report.position.expect("it was acknowledged");
         let partition = usize::try_from(partition).unwrap();
         delivered[partition].insert(offset, report.number);
     }
@@ -57,11 +57,11 @@ fn nothing_acknowledged_is_lost_repeated_or_moved_whichever_node_dies() {
 }
 
 #[test]
-fn a_leader_that_stops_sends_producers_to_the_next_one_without_an_error() {
+fn a_stopping_leader_redirects_producers_without_an_error() {
     let nodes = Nodes::start("cluster-handover", 3);
-    nodes.printed("topic create t -p 1 -c min.insync.replicas=2", b"");
-    let told = nodes.partition("t");
-    let leader = told["leader"].as_i64().unwrap();
+    nodes.run_ok("topic create t -p 1 -c min.insync.replicas=2", b"");
+    let text = nodes.partition("t");
+    let leader = text["leader"].as_i64().unwrap();
     let id = usize::try_from(leader).unwrap();
     let mut producer = Caller::new(nodes.client_port(id).address(), "producer");
     let mut produce = || {
@@ -69,8 +69,8 @@ fn a_leader_that_stops_sends_producers_to_the_next_one_without_an_error() {
             acks: -1,
             ..produce_request("t", b"value")
         };
-        let answer = producer.call(&request, 11);
-        let partition = answer.responses[0].partition_responses[0].clone();
+        let response = producer.call(&request, 11);
+        let partition = response.responses[0].partition_responses[0].clone();
         assert_eq!(partition.error_code, 0);
         (partition.base_offset, partition.current_leader.leader_id)
     };
@@ -88,12 +88,12 @@ fn a_leader_that_stops_sends_producers_to_the_next_one_without_an_error() {
 }
 
 #[test]
-fn a_vote_is_taken_and_given_back_whatever_the_configuration_lists() {
+fn voter_changes_override_the_configured_voters() {
     let mut nodes = Nodes::start("cluster-votes", 3);
     let all = [(1, "voter"), (2, "voter"), (3, "voter")];
     nodes.await_roles(&all);
     nodes.kill(3);
-    nodes.printed("cluster quorum --remove 3", b"");
+    nodes.run_ok("cluster quorum --remove 3", b"");
     let two = [(1, "voter"), (2, "voter")];
     nodes.await_roles(&two);
     // The removal is persistent: the node returns as an observer, and remains one after another
@@ -105,7 +105,7 @@ fn a_vote_is_taken_and_given_back_whatever_the_configuration_lists() {
     nodes.spawn(1, &[]);
     nodes.await_health();
     nodes.await_roles(&follows);
-    nodes.printed("cluster quorum --add 3", b"");
+    nodes.run_ok("cluster quorum --add 3", b"");
     nodes.await_roles(&all);
     for (refused, why) in [
         ("--add 3", "node 3 votes already"),
@@ -114,37 +114,37 @@ fn a_vote_is_taken_and_given_back_whatever_the_configuration_lists() {
     ] {
         let output = nodes.run(&format!("cluster quorum {refused}"), b"");
         assert!(!output.status.success());
-        let told = String::from_utf8(output.stderr).unwrap();
-        assert!(told.contains(why), "{told}");
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(text.contains(why), "{text}");
     }
 }
 
 #[test]
-fn the_vote_of_the_controller_itself_can_be_taken() {
+fn the_active_controller_can_be_removed_as_a_voter() {
     let nodes = Nodes::start("cluster-vote-of-leader", 3);
     nodes.await_roles(&[(1, "voter"), (2, "voter"), (3, "voter")]);
-    let told = nodes.printed("cluster quorum -o json", b"");
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
-    let leader = told["controller"].as_i64().unwrap();
-    nodes.printed(&format!("cluster quorum --remove {leader}"), b"");
-    nodes.printed(&format!("cluster quorum --add {leader}"), b"");
-    nodes.printed(&format!("cluster quorum --remove {leader}"), b"");
+    let text = nodes.run_ok("cluster quorum -o json", b"");
+    let text: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let leader = text["controller"].as_i64().unwrap();
+    nodes.run_ok(&format!("cluster quorum --remove {leader}"), b"");
+    nodes.run_ok(&format!("cluster quorum --add {leader}"), b"");
+    nodes.run_ok(&format!("cluster quorum --remove {leader}"), b"");
     let role = |node| {
         let role = if node == leader { "observer" } else { "voter" };
         (node, role)
     };
     nodes.await_roles(&[1, 2, 3].map(role));
-    nodes.printed("topic create t -p 1", b"");
+    nodes.run_ok("topic create t -p 1", b"");
 }
 
 #[test]
-fn who_asks_the_wrong_node_is_told_so_in_every_version() {
+fn requests_to_a_non_leader_fail_in_every_version() {
     let nodes = Nodes::start("cluster-elsewhere", 3);
-    nodes.printed("topic create t -p 1", b"");
-    let told = nodes.printed("topic describe t -o json", b"");
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
-    let leader = told["partitions"][0]["leader"].as_i64().unwrap();
-    let id: TopicId = told["id"].as_str().unwrap().parse().unwrap();
+    nodes.run_ok("topic create t -p 1", b"");
+    let text = nodes.run_ok("topic describe t -o json", b"");
+    let text: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let leader = text["partitions"][0]["leader"].as_i64().unwrap();
+    let id: TopicId = text["id"].as_str().unwrap().parse().unwrap();
     let another = if leader == 1 { 2 } else { 1 };
     let address = nodes.client_port(another).address();
     let elsewhere = ErrorCode::NotLeaderOrFollower.code();
@@ -153,8 +153,8 @@ fn who_asks_the_wrong_node_is_told_so_in_every_version() {
     for version in served.min..=served.max {
         let mut request = produce_request("t", b"value");
         request.topic_data[0].topic_id = id;
-        let answer = Caller::new(address, "asker").call(&request, version);
-        let partition = &answer.responses[0].partition_responses[0];
+        let response = Caller::new(address, "asker").call(&request, version);
+        let partition = &response.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, elsewhere, "{version}");
         let named = i64::from(partition.current_leader.leader_id);
         assert_eq!(named, if version >= 10 { leader } else { -1 });
@@ -164,16 +164,16 @@ fn who_asks_the_wrong_node_is_told_so_in_every_version() {
         let mut request = fetch_request("t", 1_000);
         request.topics[0].topic_id = id;
         request.topics[0].partitions[0].fetch_offset = 1;
-        let answer = Caller::new(address, "asker").call(&request, version);
-        let partition = &answer.responses[0].partitions[0];
+        let response = Caller::new(address, "asker").call(&request, version);
+        let partition = &response.responses[0].partitions[0];
         assert_ne!(partition.error_code, 0, "{version}");
     }
 }
 
 #[test]
-fn a_node_that_was_frozen_is_in_sync_again_though_nothing_is_written() {
+fn a_paused_node_rejoins_the_isr_of_idle_partitions() {
     let nodes = Nodes::start("cluster-frozen", 3);
-    nodes.printed("topic create t -p 6", b"");
+    nodes.run_ok("topic create t -p 6", b"");
     nodes.await_health();
     nodes.signal(2, "-STOP");
     nodes.await_log(1, "a broker was silent");
@@ -182,47 +182,47 @@ fn a_node_that_was_frozen_is_in_sync_again_though_nothing_is_written() {
 }
 
 #[test]
-fn a_group_goes_on_where_it_was_whichever_node_dies() {
+fn a_group_resumes_after_the_death_of_any_node() {
     let mut nodes = Nodes::start("cluster-groups", 3);
-    nodes.printed("topic create t -p 1", b"");
-    nodes.printed("produce t", b"1\n2\n3\n4\n");
+    nodes.run_ok("topic create t -p 1", b"");
+    nodes.run_ok("produce t", b"1\n2\n3\n4\n");
     for id in 1..=3 {
-        let read = nodes.printed("consume t -g group -n 1", b"");
+        let read = nodes.run_ok("consume t -g group -n 1", b"");
         assert_eq!(read, format!("{id}\n"));
         nodes.kill(id);
-        let lag = nodes.printed("group lag group -o json", b"");
+        let lag = nodes.run_ok("group lag group -o json", b"");
         let lag: serde_json::Value = serde_json::from_str(&lag).unwrap();
         assert_eq!(lag["partitions"][0]["committed"], id, "{lag}");
         nodes.spawn(id, &[]);
         nodes.await_health();
     }
-    assert_eq!(nodes.printed("consume t -g group -n 1", b""), "4\n");
+    assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "4\n");
 }
 
 #[test]
-fn a_lone_node_becomes_the_first_of_three_with_all_that_it_has() {
+fn a_single_node_grows_into_a_cluster_and_keeps_its_data() {
     let mut nodes = Nodes::reserve("cluster-growth", 3);
     let alone = Broker::start_at(nodes.client_port(1), &nodes.data(1), &[]);
-    nodes.printed("topic create t -p 2 -r 1", b"");
-    nodes.printed("produce t -p 1", b"1\n2\n");
-    assert_eq!(nodes.printed("consume t -g group -n 1", b""), "1\n");
+    nodes.run_ok("topic create t -p 2 -r 1", b"");
+    nodes.run_ok("produce t -p 1", b"1\n2\n");
+    assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "1\n");
     alone.kill();
 
     nodes.start_all();
-    nodes.printed("topic reassign t --replication 3", b"");
+    nodes.run_ok("topic reassign t --replication 3", b"");
     // The cluster is not healthy until the controller has replicated the offsets topic.
     nodes.await_health();
     nodes.kill(1);
-    assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
+    assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
 }
 
 #[test]
-fn the_configured_minimum_holds_for_topics_that_have_none() {
+fn the_default_min_isr_applies_to_topics_without_an_override() {
     let mut nodes = Nodes::reserve("cluster-minimum", 3);
     let minimum = ["min.insync.replicas=2".to_owned()];
     (1..=3).for_each(|id| nodes.spawn(id, &minimum));
     (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
-    nodes.printed("topic create t -p 1 -r 2", b"");
+    nodes.run_ok("topic create t -p 1 -r 2", b"");
     nodes.await_health();
     let partition = nodes.partition("t");
     let [leader, follower] = [0, 1].map(|at| node(&partition["replicas"][at]).unwrap());
@@ -230,13 +230,13 @@ fn the_configured_minimum_holds_for_topics_that_have_none() {
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
     let health = nodes.run("cluster health -o json", b"");
     assert_eq!(health.status.code(), Some(1));
-    let told: serde_json::Value = serde_json::from_slice(&health.stdout).unwrap();
-    let problems = told["problems"].as_array().unwrap();
+    let text: serde_json::Value = serde_json::from_slice(&health.stdout).unwrap();
+    let problems = text["problems"].as_array().unwrap();
     let refuses = |it: &&serde_json::Value| it["kind"] == "under_min_in_sync" && it["topic"] == "t";
     let problem = problems
         .iter()
         .find(refuses)
-        .unwrap_or_else(|| panic!("{told}"));
+        .unwrap_or_else(|| panic!("{text}"));
     assert_eq!(problem["partition"], json!(0));
     let address = nodes.client_port(leader).address();
     let mut request = produce_request("t", b"value");
@@ -247,30 +247,30 @@ fn the_configured_minimum_holds_for_topics_that_have_none() {
 }
 
 #[test]
-fn the_last_topic_is_there_after_a_power_failure_of_all() {
+fn the_newest_topic_survives_a_crash_of_all_nodes() {
     let mut nodes = Nodes::start("cluster-blackout", 3);
     nodes.await_health();
     // This is the last metadata record, so no log records yet that it is committed.
-    nodes.printed("topic create t -p 3", b"");
+    nodes.run_ok("topic create t -p 3", b"");
     // An idempotent producer would allocate a producer ID, which writes another metadata record.
     let producer = Producer::new(&nodes.bootstrap(), &[("enable.idempotence", "false")]);
     for partition in 0..3 {
         producer.send("t", partition, 0, b"value");
     }
-    assert!(producer.flush().iter().all(|it| it.place.is_some()));
+    assert!(producer.flush().iter().all(|it| it.position.is_some()));
     drop(producer);
     (1..=3).for_each(|id| nodes.kill(id));
     nodes.start_all();
     nodes.await_health();
     let read = "consume t --offset beginning --exit";
-    assert_eq!(nodes.printed(read, b""), "value\n".repeat(3));
+    assert_eq!(nodes.run_ok(read, b""), "value\n".repeat(3));
 }
 
 #[test]
-fn a_node_with_one_more_data_directory_keeps_what_only_it_has() {
+fn adding_a_data_directory_keeps_unreplicated_partitions() {
     let mut nodes = Nodes::start("cluster-directories", 3);
-    nodes.printed("topic create t -p 3 -r 1", b"");
-    nodes.printed("produce t -p 2", b"1\n2\n");
+    nodes.run_ok("topic create t -p 3 -r 1", b"");
+    nodes.run_ok("produce t -p 2", b"1\n2\n");
     for id in 1..=3 {
         nodes.stop(id);
         let data = nodes.data(id).display().to_string();
@@ -278,18 +278,18 @@ fn a_node_with_one_more_data_directory_keeps_what_only_it_has() {
         nodes.await_health();
     }
     let read = "consume t --offset beginning --exit";
-    assert_eq!(nodes.printed(read, b""), "1\n2\n");
+    assert_eq!(nodes.run_ok(read, b""), "1\n2\n");
 }
 
 #[test]
-fn a_damaged_replica_is_made_whole_by_the_others() {
+fn a_corrupt_replica_is_repaired_from_the_others() {
     let mut nodes = Nodes::start("cluster-damage", 3);
-    nodes.printed("topic create t -p 1", b"");
+    nodes.run_ok("topic create t -p 1", b"");
     let lines = format!("{}\n", "line ".repeat(100)).repeat(2_000);
-    nodes.printed("produce t", lines.as_bytes());
+    nodes.run_ok("produce t", lines.as_bytes());
     let damaged = node(&nodes.partition("t")["leader"]).unwrap();
     nodes.stop(damaged);
-    flip_a_byte(&nodes.data(damaged).join("logs"), 500_000);
+    flip_bit(&nodes.data(damaged).join("logs"), 500_000);
     nodes.spawn(damaged, &[]);
     nodes.await_health();
     // The first replica in the ISR is elected next. That is the original leader.
@@ -298,36 +298,36 @@ fn a_damaged_replica_is_made_whole_by_the_others() {
     nodes.run("consume t --offset beginning --exit", b"");
     nodes.await_log(damaged, "repaired a damaged segment");
     assert_eq!(
-        nodes.printed("consume t --offset beginning --exit", b""),
+        nodes.run_ok("consume t --offset beginning --exit", b""),
         lines
     );
 }
 
 #[test]
-fn a_leader_that_cannot_repair_steps_aside_and_the_rest_is_served() {
+fn a_leader_that_cannot_repair_resigns_and_intact_records_stay_readable() {
     let mut nodes = Nodes::start("cluster-shared-damage", 3);
-    nodes.printed("topic create t -p 1 -r 2", b"");
-    nodes.printed("produce t", b"damaged\n");
-    nodes.printed("produce t", b"sound\n");
+    nodes.run_ok("topic create t -p 1 -r 2", b"");
+    nodes.run_ok("produce t", b"damaged\n");
+    nodes.run_ok("produce t", b"sound\n");
     let replicas = nodes.partition("t")["replicas"].clone();
     let [first, second] = [0, 1].map(|at| node(&replicas[at]).unwrap());
     for id in [second, first] {
         nodes.stop(id);
         // Just after the header of the first batch.
-        flip_a_byte(&nodes.data(id).join("logs"), 65);
+        flip_bit(&nodes.data(id).join("logs"), 65);
         nodes.spawn(id, &[]);
         nodes.await_health();
     }
     let partition = nodes.partition("t");
     let leader = node(&partition["leader"]).unwrap();
     let mut reader = Caller::new(nodes.client_port(leader).address(), "asker");
-    let answer = reader.call(&fetch_request("t", 1_000), 12);
-    let code = answer.responses[0].partitions[0].error_code;
+    let response = reader.call(&fetch_request("t", 1_000), 12);
+    let code = response.responses[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::CorruptMessage.code());
     nodes.await_log(leader, "a damaged segment cannot be repaired yet");
     let epoch = |partition: &serde_json::Value| partition["leader_epoch"].as_i64().unwrap();
     nodes.await_partition("t", |it| epoch(it) > epoch(&partition));
-    assert_eq!(nodes.printed("consume t --offset 1 --exit", b""), "sound\n");
+    assert_eq!(nodes.run_ok("consume t --offset 1 --exit", b""), "sound\n");
 }
 
 #[test]
@@ -336,19 +336,19 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     let one = ["offsets.topic.num.partitions=1".to_owned()];
     (1..=3).for_each(|id| nodes.spawn(id, &one));
     (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
-    nodes.printed("topic create t -p 1", b"");
-    nodes.printed("produce t", b"1\n2\n");
-    nodes.printed("consume t -g group -n 1", b"");
+    nodes.run_ok("topic create t -p 1", b"");
+    nodes.run_ok("produce t", b"1\n2\n");
+    nodes.run_ok("consume t -g group -n 1", b"");
     nodes.await_health();
     let topic = "__consumer_offsets";
     let damaged = node(&nodes.partition(topic)["leader"]).unwrap();
     nodes.stop(damaged);
-    flip_a_byte(&nodes.data(damaged).join("logs"), 100);
+    flip_bit(&nodes.data(damaged).join("logs"), 100);
     nodes.spawn(damaged, &one);
     nodes.await_health();
     nodes.kill(node(&nodes.partition(topic)["leader"]).unwrap());
     nodes.await_partition(topic, |it| node(&it["leader"]) == Some(damaged));
-    assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
+    assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
 }
 
 /// Stops both replicas of a partition. The first one returned has one more record than the other.
@@ -359,8 +359,8 @@ fn stopped_with_a_record_on_one(
 ) -> (Nodes, [usize; 2]) {
     let mut nodes = Nodes::start(name, 3);
     let create = format!("topic create t -p 1 -r 2 -c min.insync.replicas={min_isr}");
-    nodes.printed(&create, b"");
-    nodes.printed("produce t", b"on both\n");
+    nodes.run_ok(&create, b"");
+    nodes.run_ok("produce t", b"on both\n");
     let replicas = nodes.partition("t")["replicas"].clone();
     let [longer, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
     end(&mut nodes, other);
@@ -380,23 +380,23 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
     let copies = files_below(&nodes.data(damaged).join("removed"));
     let has_record = |path: PathBuf| std::fs::read(path).unwrap().ends_with(b"on one\0");
     assert!(copies.into_iter().any(has_record));
-    nodes.printed("produce t", b"after\n");
+    nodes.run_ok("produce t", b"after\n");
     nodes.kill(other);
     // Without a second replica, the new leader may not be able to advance its high watermark.
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
     nodes.await_health();
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, "on both\nafter\n");
 }
 
 #[test]
-fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
+fn a_follower_that_diverges_in_a_corrupt_range_truncates_once_ineligible() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-damaged-end", 2, Nodes::stop);
     // Corrupting the length of the first batch hides the start of the second, where the logs
     // diverge.
-    flip_a_byte(&nodes.data(damaged).join("logs"), 10);
+    flip_bit(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
 
@@ -407,11 +407,11 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
 }
 
 #[test]
-fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
+fn a_corrupt_leader_yields_to_the_eligible_follower_that_it_blocks() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-damaged-leader", 2, Nodes::kill);
     // The first batch is 75 bytes long, so this hits the checksum of the second.
-    flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
+    flip_bit(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
     nodes.spawn(other, &[]);
@@ -419,10 +419,10 @@ fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
 }
 
 #[test]
-fn a_follower_gets_past_damage_in_the_only_copy_once_that_is_deleted() {
+fn a_follower_catches_up_once_corrupt_unreplicated_records_are_deleted() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-only-copy", 1, Nodes::kill);
-    flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
+    flip_bit(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
     nodes.spawn(other, &[]);
     nodes.await_log(damaged, "a damaged segment cannot be repaired yet");
@@ -447,7 +447,7 @@ fn a_follower_gets_past_damage_in_the_only_copy_once_that_is_deleted() {
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 2);
     nodes.kill(damaged);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, "after\n");
 }
 
@@ -459,7 +459,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips one bit in the largest segment.
-fn flip_a_byte(logs: &Path, position: usize) {
+fn flip_bit(logs: &Path, position: usize) {
     let segments = files_below(logs)
         .into_iter()
         .filter(|it| it.extension().is_some_and(|it| it == "log"));
@@ -471,15 +471,15 @@ fn flip_a_byte(logs: &Path, position: usize) {
 }
 
 #[test]
-fn a_partition_whose_in_sync_replicas_are_lost_is_recovered_by_order_alone() {
+fn a_partition_that_lost_its_isr_recovers_only_on_explicit_request() {
     let mut nodes = Nodes::start("cluster-recovery", 3);
-    nodes.printed("topic create t -p 1 -r 2", b"");
-    nodes.printed("produce t", b"on both\n");
+    nodes.run_ok("topic create t -p 1 -r 2", b"");
+    nodes.run_ok("produce t", b"on both\n");
     let replicas = nodes.partition("t")["replicas"].clone();
     let [leader, follower] = [0, 1].map(|at| node(&replicas[at]).unwrap());
     nodes.kill(follower);
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
-    nodes.printed("produce t", b"on one\n");
+    nodes.run_ok("produce t", b"on one\n");
     nodes.kill(leader);
     nodes.spawn(follower, &[]);
     nodes.await_partition("t", |it| it["leader"].is_null());
@@ -488,11 +488,11 @@ fn a_partition_whose_in_sync_replicas_are_lost_is_recovered_by_order_alone() {
     let refused = nodes.run("topic recover t", b"");
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
     assert!(nodes.partition("t")["leader"].is_null());
-    let told = nodes.printed("topic recover t --accept-data-loss", b"");
-    assert_eq!(told, "t partition 0 has a leader again\n");
+    let text = nodes.run_ok("topic recover t --accept-data-loss", b"");
+    assert_eq!(text, "t partition 0 has a leader again\n");
     let read = "consume t --offset beginning --exit";
-    assert_eq!(nodes.printed(read, b""), "on both\n");
-    nodes.printed("produce t", b"after\n");
+    assert_eq!(nodes.run_ok(read, b""), "on both\n");
+    nodes.run_ok("produce t", b"after\n");
     // The old leader truncates its last record and keeps a copy in `removed`.
     nodes.spawn(leader, &[]);
     nodes.await_health();
@@ -504,18 +504,18 @@ fn a_partition_whose_in_sync_replicas_are_lost_is_recovered_by_order_alone() {
     assert!(kept.windows(6).any(|bytes| bytes == b"on one"));
     nodes.kill(follower);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(leader));
-    assert_eq!(nodes.printed(read, b""), "on both\nafter\n");
+    assert_eq!(nodes.run_ok(read, b""), "on both\nafter\n");
 }
 
 #[test]
-fn a_cluster_goes_on_with_the_last_disk_that_is_left() {
+fn a_cluster_recovers_from_its_last_remaining_disk() {
     let mut nodes = Nodes::start("cluster-last-disk", 3);
     // A non-voting broker that stays up throughout.
     let port = Port::reserve();
     nodes.spawn(4, &[format!("cluster.listen={}", port.address())]);
     nodes.await_log(4, " ready");
-    nodes.printed("topic create t -p 1", b"");
-    nodes.printed("produce t", b"on all\n");
+    nodes.run_ok("topic create t -p 1", b"");
+    nodes.run_ok("produce t", b"on all\n");
     nodes.await_health();
     let mut needless = nodes.command("recover-quorum", 2, &[]);
     let refused = needless.arg("--accept-data-loss").output().unwrap();
@@ -536,26 +536,26 @@ fn a_cluster_goes_on_with_the_last_disk_that_is_left() {
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 3);
     // The other nodes have caught up and are voters again, so node 2 can fail.
     nodes.kill(2);
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, "on all\n");
 }
 
 #[test]
-fn one_disk_after_another_is_replaced_as_soon_as_the_cluster_is_healthy() {
+fn all_disks_can_be_replaced_one_at_a_time() {
     let mut nodes = Nodes::start("cluster-all-disks", 3);
-    nodes.printed("topic create t -p 1", b"");
-    nodes.printed("produce t", b"on the first disks\n");
+    nodes.run_ok("topic create t -p 1", b"");
+    nodes.run_ok("produce t", b"on the first disks\n");
     for id in 1..=3 {
         nodes.await_health();
         nodes.kill(id);
         std::fs::remove_dir_all(nodes.data(id)).unwrap();
         nodes.spawn(id, &[]);
         nodes.await_log(id, " ready");
-        let quorum = nodes.printed("cluster quorum", b"");
+        let quorum = nodes.run_ok("cluster quorum", b"");
         assert!(!quorum.contains("observer"), "{quorum}");
     }
     nodes.await_health();
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, "on the first disks\n");
 }
 
@@ -564,34 +564,34 @@ fn node(id: &serde_json::Value) -> Option<usize> {
 }
 
 #[test]
-fn one_line_on_both_sides_says_why_a_node_does_not_fit() {
+fn both_sides_log_why_a_node_is_rejected() {
     let mut nodes = Nodes::start("cluster-misfits", 3);
     let folder = Scratch::new("cluster-misfit");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let data = |name: &str| format!("data.dir={}", path(name));
     let elsewhere = ["node.id=3", "cluster.listen=127.0.0.1:0"].map(str::to_owned);
-    let mut misfit = |settings: &[String], reason: &str, reason_there: &str| {
+    let mut assert_rejected = |settings: &[String], reason: &str, peer_reason: &str| {
         nodes.spawn(4, &[&elsewhere[..], settings].concat());
         nodes.await_log(4, reason);
-        nodes.await_log(2, reason_there);
+        nodes.await_log(2, peer_reason);
         nodes.kill(4);
     };
 
     std::fs::write(path("secret"), "another secret").unwrap();
     let secret = format!("cluster.secret.file={}", path("secret"));
     let differ = "the shared secrets differ (cluster.secret.file)";
-    misfit(&[data("a"), secret], differ, differ);
+    assert_rejected(&[data("a"), secret], differ, differ);
 
     let taken = "node.id 3 is taken: a broker with other data runs at ";
-    misfit(&[data("b")], taken, taken);
+    assert_rejected(&[data("b")], taken, taken);
 
     let alone = Broker::start(folder.path().join("c").as_path());
     let producer = Producer::new(&alone.bootstrap(), &[]);
     producer.send("t", 0, 0, b"of another cluster");
-    assert!(producer.flush()[0].place.is_some());
+    assert!(producer.flush()[0].position.is_some());
     alone.kill();
     let other = [data("c"), "node.id=1".to_owned()];
-    misfit(
+    assert_rejected(
         &other,
         "another cluster",
         "node 1 belongs to another cluster",

@@ -8,7 +8,7 @@ use types::{ErrorCode, TimestampMs};
 use wire::messages::{create_topics, produce};
 
 use crate::admin::{get, sample};
-use crate::support::librdkafka::{Consumed, PATIENCE, read_partition};
+use crate::support::librdkafka::{Consumed, TIMEOUT, read_partition};
 use crate::support::requests::produce_request;
 use crate::support::{Broker, Caller, Scratch};
 
@@ -70,16 +70,16 @@ fn send(caller: &mut Caller, records: &[(String, Option<String>)], compression: 
     }
     let mut request = produce_request(TOPIC, b"");
     request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
-    let answer: produce::Response = caller.call(&request, 9);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response: produce::Response = caller.call(&request, 9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
 /// Rereads the topic until its records satisfy the predicate.
-fn read_until(broker: &Broker, is_wanted: impl Fn(&[Consumed]) -> bool) -> Vec<Consumed> {
-    let deadline = Instant::now() + PATIENCE;
+fn read_until(broker: &Broker, predicate: impl Fn(&[Consumed]) -> bool) -> Vec<Consumed> {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let found = read_partition(&broker.bootstrap(), TOPIC, 0);
-        if is_wanted(&found) {
+        if predicate(&found) {
             return found;
         }
         assert!(
@@ -113,7 +113,7 @@ fn fill(caller: &mut Caller) -> Vec<(usize, Vec<u8>)> {
 }
 
 #[test]
-fn the_last_value_of_each_key_stays_in_a_compacted_topic() {
+fn compaction_keeps_the_last_value_of_each_key() {
     let scratch = Scratch::new("compaction");
     let broker = Broker::start_with(scratch.path(), &SETTINGS);
     let mut caller = Caller::new(broker.address(), "compaction");
@@ -126,7 +126,7 @@ fn the_last_value_of_each_key_stays_in_a_compacted_topic() {
         .into_iter()
         .map(|it| (usize::try_from(it.offset).unwrap(), it.value))
         .collect();
-    assert!(left == want, "each stays at its offset");
+    assert!(left == want, "records keep their offsets");
     let (_, page) = get(broker.admin(), "/metrics");
     let removed: f64 = page
         .lines()
@@ -137,7 +137,7 @@ fn the_last_value_of_each_key_stays_in_a_compacted_topic() {
 }
 
 #[test]
-fn a_deleted_key_is_gone_from_a_compacted_topic_and_stays_so() {
+fn compaction_removes_a_deleted_key_permanently() {
     let scratch = Scratch::new("compaction-deleted");
     let broker = Broker::start_with(scratch.path(), &SETTINGS);
     let mut caller = Caller::new(broker.address(), "compaction");
@@ -149,17 +149,17 @@ fn a_deleted_key_is_gone_from_a_compacted_topic_and_stays_so() {
         Compression::None,
     );
     let tombstone = i64::try_from(RECORDS).unwrap();
-    let is_there = |found: &[Consumed]| {
+    let has_deleted_key = |found: &[Consumed]| {
         let offsets = [i64::try_from(deleted).unwrap(), tombstone];
         found.iter().any(|it| offsets.contains(&it.offset))
     };
     // The tombstone is removed too, once a later record follows it.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for number in 0.. {
-        assert!(Instant::now() < deadline, "the deleted key stays");
+        assert!(Instant::now() < deadline, "the deleted key was not removed");
         let other = ("another".to_owned(), Some(number.to_string()));
         send(&mut caller, &[other], Compression::None);
-        if !is_there(&read_partition(&broker.bootstrap(), TOPIC, 0)) {
+        if !has_deleted_key(&read_partition(&broker.bootstrap(), TOPIC, 0)) {
             break;
         }
     }
@@ -167,5 +167,5 @@ fn a_deleted_key_is_gone_from_a_compacted_topic_and_stays_so() {
     let broker = Broker::start_with(scratch.path(), &SETTINGS);
     let after = read_until(&broker, |found| !found.is_empty());
     let others = after.iter().filter(|it| it.offset < tombstone).count();
-    assert!(!is_there(&after) && others == KEYS - 1);
+    assert!(!has_deleted_key(&after) && others == KEYS - 1);
 }

@@ -8,7 +8,7 @@ use types::ErrorCode;
 use wire::messages::{create_topics, delete_topics, find_coordinator, metadata};
 
 use crate::support::Caller;
-use crate::support::librdkafka::PATIENCE;
+use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 
 /// Starts three nodes, each with its own settings.
@@ -28,7 +28,7 @@ fn caller(nodes: &Nodes, id: usize) -> Caller {
 }
 
 fn json_of(nodes: &Nodes, command: &str) -> Value {
-    serde_json::from_str(&nodes.printed(&format!("{command} -o json"), b"")).unwrap()
+    serde_json::from_str(&nodes.run_ok(&format!("{command} -o json"), b"")).unwrap()
 }
 
 /// Returns the controller and the two other nodes.
@@ -74,7 +74,7 @@ fn codes(topics: &[metadata::Topic]) -> Vec<ErrorCode> {
 }
 
 #[test]
-fn a_request_to_a_stalled_controller_is_executed_by_the_next_one_as_it_was_sent() {
+fn a_request_to_a_stalled_controller_is_retried_unchanged_on_the_next_one() {
     let nodes = Nodes::start("control-stall", 3);
     nodes.await_health();
     let [controller, one, other] = roles(&nodes);
@@ -91,7 +91,7 @@ fn a_request_to_a_stalled_controller_is_executed_by_the_next_one_as_it_was_sent(
     first.send(&dry_run, 7);
     second.send(&creation("placed", &replicas), 7);
     for caller in [&mut first, &mut second] {
-        let response = caller.answer::<create_topics::Request>(7);
+        let response = caller.receive::<create_topics::Request>(7);
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
     let found = topics(&mut second, &["dry-run", "placed"], false);
@@ -137,18 +137,18 @@ fn without_a_controller_requests_end_at_their_timeout_and_metadata_waits_once() 
 #[test]
 fn topics_partitions_and_the_first_group_are_created_while_a_node_is_down() {
     let mut nodes = start("control-node-down", ["offsets.topic.num.partitions=2"; 3]);
-    nodes.printed("topic create old -p 1", b"");
+    nodes.run_ok("topic create old -p 1", b"");
     let [_, up, down] = roles(&nodes);
     nodes.kill(down);
     nodes.await_partition("old", |it| it["in_sync"].as_array().unwrap().len() == 2);
-    nodes.printed("topic create new -p 2 -r 3", b"");
-    nodes.printed("topic alter old -p 2", b"");
+    nodes.run_ok("topic create new -p 2 -r 3", b"");
+    nodes.run_ok("topic alter old -p 2", b"");
     let mut client = caller(&nodes, up);
     let find = find_coordinator::Request {
         key: "group".to_owned(),
         ..find_coordinator::Request::default()
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while client.call(&find, 2).error_code != 0
         || topics(&mut client, &["automatic"], true)[0].error_code != 0
     {
@@ -168,7 +168,7 @@ fn topics_partitions_and_the_first_group_are_created_while_a_node_is_down() {
 }
 
 #[test]
-fn a_node_applies_the_defaults_that_it_shows() {
+fn each_node_applies_its_own_topic_defaults() {
     let settings = ["num.partitions=2", "num.partitions=3", "num.partitions=4"];
     let nodes = start("control-defaults", settings);
     for (id, partitions) in (1..=3).zip(2..) {
@@ -178,21 +178,21 @@ fn a_node_applies_the_defaults_that_it_shows() {
 }
 
 #[test]
-fn min_insync_replicas_of_the_files_applies_again_after_an_unset() {
+fn the_static_min_isr_applies_again_after_an_unset() {
     let mut nodes = start("control-min-isr", ["min.insync.replicas=2"; 3]);
     let [_, leader, follower] = roles(&nodes);
     let replicas = [leader, follower].map(|id| i32::try_from(id).unwrap());
     let mut client = caller(&nodes, leader);
     client.call(&creation("t", &replicas), 7);
-    nodes.printed("config set --brokers min.insync.replicas=3", b"");
-    nodes.printed("config unset --brokers min.insync.replicas", b"");
+    nodes.run_ok("config set --brokers min.insync.replicas=3", b"");
+    nodes.run_ok("config unset --brokers min.insync.replicas", b"");
     nodes.kill(follower);
     nodes.await_partition("t", |it| it["in_sync"] == json!([leader]));
     let request = wire::messages::produce::Request {
         acks: -1,
         ..crate::support::requests::produce_request("t", b"value")
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while topics(&mut client, &["t"], false)[0].partitions[0]
         .isr_nodes
         .len()
@@ -207,12 +207,12 @@ fn min_insync_replicas_of_the_files_applies_again_after_an_unset() {
 #[test]
 fn a_broker_with_a_long_session_timeout_is_not_fenced_by_a_controller_with_a_short_one() {
     let mut nodes = start("control-sessions", ["broker.session.timeout.ms=3000"; 3]);
-    let [_, patient, _] = roles(&nodes);
-    nodes.stop(patient);
-    nodes.spawn(patient, &["broker.session.timeout.ms=60000".to_owned()]);
+    let [_, slow, _] = roles(&nodes);
+    nodes.stop(slow);
+    nodes.spawn(slow, &["broker.session.timeout.ms=60000".to_owned()]);
     nodes.await_health();
-    let mut client = caller(&nodes, patient);
-    client.call(&creation("t", &[i32::try_from(patient).unwrap()]), 7);
+    let mut client = caller(&nodes, slow);
+    client.call(&creation("t", &[i32::try_from(slow).unwrap()]), 7);
     let mut epoch = || topics(&mut client, &["t"], false)[0].partitions[0].leader_epoch;
     let until = Instant::now() + Duration::from_secs(4);
     while Instant::now() < until {
@@ -228,12 +228,12 @@ fn a_second_drain_keeps_the_replication_factor_and_a_broker_that_is_down_stays_d
     let replicas = [controller, drained].map(|id| i32::try_from(id).unwrap());
     caller(&nodes, controller).call(&creation("t", &replicas), 7);
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
-    nodes.printed("produce t", lines.as_bytes());
-    nodes.printed(
+    nodes.run_ok("produce t", lines.as_bytes());
+    nodes.run_ok(
         "config set --topic t leader.replication.throttled.replicas=*",
         b"",
     );
-    nodes.printed(
+    nodes.run_ok(
         "config set --brokers leader.replication.throttled.rate=1MB",
         b"",
     );
@@ -252,16 +252,16 @@ fn a_second_drain_keeps_the_replication_factor_and_a_broker_that_is_down_stays_d
             json!([])
         );
     }
-    nodes.printed(
+    nodes.run_ok(
         "config unset --brokers leader.replication.throttled.rate",
         b"",
     );
-    nodes.printed(&drain, b"");
+    nodes.run_ok(&drain, b"");
     nodes.await_partition("t", |it| it["replicas"] == json!([controller, slow]));
-    nodes.printed(&drain, b"");
+    nodes.run_ok(&drain, b"");
     assert!(!nodes.run("topic create wide -r 3", b"").status.success());
-    nodes.printed(&format!("{drain} --undo"), b"");
-    nodes.printed("topic create wide -r 3", b"");
+    nodes.run_ok(&format!("{drain} --undo"), b"");
+    nodes.run_ok("topic create wide -r 3", b"");
 }
 
 #[test]
@@ -271,12 +271,12 @@ fn a_recreated_topic_has_higher_leader_epochs_after_a_restart_of_all_nodes() {
     assert_eq!(json_of(&nodes, "cluster upgrade")["level"], 3);
     let mut client = caller(&nodes, 1);
     client.call(&creation("t", &[1, 2, 3]), 7);
-    nodes.printed("topic reassign t --brokers 2,3 --replication 2", b"");
+    nodes.run_ok("topic reassign t --brokers 2,3 --replication 2", b"");
     let mut epoch = 0;
     while epoch == 0 {
         epoch = topics(&mut client, &["t"], false)[0].partitions[0].leader_epoch;
     }
-    nodes.printed("topic delete t", b"");
+    nodes.run_ok("topic delete t", b"");
     (1..=3).for_each(|id| nodes.kill(id));
     nodes.start_all();
     nodes.await_health();

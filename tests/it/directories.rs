@@ -13,10 +13,8 @@ use wire::messages::{
 };
 
 use crate::admin::{get, sample};
-use crate::support::ask::ask_newest;
-use crate::support::coordinators::{await_coordinators, commit};
-use crate::support::librdkafka::{Consumed, PATIENCE, Producer, read_partition};
-use crate::support::requests::produce_request;
+use crate::support::librdkafka::{Consumed, Producer, TIMEOUT, read_partition};
+use crate::support::requests::{await_coordinators, call_latest, commit, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 /// Creates a replacement at the path of the second directory.
@@ -47,14 +45,14 @@ impl Node {
     }
 
     fn start(&self, arguments: &[&str]) -> Broker {
-        self.start_by(Command::new(env!("CARGO_BIN_EXE_riverrun")), arguments)
+        self.start_command(Command::new(env!("CARGO_BIN_EXE_riverrun")), arguments)
     }
 
-    fn start_by(&self, command: Command, arguments: &[&str]) -> Broker {
+    fn start_command(&self, command: Command, arguments: &[&str]) -> Broker {
         let (first, second) = (self.first.display(), self.second.display());
         let directories = format!("data.dir={first},{second}");
         let both = ["--set", &directories, "--admin", "127.0.0.1:0"];
-        Broker::start_by(command, &self.first, &[&both, arguments].concat())
+        Broker::start_command(command, &self.first, &[&both, arguments].concat())
     }
 
     /// Starts the node with its log redirected to a file.
@@ -63,7 +61,7 @@ impl Node {
         command.env("LOG", self.log());
         command.args(["-c", "exec \"$0\" \"$@\" 2>\"$LOG\""]);
         command.arg(env!("CARGO_BIN_EXE_riverrun"));
-        self.start_by(command, arguments)
+        self.start_command(command, arguments)
     }
 
     fn log(&self) -> PathBuf {
@@ -78,9 +76,12 @@ impl Node {
         assert_eq!(errors.len(), count, "{log}");
         let directory = format!("directory={} ", self.second.display());
         assert!(errors[0].contains(&directory), "{log}");
-        let told = errors[count - 1].split_once("partitions=").unwrap().1;
-        let (told, example) = told.split_once(' ').unwrap();
-        assert!(told.parse::<usize>().unwrap() >= partitions.len(), "{log}");
+        let reported = errors[count - 1].split_once("partitions=").unwrap().1;
+        let (reported, example) = reported.split_once(' ').unwrap();
+        assert!(
+            reported.parse::<usize>().unwrap() >= partitions.len(),
+            "{log}"
+        );
         assert!(example.starts_with("example="), "{log}");
     }
 
@@ -95,7 +96,7 @@ impl Node {
     }
 
     /// Asserts that the admin port reports the second directory as offline.
-    fn assert_told(&self, broker: &Broker) {
+    fn assert_reported_offline(&self, broker: &Broker) {
         let (status, page) = get(broker.admin(), "/healthz");
         assert_eq!(status, 503);
         let named = format!("offline: {}: ", self.second.display());
@@ -104,8 +105,8 @@ impl Node {
         for (path, offline) in [(&self.first, 0_f64), (&self.second, 1_f64)] {
             let path = path.display();
             let labels = format!("{{shard=\"0\",directory=\"{path}\"}}");
-            let told = sample(&page, &format!("riverrun_log_directory_offline{labels}"));
-            assert_eq!(told.to_bits(), offline.to_bits(), "{path}");
+            let reported = sample(&page, &format!("riverrun_log_directory_offline{labels}"));
+            assert_eq!(reported.to_bits(), offline.to_bits(), "{path}");
         }
     }
 
@@ -128,7 +129,7 @@ fn create(broker: &Broker, name: &str) -> TopicId {
         topics: vec![topic],
         ..create_topics::Request::default()
     };
-    let created = ask_newest(broker, &request).topics.remove(0);
+    let created = call_latest(broker, &request).topics.remove(0);
     assert_eq!(created.error_code, 0, "{created:?}");
     created.topic_id
 }
@@ -143,7 +144,7 @@ fn produce(broker: &Broker, topic: &str, count: usize) {
         }
     }
     let reports = producer.flush();
-    assert!(reports.iter().all(|report| report.place.is_some()));
+    assert!(reports.iter().all(|report| report.position.is_some()));
 }
 
 fn read(broker: &Broker, topic: &str) -> Vec<Vec<Consumed>> {
@@ -153,8 +154,8 @@ fn read(broker: &Broker, topic: &str) -> Vec<Vec<Consumed>> {
 
 /// Returns the path, the error code and the topic's partitions for each directory.
 fn described(broker: &Broker, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
-    let response = ask_newest(broker, &describe_log_dirs::Request::default());
-    let told = response.results.into_iter().map(|dir| {
+    let response = call_latest(broker, &describe_log_dirs::Request::default());
+    let reported = response.results.into_iter().map(|dir| {
         let topics = dir.topics.into_iter().filter(|it| it.name == topic);
         let partitions = topics.flat_map(|it| it.partitions);
         let partitions = partitions.map(|it| it.partition_index).collect();
@@ -162,7 +163,7 @@ fn described(broker: &Broker, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
         assert_eq!(dir.total_bytes > 0, is_known);
         (dir.log_dir, dir.error_code, partitions)
     });
-    told.collect()
+    reported.collect()
 }
 
 fn move_to(broker: &Broker, path: &Path, partition: i32) -> i16 {
@@ -175,7 +176,7 @@ fn move_to(broker: &Broker, path: &Path, partition: i32) -> i16 {
         topics: vec![topic],
     };
     let request = alter_replica_log_dirs::Request { dirs: vec![dir] };
-    ask_newest(broker, &request).results[0].partitions[0].error_code
+    call_latest(broker, &request).results[0].partitions[0].error_code
 }
 
 /// Returns the error code of a fetch at offset `from`.
@@ -194,24 +195,24 @@ fn fetch_code(broker: &Broker, topic: TopicId, partition: i32, from: i64) -> i16
         }],
         ..fetch::Request::default()
     };
-    ask_newest(broker, &request).responses[0].partitions[0].error_code
+    call_latest(broker, &request).responses[0].partitions[0].error_code
 }
 
 /// Returns the error code of a ListOffsets request.
-fn ends_code(broker: &Broker, partition: i32, which: i64) -> i16 {
+fn list_offsets_code(broker: &Broker, partition: i32, timestamp: i64) -> i16 {
     let request = list_offsets::Request {
         replica_id: -1,
         topics: vec![list_offsets::Topic {
             name: "t".to_owned(),
             partitions: vec![list_offsets::Partition {
                 partition_index: partition,
-                timestamp: which,
+                timestamp,
                 ..list_offsets::Partition::default()
             }],
         }],
         ..list_offsets::Request::default()
     };
-    ask_newest(broker, &request).topics[0].partitions[0].error_code
+    call_latest(broker, &request).topics[0].partitions[0].error_code
 }
 
 /// The error code, leader and offline replicas of a partition.
@@ -219,33 +220,35 @@ type Leader = (i16, i32, Vec<i32>);
 
 /// Returns the state of each partition according to Metadata.
 fn leaders(broker: &Broker, topic: &str) -> Vec<Leader> {
-    let asked = metadata::RequestTopic {
+    let requested = metadata::RequestTopic {
         name: Some(topic.to_owned()),
         ..metadata::RequestTopic::default()
     };
     let request = metadata::Request {
-        topics: Some(vec![asked]),
+        topics: Some(vec![requested]),
         ..metadata::Request::default()
     };
-    let told = ask_newest(broker, &request).topics.remove(0).partitions;
-    let told = told.into_iter();
-    told.map(|it| (it.error_code, it.leader_id, it.offline_replicas))
+    let reported = call_latest(broker, &request).topics.remove(0).partitions;
+    let reported = reported.into_iter();
+    reported
+        .map(|it| (it.error_code, it.leader_id, it.offline_replicas))
         .collect()
 }
 
 /// Returns the state of each partition according to DescribeTopicPartitions.
 fn leaders_by_page(broker: &Broker, topic: &str) -> Vec<Leader> {
-    let asked = describe_topic_partitions::Topic {
+    let requested = describe_topic_partitions::Topic {
         name: topic.to_owned(),
     };
     let request = describe_topic_partitions::Request {
-        topics: vec![asked],
+        topics: vec![requested],
         response_partition_limit: 100,
         ..describe_topic_partitions::Request::default()
     };
-    let told = ask_newest(broker, &request).topics.remove(0).partitions;
-    let told = told.into_iter();
-    told.map(|it| (it.error_code, it.leader_id, it.offline_replicas))
+    let reported = call_latest(broker, &request).topics.remove(0).partitions;
+    let reported = reported.into_iter();
+    reported
+        .map(|it| (it.error_code, it.leader_id, it.offline_replicas))
         .collect()
 }
 
@@ -259,10 +262,10 @@ fn assert_leaderless(broker: &Broker, partitions: &[i32]) {
         }
     };
     let wanted: Vec<Leader> = (0..PARTITIONS).map(leader).collect();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while leaders(broker, "t") != wanted {
-        let told = leaders(broker, "t");
-        assert!(Instant::now() < deadline, "{told:?}, not {wanted:?}");
+        let reported = leaders(broker, "t");
+        assert!(Instant::now() < deadline, "{reported:?}, not {wanted:?}");
     }
     assert_eq!(leaders_by_page(broker, "t"), wanted);
 }
@@ -277,14 +280,18 @@ fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
 }
 
 /// Asserts that the CLI reports the leaderless partitions and can still read the others.
-fn assert_told_by_cli(broker: &Broker, lost: &[i32]) {
-    let (is_healthy, told) = cli(broker, &["cluster", "health"]);
+fn assert_cli_reports(broker: &Broker, lost: &[i32]) {
+    let (is_healthy, reported) = cli(broker, &["cluster", "health"]);
     assert!(!is_healthy);
     let (is_described, described) = cli(broker, &["topic", "describe", "t"]);
     assert!(is_described, "{described}");
     for partition in 0..PARTITIONS {
         let problem = format!("t partition {partition}: no leader");
-        assert_eq!(told.contains(&problem), lost.contains(&partition), "{told}");
+        assert_eq!(
+            reported.contains(&problem),
+            lost.contains(&partition),
+            "{reported}"
+        );
         if !lost.contains(&partition) {
             let number = partition.to_string();
             let one = ["consume", "t", "-p", &number, "-o", "beginning", "--exit"];
@@ -296,20 +303,24 @@ fn assert_told_by_cli(broker: &Broker, lost: &[i32]) {
 
 /// Asserts that Fetch and ListOffsets return `KAFKA_STORAGE_ERROR` at every offset. Any other
 /// result could make a consumer reset its position.
-fn assert_out_of_service(broker: &Broker, topic: TopicId, partitions: &[i32]) {
+fn assert_offline(broker: &Broker, topic: TopicId, partitions: &[i32]) {
     for &partition in partitions {
         for from in [0, 5, 1_000_000] {
             let code = fetch_code(broker, topic, partition, from);
             assert_eq!(code, OFFLINE, "{partition} from {from}");
         }
-        for which in [list_offsets::EARLIEST, list_offsets::LATEST, 0] {
-            assert_eq!(ends_code(broker, partition, which), OFFLINE, "{partition}");
+        for timestamp in [list_offsets::EARLIEST, list_offsets::LATEST, 0] {
+            assert_eq!(
+                list_offsets_code(broker, partition, timestamp),
+                OFFLINE,
+                "{partition}"
+            );
         }
     }
 }
 
 #[test]
-fn partitions_are_shared_out_and_stay_where_they_are() {
+fn partitions_are_balanced_over_directories_and_do_not_move() {
     let node = Node::new("directories-share");
     let (first, second) = (node.first.clone(), node.second.clone());
     // Each shard balances its own partitions, starting at a different directory, so use one shard
@@ -345,7 +356,7 @@ fn partitions_are_shared_out_and_stay_where_they_are() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_used_takes_its_partitions_and_gives_them_back_whole() {
+fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
     let node = Node::new("directories-lost");
     let broker = node.start(&[]);
     let topic = create(&broker, "t");
@@ -357,7 +368,7 @@ fn a_directory_that_cannot_be_used_takes_its_partitions_and_gives_them_back_whol
     let idle_in = described(&broker, "idle").into_iter().map(|it| it.2);
     let idle_in: Vec<Vec<i32>> = idle_in.collect();
     broker.kill();
-    let troubles: [(&str, Replace); 3] = [
+    let faults: [(&str, Replace); 3] = [
         ("not mounted", |path| fs::create_dir(path).unwrap()),
         ("a file", |path| fs::write(path, "x").unwrap()),
         ("damaged", |path| {
@@ -365,34 +376,34 @@ fn a_directory_that_cannot_be_used_takes_its_partitions_and_gives_them_back_whol
             fs::write(path.join("meta"), "x").unwrap();
         }),
     ];
-    for (index, (trouble, replace)) in troubles.into_iter().enumerate() {
+    for (index, (fault, replace)) in faults.into_iter().enumerate() {
         node.replace_second(replace);
         let broker = node.start(if index == 0 { &["--cores", "1"] } else { &[] });
-        assert_out_of_service(&broker, topic, &in_b);
+        assert_offline(&broker, topic, &in_b);
         for &partition in &in_a {
             let index = usize::try_from(partition).unwrap();
             let found = read_partition(&broker.bootstrap(), "t", partition);
-            assert_eq!(found, written[index], "{trouble}: {partition}");
+            assert_eq!(found, written[index], "{fault}: {partition}");
         }
         assert_leaderless(&broker, &in_b);
-        assert_told_by_cli(&broker, &in_b);
+        assert_cli_reports(&broker, &in_b);
         // The directory of a partition is known even if it was never written to.
         for (partitions, code) in idle_in.iter().zip([0, OFFLINE]) {
             for &partition in partitions {
-                assert_eq!(fetch_code(&broker, idle, partition, 0), code, "{trouble}");
+                assert_eq!(fetch_code(&broker, idle, partition, 0), code, "{fault}");
             }
         }
         let now = described(&broker, "t");
-        assert_eq!((now[0].1, &now[0].2), (0, &in_a), "{trouble}");
-        assert_eq!((now[1].1, now[1].2.len()), (OFFLINE, 0), "{trouble}");
+        assert_eq!((now[0].1, &now[0].2), (0, &in_a), "{fault}");
+        assert_eq!((now[1].1, now[1].2.len()), (OFFLINE, 0), "{fault}");
         assert_eq!(move_to(&broker, &node.second, in_a[0]), OFFLINE);
         assert_eq!(move_to(&broker, &node.first, in_b[0]), OFFLINE);
-        node.assert_told(&broker);
+        node.assert_reported_offline(&broker);
         // New partitions go to the working directory, and stay there.
         let name = format!("new-{index}");
         create(&broker, &name);
         produce(&broker, &name, 5);
-        assert_eq!(described(&broker, &name)[0].2.len(), 4, "{trouble}");
+        assert_eq!(described(&broker, &name)[0].2.len(), 4, "{fault}");
         if index == 1 {
             broker.kill();
         } else {
@@ -427,7 +438,7 @@ fn the_log_names_a_directory_that_cannot_be_used_and_counts_its_partitions() {
     node.replace_second(|path| fs::write(path, "x").unwrap());
     let broker = node.start_logged(&[]);
     assert_leaderless(&broker, &in_b);
-    node.assert_told(&broker);
+    node.assert_reported_offline(&broker);
     assert!(broker.terminate().0.success());
     // There are two errors, because the node cannot know that the missing partitions are in that
     // directory.
@@ -438,12 +449,12 @@ fn the_log_names_a_directory_that_cannot_be_used_and_counts_its_partitions() {
 fn produce_code(caller: &mut Caller, partition: i32, value: &[u8]) -> i16 {
     let mut request = produce_request("t", value);
     request.topic_data[0].partition_data[0].index = partition;
-    let answer = caller.call(&request, 9);
-    answer.responses[0].partition_responses[0].error_code
+    let response = caller.call(&request, 9);
+    response.responses[0].partition_responses[0].error_code
 }
 
 #[test]
-fn a_directory_that_fails_while_the_node_runs_takes_its_partitions_alone() {
+fn a_directory_failure_at_runtime_affects_only_its_partitions() {
     let node = Node::new("directories-fail");
     // With one shard, the whole directory fails at once.
     let broker = node.start_logged(&["--cores", "1"]);
@@ -462,19 +473,19 @@ fn a_directory_that_fails_while_the_node_runs_takes_its_partitions_alone() {
         }
     }
     let reports = producer.flush();
-    assert!(reports.iter().all(|report| report.place.is_some()));
+    assert!(reports.iter().all(|report| report.position.is_some()));
     // Records are acknowledged from the journal, so the failure only shows at the first write to a
     // segment.
     let mut caller = Caller::new(broker.address(), "client");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while produce_code(&mut caller, in_b[0], &large) != OFFLINE {
         assert!(
             Instant::now() < deadline,
-            "a directory that is none takes everything"
+            "the failed directory still accepts writes"
         );
     }
-    assert_out_of_service(&broker, topic, &in_b);
-    node.assert_told(&broker);
+    assert_offline(&broker, topic, &in_b);
+    node.assert_reported_offline(&broker);
     for &partition in &in_a {
         let found = read_partition(&broker.bootstrap(), "t", partition);
         assert_eq!(found.len(), 30, "{partition}");
@@ -483,18 +494,21 @@ fn a_directory_that_fails_while_the_node_runs_takes_its_partitions_alone() {
     assert_eq!(described(&broker, "t")[1].1, OFFLINE);
     create(&broker, "new");
     assert_eq!(described(&broker, "new")[0].2.len(), 4);
-    assert!(broker.terminate().0.success(), "the node stops in order");
+    assert!(
+        broker.terminate().0.success(),
+        "the node shuts down cleanly"
+    );
     node.assert_logged(1, &in_b);
     node.restore_second();
     let broker = node.start(&[]);
     for (now, then) in read(&broker, "t").iter().zip(&written) {
-        assert!(now.starts_with(then), "what was acknowledged is there");
+        assert!(now.starts_with(then), "acknowledged records survive");
     }
     assert_eq!(get(broker.admin(), "/healthz").0, 200);
 }
 
 #[test]
-fn partitions_of_a_directory_that_is_not_named_or_named_twice_are_out_of_service() {
+fn partitions_of_an_unlisted_or_duplicated_directory_are_offline() {
     let node = Node::new("directories-twice");
     let broker = node.start(&[]);
     let topic = create(&broker, "t");
@@ -509,14 +523,14 @@ fn partitions_of_a_directory_that_is_not_named_or_named_twice_are_out_of_service
     let [first, second, copy] = [&node.first, &node.second, &copy].map(|path| path.display());
     let three = format!("data.dir={first},{second},{copy}");
     let broker = node.start(&["--set", &three]);
-    assert_out_of_service(&broker, topic, &before[1].2);
+    assert_offline(&broker, topic, &before[1].2);
     for &partition in &before[0].2 {
         let found = read_partition(&broker.bootstrap(), "t", partition);
         assert_eq!(found.len(), 3, "{partition}");
     }
     assert!(broker.terminate().0.success());
     let broker = node.start(&["--set", &format!("data.dir={first}")]);
-    assert_out_of_service(&broker, topic, &before[1].2);
+    assert_offline(&broker, topic, &before[1].2);
     let (status, page) = get(broker.admin(), "/healthz");
     assert_eq!(status, 503);
     assert!(page.starts_with("offline: missing: "), "{page}");
@@ -532,20 +546,20 @@ fn committed(caller: &mut Caller, group: &str) -> (i16, Vec<String>) {
         topics: None,
         ..offset_fetch::Request::default()
     };
-    let answer = caller.call(&request, 7);
-    let topics = answer.topics.into_iter().map(|topic| topic.name);
-    (answer.error_code, topics.collect())
+    let response = caller.call(&request, 7);
+    let topics = response.topics.into_iter().map(|topic| topic.name);
+    (response.error_code, topics.collect())
 }
 
 /// Asserts that some groups have no coordinator, and that ListGroups returns all the others.
-fn assert_lost_alone(caller: &mut Caller, groups: &[String]) {
+fn assert_some_groups_unavailable(caller: &mut Caller, groups: &[String]) {
     let list = list_groups::Request::default();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let listed = loop {
-        let answer = caller.call(&list, 4);
-        if answer.error_code != ErrorCode::CoordinatorLoadInProgress.code() {
-            assert_eq!(answer.error_code, 0);
-            break answer.groups;
+        let response = caller.call(&list, 4);
+        if response.error_code != ErrorCode::CoordinatorLoadInProgress.code() {
+            assert_eq!(response.error_code, 0);
+            break response.groups;
         }
         assert!(Instant::now() < deadline, "the coordinators do not load");
     };
@@ -598,7 +612,7 @@ fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
     }
     // Recreate one topic. A consumer that resumed from its old offset would skip records.
     create(&broker, "t");
-    assert_lost_alone(&mut caller, &groups);
+    assert_some_groups_unavailable(&mut caller, &groups);
     broker.kill();
     node.restore_second();
     let broker = node.start(&arguments);
@@ -626,8 +640,11 @@ fn without_its_first_directory_a_node_does_not_start_and_nothing_is_written() {
         assert_eq!(output.status.code(), Some(1));
         String::from_utf8(output.stderr).unwrap()
     };
-    let turned = refusal(format!("{second},{first}"));
-    assert!(turned.contains("must be the first in data.dir"), "{turned}");
+    let swapped = refusal(format!("{second},{first}"));
+    assert!(
+        swapped.contains("must be the first in data.dir"),
+        "{swapped}"
+    );
     let alone = refusal(second.to_string());
     assert!(alone.contains("is it the first?"), "{alone}");
     fs::rename(&node.first, node.away()).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::librdkafka::{Delivered, Producer, read_partition};
+use crate::support::librdkafka::{DeliveryReport, Producer, read_partition};
 use crate::support::{Broker, Port, Scratch};
 
 const PARTITIONS: usize = 4;
@@ -46,7 +46,7 @@ fn acknowledged_records_survive_kill_9() {
         ("queue.buffering.max.messages", "20000"),
     ];
     let producer = Producer::new(&broker.bootstrap(), &settings);
-    let mut reports: Vec<Delivered> = Vec::new();
+    let mut reports: Vec<DeliveryReport> = Vec::new();
     let mut sent = 0;
     for kill in 0..kills() {
         // Vary the delay, so that each kill finds the journal in a different state.
@@ -72,19 +72,17 @@ fn acknowledged_records_survive_kill_9() {
 }
 
 /// Compares the logs with the delivery reports.
-fn check(broker: &Broker, reports: &[Delivered]) {
+fn check(broker: &Broker, reports: &[DeliveryReport]) {
     let mut acknowledged: BTreeMap<(i32, i64), usize> = BTreeMap::new();
     for report in reports {
-        let place = report
-            .place
-            .expect("idempotent records are never given up in this time");
+        let position = report.position.expect("no record times out");
         // A retried idempotent batch may be reported without an offset. Its number is still checked
         // below.
-        if place.1 >= 0 {
+        if position.1 >= 0 {
             assert_eq!(
-                acknowledged.insert(place, report.number),
+                acknowledged.insert(position, report.number),
                 None,
-                "two records in {place:?}"
+                "two records in {position:?}"
             );
         }
     }
@@ -95,7 +93,7 @@ fn check(broker: &Broker, reports: &[Delivered]) {
         let numbers: Vec<usize> = got.iter().map(|record| number_of(&record.value)).collect();
         for record in &got {
             let number = number_of(&record.value);
-            assert_eq!(record.value, value(number), "record {number} is whole");
+            assert_eq!(record.value, value(number), "record {number} is intact");
             let claimed = acknowledged.remove(&(index, record.offset));
             assert!(
                 claimed.is_none_or(|claimed| claimed == number),

@@ -19,15 +19,15 @@ fn unprivileged() -> Command {
     command
 }
 
-fn typed(broker: &Broker, typed: &str) -> Output {
+fn cli(broker: &Broker, args: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.args(typed.split_whitespace());
+    command.args(args.split_whitespace());
     command.args(["-b", &broker.bootstrap()]);
     command.stdin(Stdio::from(std::fs::File::open("/etc/hostname").unwrap()));
     command.output().unwrap()
 }
 
-fn told(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     let bytes = [&output.stdout[..], &output.stderr].concat();
     String::from_utf8(bytes).unwrap()
 }
@@ -37,8 +37,8 @@ fn told(output: &Output) -> String {
 fn partitions(data: &Path, topics: &[&str]) -> Vec<PathBuf> {
     let broker = Broker::start(data);
     for topic in topics {
-        let output = typed(&broker, &format!("produce {topic}"));
-        assert!(output.status.success(), "{}", told(&output));
+        let output = cli(&broker, &format!("produce {topic}"));
+        assert!(output.status.success(), "{}", output_text(&output));
     }
     assert!(broker.terminate().0.success());
     let logs = std::fs::read_dir(data.join("logs")).unwrap();
@@ -70,7 +70,7 @@ fn problems(broker: &Broker) -> String {
 }
 
 #[test]
-fn a_partition_that_belongs_to_somebody_else_is_named_and_the_others_are_served() {
+fn a_permission_error_is_reported_and_affects_only_its_partition() {
     let scratch = Scratch::new("denied");
     let logs = partitions(scratch.path(), &["t", "u"]);
     let denied = logs[0].to_str().unwrap();
@@ -83,9 +83,13 @@ fn a_partition_that_belongs_to_somebody_else_is_named_and_the_others_are_served(
         .output()
         .unwrap();
     assert_eq!(doctor.status.code(), Some(1));
-    assert!(told(&doctor).contains(denied), "{}", told(&doctor));
+    assert!(
+        output_text(&doctor).contains(denied),
+        "{}",
+        output_text(&doctor)
+    );
 
-    let broker = Broker::start_by(unprivileged(), scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Broker::start_command(unprivileged(), scratch.path(), &["--admin", "127.0.0.1:0"]);
     let health = problems(&broker);
     assert_eq!(health.lines().count(), 1, "{health}");
     for want in ["t partition 0: ", denied, "Permission denied"] {
@@ -100,26 +104,26 @@ fn a_partition_that_belongs_to_somebody_else_is_named_and_the_others_are_served(
         "cluster health",
     ] {
         let started = Instant::now();
-        let output = typed(&broker, command);
-        let told = told(&output);
-        assert_eq!(output.status.code(), Some(1), "{command}: {told}");
+        let output = cli(&broker, command);
+        let text = output_text(&output);
+        assert_eq!(output.status.code(), Some(1), "{command}: {text}");
         for want in [denied, "Permission denied"] {
-            assert!(told.contains(want), "{command}: {told}");
+            assert!(text.contains(want), "{command}: {text}");
         }
         assert!(started.elapsed() < Duration::from_secs(15), "{command}");
     }
-    assert!(typed(&broker, "produce u").status.success());
-    assert!(typed(&broker, "consume u --exit").status.success());
+    assert!(cli(&broker, "produce u").status.success());
+    assert!(cli(&broker, "consume u --exit").status.success());
     assert!(broker.terminate().0.success());
 
     set_mode(&logs[0], 0o755);
     let broker = Broker::start(scratch.path());
-    let output = typed(&broker, "consume t --exit");
+    let output = cli(&broker, "consume t --exit");
     assert_eq!(output.stdout, std::fs::read("/etc/hostname").unwrap());
 }
 
 #[test]
-fn damage_ends_a_consumer_with_the_file_and_the_place() {
+fn corruption_fails_a_consumer_with_the_file_and_position() {
     let scratch = Scratch::new("damaged");
     let logs = partitions(scratch.path(), &["t"]);
     let segment = logs[0].join("00000000000000000000.log");
@@ -129,12 +133,16 @@ fn damage_ends_a_consumer_with_the_file_and_the_place() {
     std::fs::write(&segment, bytes).unwrap();
 
     let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
-    let output = typed(&broker, "consume t --exit");
-    let text = told(&output);
+    let output = cli(&broker, "consume t --exit");
+    let text = output_text(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     let want = format!("{} is damaged at byte 0", segment.display());
     assert!(text.contains(&want), "{want} in {text}");
     assert!(problems(&broker).contains(&want));
-    let health = typed(&broker, "cluster health");
-    assert!(told(&health).contains(&want), "{}", told(&health));
+    let health = cli(&broker, "cluster health");
+    assert!(
+        output_text(&health).contains(&want),
+        "{}",
+        output_text(&health)
+    );
 }

@@ -16,9 +16,8 @@ use wire::messages::{
     offset_fetch, produce, sync_group,
 };
 
-use crate::support::coordinators::{self, await_coordinators};
-use crate::support::librdkafka::PATIENCE;
-use crate::support::requests::{create_topic, produce_request};
+use crate::support::librdkafka::TIMEOUT;
+use crate::support::requests::{self, await_coordinators, create_topic, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "read-by-groups";
@@ -104,7 +103,7 @@ impl Member {
     }
 
     /// Obtains a member ID, which makes the next rebalance wait for this member.
-    fn named(&mut self, group: &str) -> Option<()> {
+    fn request_member_id(&mut self, group: &str) -> Option<()> {
         let request = self.join_request(group);
         self.id = self.caller.try_call(&request, 5)?.member_id;
         Some(())
@@ -119,7 +118,7 @@ impl Member {
     /// member ID.
     fn joined(&mut self, group: &str) -> Option<i16> {
         loop {
-            let joined = self.caller.answered::<join_group::Request>(5)?;
+            let joined = self.caller.try_receive::<join_group::Request>(5)?;
             match ErrorCode::from_wire(joined.error_code) {
                 Some(ErrorCode::MemberIdRequired) => self.id = joined.member_id,
                 Some(ErrorCode::CoordinatorLoadInProgress) => {}
@@ -151,7 +150,7 @@ impl Member {
         };
         let synced = self.caller.try_call(&request, 3)?;
         if synced.error_code == 0 {
-            assert_eq!(synced.assignment, self.id.as_bytes(), "its own share");
+            assert_eq!(synced.assignment, self.id.as_bytes(), "its own assignment");
         }
         Some(synced.error_code)
     }
@@ -225,7 +224,7 @@ impl Pair {
             let (own, rest) = (one.id.clone(), self.group.clone());
             one.sync(&rest, &[&own])?;
             self.commit(&mut one)?;
-            two.named(&self.group)?;
+            two.request_member_id(&self.group)?;
             two.send_join(&self.group);
             one.send_join(&self.group);
             let joined = (one.joined(&self.group)?, two.joined(&self.group)?);
@@ -304,7 +303,7 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
             .collect();
         // Wait for every group to commit. A group that is killed earlier would wait for its dead
         // member for longer than the test runs.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while begun.load(Ordering::Relaxed) < GROUPS {
             assert!(Instant::now() < deadline, "a group commits nothing");
             std::thread::park_timeout(Duration::from_millis(1));
@@ -315,17 +314,17 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
         stop.store(true, Ordering::Relaxed);
         pairs = workers
             .into_iter()
-            .map(|worker| worker.join().expect("a worker keeps its promises"))
+            .map(|worker| worker.join().expect("no worker panics"))
             .collect();
         broker = Broker::start_at(&port, scratch.path(), NO_DELAY);
         let mut caller = Caller::new(address, "auditor");
         await_coordinators(&mut caller);
         for pair in &mut pairs {
             let found = pair.committed(&mut caller);
-            let (least, most) = (pair.acknowledged, pair.sent);
+            let (min, max) = (pair.acknowledged, pair.sent);
             assert!(
-                least <= found && found <= most,
-                "kill {kill}: {} is at {found}, acknowledged {least}, sent {most}",
+                min <= found && found <= max,
+                "kill {kill}: {} is at {found}, acknowledged {min}, sent {max}",
                 pair.group
             );
             // An unacknowledged commit may have been written. Once seen, it must not be lost.
@@ -333,11 +332,11 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
         }
     }
     let has_begun = |pair: &Pair| pair.acknowledged > 0;
-    assert!(pairs.iter().all(has_begun), "there was something to lose");
+    assert!(pairs.iter().all(has_begun), "every group has committed");
 }
 
 #[test]
-fn what_a_coordinator_refuses_has_kafkas_code() {
+fn the_coordinator_returns_kafka_error_codes() {
     let scratch = Scratch::new("group-codes");
     let broker = start(&Port::reserve(), &scratch);
     let mut caller = Caller::new(broker.address(), "client");
@@ -363,14 +362,14 @@ fn what_a_coordinator_refuses_has_kafkas_code() {
 
     assert_eq!(commit("", -1, 0), ErrorCode::UnknownMemberId.code());
     assert_eq!(commit(&id, 9, 0), ErrorCode::IllegalGeneration.code());
-    let beat = heartbeat::Request {
+    let request = heartbeat::Request {
         group_id: "codes".to_owned(),
         generation_id: 9,
         member_id: id.clone(),
         ..Default::default()
     };
-    let beaten = member.caller.call(&beat, 3);
-    assert_eq!(beaten.error_code, ErrorCode::IllegalGeneration.code());
+    let response = member.caller.call(&request, 3);
+    assert_eq!(response.error_code, ErrorCode::IllegalGeneration.code());
     let mut other = Member::new(broker.address()).unwrap();
     let mut join = other.join_request("codes");
     join.protocols[0].name = "roundrobin".to_owned();
@@ -395,7 +394,7 @@ fn what_a_coordinator_refuses_has_kafkas_code() {
 }
 
 #[test]
-fn offsets_go_with_their_topic_and_clients_do_not_write_them() {
+fn offsets_are_deleted_with_their_topic_and_protected_from_clients() {
     let scratch = Scratch::new("group-topics");
     let broker = start(&Port::reserve(), &scratch);
     let mut caller = Caller::new(broker.address(), "client");
@@ -463,7 +462,7 @@ fn log_start(caller: &mut Caller, topic: &str) -> i64 {
 }
 
 /// Sets the topic's retention to the minimum.
-fn keep_nothing(caller: &mut Caller, topic: &str) {
+fn minimize_retention(caller: &mut Caller, topic: &str) {
     let configs = [
         ("cleanup.policy", "delete"),
         ("retention.ms", "1"),
@@ -486,7 +485,7 @@ fn keep_nothing(caller: &mut Caller, topic: &str) {
 }
 
 #[test]
-fn retention_does_not_reach_the_log_of_the_groups() {
+fn retention_does_not_apply_to_the_offsets_topic() {
     let scratch = Scratch::new("group-retention");
     // With one shard, each retention pass covers both topics.
     let arguments = &[
@@ -502,9 +501,9 @@ fn retention_does_not_reach_the_log_of_the_groups() {
     let mut caller = Caller::new(port.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
-    coordinators::commit(&mut caller, "reader", TOPIC, 0, 7);
+    requests::commit(&mut caller, "reader", TOPIC, 0, 7);
     for topic in ["__consumer_offsets", TOPIC] {
-        keep_nothing(&mut caller, topic);
+        minimize_retention(&mut caller, topic);
     }
     // A full retention pass lies between the two deletions.
     for offset in 0..2 {

@@ -20,11 +20,11 @@ fn memory_kib(pid: u32) -> u64 {
 }
 
 /// Asserts that a well-behaved client still gets a response.
-fn still_served(broker: &mut Broker) {
+fn assert_still_serves(broker: &mut Broker) {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(7));
-    let answer = client.frame().expect("an honest client is answered");
-    assert_eq!(answer[..4], 7_i32.to_be_bytes(), "correlation id");
+    let response = client.frame().expect("a valid request gets a response");
+    assert_eq!(response[..4], 7_i32.to_be_bytes(), "correlation id");
     assert!(broker.is_alive());
 }
 
@@ -32,17 +32,17 @@ fn still_served(broker: &mut Broker) {
 fn advertised(broker: &Broker) -> Vec<(i16, i16, i16)> {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(1));
-    let answer = client.frame().expect("versions");
-    let int16 = |at: usize| i16::from_be_bytes([answer[at], answer[at + 1]]);
+    let response = client.frame().expect("versions");
+    let int16 = |at: usize| i16::from_be_bytes([response[at], response[at + 1]]);
     assert_eq!(int16(4), 0, "error code");
-    (10..answer.len())
+    (10..response.len())
         .step_by(6)
         .map(|at| (int16(at), int16(at + 2), int16(at + 4)))
         .collect()
 }
 
 #[test]
-fn counts_without_content_are_refused_in_every_message() {
+fn array_lengths_without_elements_are_rejected_in_every_api() {
     let scratch = Scratch::new("counts");
     let mut broker = Broker::start(scratch.path());
     let before = memory_kib(broker.pid());
@@ -61,12 +61,12 @@ fn counts_without_content_are_refused_in_every_message() {
                     client.send_frame(&request(key, version, 1, &body));
                     client.finish();
                     // The broker may either close the connection or return an error.
-                    let _refused_or_answered = client.frame();
+                    let _closed_or_error = client.frame();
                 }
             }
         }
     }
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
     let after = memory_kib(broker.pid());
     assert!(
         after < before + 64 * 1024,
@@ -75,7 +75,7 @@ fn counts_without_content_are_refused_in_every_message() {
 }
 
 #[test]
-fn frames_cut_at_every_byte_end_their_connection_only() {
+fn a_truncated_frame_closes_only_its_connection() {
     let scratch = Scratch::new("cut");
     let mut broker = Broker::start(scratch.path());
     let mut frame = Vec::new();
@@ -86,13 +86,13 @@ fn frames_cut_at_every_byte_end_their_connection_only() {
         let mut client = Raw::connect(broker.address());
         client.send(&frame[..end]);
         client.finish();
-        assert!(client.is_closed(), "cut after {end} bytes");
+        assert!(client.is_closed(), "truncated after {end} bytes");
     }
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
 }
 
 #[test]
-fn lengths_that_cannot_be_are_refused_before_memory_is_taken() {
+fn invalid_frame_lengths_are_rejected_before_allocation() {
     let scratch = Scratch::new("lengths");
     let mut broker = Broker::start(scratch.path());
     let before = memory_kib(broker.pid());
@@ -109,7 +109,7 @@ fn lengths_that_cannot_be_are_refused_before_memory_is_taken() {
         client.send(&[0; 64]);
         clients.push(client);
     }
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
     let after = memory_kib(broker.pid());
     assert!(
         after < before + 64 * 1024,
@@ -137,15 +137,15 @@ fn unknown_keys_and_versions_end_the_connection() {
     // A future version of ApiVersions gets a version 0 response that lists the supported versions.
     let mut client = Raw::connect(broker.address());
     client.send_frame(&request(18, 99, 5, &[]));
-    let answer = client.frame().expect("an answer");
-    assert_eq!(answer[4..6], 35_i16.to_be_bytes(), "UNSUPPORTED_VERSION");
-    still_served(&mut broker);
+    let response = client.frame().expect("a response");
+    assert_eq!(response[4..6], 35_i16.to_be_bytes(), "UNSUPPORTED_VERSION");
+    assert_still_serves(&mut broker);
 }
 
 /// Waits for a log line that contains all of `words`, and returns it.
 fn logged(log: &std::path::Path, words: &[&str]) -> String {
-    let give_up = std::time::Instant::now() + std::time::Duration::from_secs(20);
-    while std::time::Instant::now() < give_up {
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    while std::time::Instant::now() < deadline {
         let text = std::fs::read_to_string(log).expect("the broker writes it");
         let has_all = |line: &&str| words.iter().all(|word| line.contains(word));
         if let Some(line) = text.lines().find(has_all) {
@@ -157,13 +157,13 @@ fn logged(log: &std::path::Path, words: &[&str]) -> String {
 }
 
 #[test]
-fn a_warning_says_why_a_connection_was_closed() {
+fn a_warning_explains_why_a_connection_was_closed() {
     let scratch = Scratch::new("warnings");
     let log = scratch.path().join("log");
     let mut logging = Command::new("sh");
     logging.args(["-c", "exec \"$0\" \"$@\" 2> \"$LOG\""]);
     logging.arg(env!("CARGO_BIN_EXE_riverrun")).env("LOG", &log);
-    let mut broker = Broker::start_by(logging, &scratch.path().join("data"), &[]);
+    let mut broker = Broker::start_command(logging, &scratch.path().join("data"), &[]);
     let named = |key: i16, version: i16, body: &[u8]| {
         let mut bytes = request(key, version, 77, &[]);
         bytes.truncate(8);
@@ -197,20 +197,20 @@ fn a_warning_says_why_a_connection_was_closed() {
         client.send(&[0xff; 4]);
         assert!(client.is_closed());
     }
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
     let text = std::fs::read_to_string(&log).expect("the broker writes it");
     assert!(text.lines().count() < 100, "{text}");
 }
 
 #[test]
-fn a_storm_of_connections_passes() {
+fn the_broker_survives_a_connection_storm() {
     let scratch = Scratch::new("storm");
     let mut broker = Broker::start(scratch.path());
     for _ in 0..20 {
         let clients: Vec<Raw> = (0..100).map(|_| Raw::connect(broker.address())).collect();
         drop(clients);
     }
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn idle_connections_cost_little() {
     const WARM_UP: u64 = 50;
     let scratch = Scratch::new("idle");
     let mut broker = Broker::start(scratch.path());
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
     let mut clients = Vec::new();
     let mut before = 0;
     for correlation in 0..CONNECTIONS + WARM_UP {
@@ -237,7 +237,7 @@ fn idle_connections_cost_little() {
     let after = memory_kib(broker.pid());
     let each = after.saturating_sub(before) * 1024 / CONNECTIONS;
     assert!(each <= 16 * 1024, "{each} bytes for an idle connection");
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn decompression_bombs_are_refused() {
     let mut broker = Broker::start(scratch.path());
     let before = memory_kib(broker.pid());
     crate::support::bomb::send_each_codec(&broker.bootstrap());
-    still_served(&mut broker);
+    assert_still_serves(&mut broker);
     let after = memory_kib(broker.pid());
     assert!(
         after < before + 96 * 1024,
@@ -266,7 +266,7 @@ fn slow_senders_do_not_hold_up_others() {
         for client in &mut slow {
             client.send(std::slice::from_ref(byte));
         }
-        still_served(&mut broker);
+        assert_still_serves(&mut broker);
     }
     for mut client in slow {
         assert!(

@@ -9,9 +9,8 @@ use types::TimestampMs;
 use wire::messages::{create_topics, delete_groups, delete_records, offset_commit, produce};
 
 use crate::admin::{get, sample};
-use crate::support::coordinators::{self, await_coordinators};
 use crate::support::nodes::Nodes;
-use crate::support::requests::create_topic;
+use crate::support::requests::{self, await_coordinators, create_topic};
 use crate::support::{Broker, Caller, Scratch};
 
 const TOPIC: &str = "left-to-read";
@@ -54,8 +53,8 @@ fn start(scratch: &Scratch) -> (Broker, Caller) {
             };
             batch.push(&record).unwrap();
         }
-        let answer = client.call(&produce_request(batch.build().unwrap()), 9);
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response = client.call(&produce_request(batch.build().unwrap()), 9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     await_coordinators(&mut client);
     (broker, client)
@@ -83,7 +82,7 @@ fn produce_request(batch: Bytes) -> produce::Request {
 }
 
 #[test]
-fn all_of_many_offsets_are_told_of() {
+fn lag_is_reported_for_thousands_of_offsets() {
     const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
     const PARTITIONS: i32 = 250;
     let scratch = Scratch::new("group-lag-many");
@@ -110,16 +109,16 @@ fn all_of_many_offsets_are_told_of() {
             topics: TOPICS[..count].iter().map(topic).collect(),
             ..offset_commit::Request::default()
         };
-        let answer = client.call(&request, 7);
-        let mut told = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        assert!(told.all(|partition| partition.error_code == 0));
+        let response = client.call(&request, 7);
+        let mut reported = response.topics.iter().flat_map(|topic| &topic.partitions);
+        assert!(reported.all(|partition| partition.error_code == 0));
     }
     let page = metrics(&broker);
     for family in [RECORDS_FAMILY, SECONDS_FAMILY] {
         for (group, count) in groups {
             for topic in TOPICS {
                 let start = format!("{family}{{group=\"{group}\",topic=\"{topic}\",");
-                let told: BTreeSet<&str> = page
+                let reported: BTreeSet<&str> = page
                     .lines()
                     .filter(|line| line.starts_with(&start))
                     .collect();
@@ -128,16 +127,16 @@ fn all_of_many_offsets_are_told_of() {
                 } else {
                     0
                 };
-                assert_eq!(told.len(), wanted, "{start}");
+                assert_eq!(reported.len(), wanted, "{start}");
             }
         }
         let all = page.lines().filter(|line| line.starts_with(family));
-        assert_eq!(all.count(), 12 * 250, "none is told of twice");
+        assert_eq!(all.count(), 12 * 250, "no sample is repeated");
     }
 }
 
 fn commit(client: &mut Caller, group: &str, offset: i64) {
-    coordinators::commit(client, group, TOPIC, 1, offset);
+    requests::commit(client, group, TOPIC, 1, offset);
 }
 
 fn metrics(broker: &Broker) -> String {
@@ -156,12 +155,15 @@ fn lag(page: &str, group: &str) -> [f64; 2] {
 
 /// Asserts a lag of `records` records, the oldest of which is that many hours old.
 fn assert_lag(page: &str, group: &str, records: i32) {
-    let [told, seconds] = lag(page, group);
-    assert!((told - f64::from(records)).abs() < 0.5, "{group}: {told}");
-    let least = f64::from(records) * 3600.0;
+    let [reported, seconds] = lag(page, group);
+    assert!(
+        (reported - f64::from(records)).abs() < 0.5,
+        "{group}: {reported}"
+    );
+    let min = f64::from(records) * 3600.0;
     // The next record is an hour newer, and the test takes less than an hour.
-    let most = if records == 0 { 0.0 } else { least + 3599.0 };
-    assert!((least..=most).contains(&seconds), "{group}: {seconds}");
+    let max = if records == 0 { 0.0 } else { min + 3599.0 };
+    assert!((min..=max).contains(&seconds), "{group}: {seconds}");
 }
 
 #[test]
@@ -243,7 +245,7 @@ fn lag_follows_the_log_and_ends_with_the_group() {
 }
 
 #[test]
-fn lag_is_told_of_partitions_that_only_other_nodes_have() {
+fn lag_is_reported_for_partitions_on_other_nodes() {
     let mut nodes = Nodes::reserve("cluster-lag", 3);
     for id in 1..=3 {
         nodes.spawn(id, &["admin.listen=127.0.0.1:0".to_owned()]);
@@ -252,17 +254,17 @@ fn lag_is_told_of_partitions_that_only_other_nodes_have() {
         nodes.await_log(id, " ready");
     }
     // Each node has one of the partitions, and one node coordinates the group.
-    nodes.printed("topic create spread -p 3 -r 1", b"");
+    nodes.run_ok("topic create spread -p 3 -r 1", b"");
     for partition in 0..3 {
-        nodes.printed(&format!("produce spread -p {partition}"), b"a\nb\n");
+        nodes.run_ok(&format!("produce spread -p {partition}"), b"a\nb\n");
     }
-    nodes.printed(
+    nodes.run_ok(
         "group reset readers --topic spread --to-offset 1 --execute",
         b"",
     );
-    let told = nodes.printed("cluster describe -o json", b"");
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
-    let brokers = told["brokers"].as_array().unwrap();
+    let reported = nodes.run_ok("cluster describe -o json", b"");
+    let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
+    let brokers = reported["brokers"].as_array().unwrap();
     let pages = brokers.iter().map(|broker| {
         let address = broker["admin_address"].as_str().unwrap();
         get(address.parse().unwrap(), "/metrics").1

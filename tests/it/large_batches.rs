@@ -11,7 +11,7 @@ use crate::support::{Broker, Caller, Scratch};
 const LIST_VERSION: i16 = 7;
 
 /// The minimum number of other requests that complete while the batch is being processed.
-const ANSWERS_MIN: usize = 10;
+const RESPONSES_MIN: usize = 10;
 
 const RECORDS: i32 = 16;
 
@@ -92,32 +92,35 @@ fn list(timestamp: i64) -> list_offsets::Request {
     }
 }
 
-fn offset_of(answer: &list_offsets::Response) -> i64 {
-    assert_eq!(answer.topics[0].partitions[0].error_code, 0);
-    answer.topics[0].partitions[0].offset
+fn offset_of(response: &list_offsets::Response) -> i64 {
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    response.topics[0].partitions[0].offset
 }
 
 /// Asserts that requests from `other` complete while `waiting` has no response yet.
-fn others_are_answered_before(waiting: &Caller, other: &mut Caller) {
-    for answers in 0..ANSWERS_MIN {
+fn assert_others_progress(waiting: &Caller, other: &mut Caller) {
+    for completed in 0..RESPONSES_MIN {
         other.call(&list(list_offsets::EARLIEST), LIST_VERSION);
-        assert!(!waiting.has_answer(), "answered after {answers} others");
+        assert!(
+            !waiting.has_response(),
+            "responded after only {completed} other requests"
+        );
     }
 }
 
 #[test]
-fn others_are_answered_while_a_time_is_looked_for_in_a_large_batch() {
+fn a_timestamp_lookup_in_a_large_batch_does_not_block_other_clients() {
     let scratch = Scratch::new("large-time");
     let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
     let mut caller = Caller::new(broker.address(), "looking");
     let mut other = Caller::new(broker.address(), "other");
     create_topic(&mut caller, "producer");
-    let answer = caller.call(&produce_of(eight_mib(None), -1), 9);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = caller.call(&produce_of(eight_mib(None), -1), 9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     for timestamp in [time(RECORDS - 1).0, list_offsets::MAX_TIMESTAMP] {
         caller.send(&list(timestamp), LIST_VERSION);
-        others_are_answered_before(&caller, &mut other);
-        let found = caller.answer::<list_offsets::Request>(LIST_VERSION);
+        assert_others_progress(&caller, &mut other);
+        let found = caller.receive::<list_offsets::Request>(LIST_VERSION);
         assert_eq!(offset_of(&found), i64::from(RECORDS - 1));
     }
     let early = caller.call(&list(time(0).0), LIST_VERSION);
@@ -125,7 +128,7 @@ fn others_are_answered_while_a_time_is_looked_for_in_a_large_batch() {
 }
 
 #[test]
-fn others_are_answered_while_a_large_batch_is_recompressed() {
+fn recompressing_a_large_batch_does_not_block_other_clients() {
     let scratch = Scratch::new("large-recompressed");
     let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
     let mut caller = Caller::new(broker.address(), "producing");
@@ -134,13 +137,13 @@ fn others_are_answered_while_a_large_batch_is_recompressed() {
     // With acks=0, the next request is read once the batch is appended, without waiting for a sync.
     caller.send(&produce_of(eight_mib(None), 0), 9);
     caller.send(&list(list_offsets::EARLIEST), LIST_VERSION);
-    others_are_answered_before(&caller, &mut other);
-    let start = caller.answer::<list_offsets::Request>(LIST_VERSION);
+    assert_others_progress(&caller, &mut other);
+    let start = caller.receive::<list_offsets::Request>(LIST_VERSION);
     assert_eq!(offset_of(&start), 0);
 }
 
 #[test]
-fn batches_of_one_producer_keep_their_order_behind_one_that_is_recompressed() {
+fn recompression_keeps_the_order_of_a_producers_batches() {
     let scratch = Scratch::new("large-order");
     let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
     let mut caller = Caller::new(broker.address(), "idempotent");
@@ -158,10 +161,10 @@ fn batches_of_one_producer_keep_their_order_behind_one_that_is_recompressed() {
         caller.send(&produce_of(small(producer(sequence)), -1), 9);
     }
     for sequence in std::iter::once(0).chain(small_sequences.clone()) {
-        let answer = caller.answer::<produce::Request>(9);
-        let placed = &answer.responses[0].partition_responses[0];
-        assert_eq!(placed.error_code, 0, "{sequence}");
-        assert_eq!(placed.base_offset, i64::from(sequence));
+        let response = caller.receive::<produce::Request>(9);
+        let appended = &response.responses[0].partition_responses[0];
+        assert_eq!(appended.error_code, 0, "{sequence}");
+        assert_eq!(appended.base_offset, i64::from(sequence));
     }
     let read = caller.call(&fetch_request("large", 1 << 20), 11);
     let records = read.responses[0].partitions[0].records.clone().unwrap();

@@ -47,8 +47,8 @@ fn write_all(client: &mut Caller) {
         let mut request = one.clone();
         request.acks = -1;
         request.topic_data[0].partition_data = indexes.iter().map(partition).collect();
-        let answer = client.call(&request, 9);
-        for partition in &answer.responses[0].partition_responses {
+        let response = client.call(&request, 9);
+        for partition in &response.responses[0].partition_responses {
             assert_eq!(partition.error_code, 0, "{partition:?}");
         }
     }
@@ -68,8 +68,8 @@ fn read_all(client: &mut Caller, fetch_offset: i64) -> usize {
         let mut request = one.clone();
         request.max_bytes = i32::MAX;
         request.topics[0].partitions = indexes.iter().map(partition).collect();
-        let answer = client.call(&request, 11);
-        for partition in &answer.responses[0].partitions {
+        let response = client.call(&request, 11);
+        for partition in &response.responses[0].partitions {
             assert_eq!(partition.error_code, 0, "{partition:?}");
             let records = partition.records.as_ref();
             found += usize::from(records.is_some_and(|records| !records.is_empty()));
@@ -129,7 +129,7 @@ fn partitions_and_clients_beyond_the_limit_take_nothing_offline() {
 }
 
 #[test]
-fn a_limit_that_is_too_small_is_told_before_anything_is_opened() {
+fn a_low_open_file_limit_is_reported_at_startup() {
     let scratch = Scratch::new("few-files");
     let data = scratch.path().join("data");
     let output = Broker::command_limited(100)

@@ -4,14 +4,14 @@ use wire::messages::metadata;
 
 use crate::support::{Broker, Caller, Port, Scratch};
 
-fn told(address: std::net::SocketAddr) -> Vec<(String, i32)> {
-    let answer = Caller::new(address, "asker").call(&metadata::Request::default(), 9);
-    let brokers = answer.brokers.into_iter();
+fn advertised_brokers(address: std::net::SocketAddr) -> Vec<(String, i32)> {
+    let response = Caller::new(address, "asker").call(&metadata::Request::default(), 9);
+    let brokers = response.brokers.into_iter();
     brokers.map(|broker| (broker.host, broker.port)).collect()
 }
 
 #[test]
-fn a_client_is_told_the_address_of_its_listener() {
+fn a_client_gets_the_advertised_address_of_its_listener() {
     let scratch = Scratch::new("listeners");
     let outside = Port::reserve();
     let listen = format!("listen=in://127.0.0.1:0,out://{}", outside.address());
@@ -24,11 +24,11 @@ fn a_client_is_told_the_address_of_its_listener() {
     let broker = Broker::start_with(scratch.path(), &set);
     let inside = broker.address();
     assert_eq!(
-        told(inside),
+        advertised_brokers(inside),
         [(inside.ip().to_string(), inside.port().into())]
     );
     assert_eq!(
-        told(outside.address()),
+        advertised_brokers(outside.address()),
         [("broker.example".to_owned(), 9999)]
     );
 }

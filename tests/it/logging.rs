@@ -11,13 +11,13 @@ use crate::admin::{get, sample};
 use crate::support::{Port, Scratch};
 
 /// A `riverrun serve` process whose standard error is controlled by the test.
-struct Served {
+struct Node {
     child: Child,
     client: Port,
     admin: Port,
 }
 
-impl Served {
+impl Node {
     fn start(scratch: &Scratch, stderr: Stdio) -> Self {
         let (client, admin) = (Port::reserve(), Port::reserve());
         let file = scratch.path().join("node.toml");
@@ -35,13 +35,13 @@ impl Served {
             .stderr(stderr)
             .spawn()
             .unwrap();
-        let served = Self {
+        let node = Self {
             child,
             client,
             admin,
         };
-        served.await_ready();
-        served
+        node.await_ready();
+        node
     }
 
     fn await_ready(&self) {
@@ -54,13 +54,13 @@ impl Served {
     }
 
     /// Produces a record and consumes it.
-    fn use_it(&self) {
+    fn round_trip(&self) {
         let address = self.client.address().to_string();
         let topic = format!("t{}", std::process::id());
-        for typed in ["produce", "consume"] {
+        for subcommand in ["produce", "consume"] {
             let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-            command.args([typed, &topic, "-b", &address]);
-            if typed == "consume" {
+            command.args([subcommand, &topic, "-b", &address]);
+            if subcommand == "consume" {
                 command.arg("--exit");
             }
             let hostname = File::open("/etc/hostname").unwrap();
@@ -91,15 +91,15 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for Node {
     fn drop(&mut self) {
-        let _ended_already = self.child.kill();
-        let _reaped_already = self.child.wait();
+        let _already_exited = self.child.kill();
+        let _already_reaped = self.child.wait();
     }
 }
 
 #[test]
-fn a_node_outlives_the_reader_of_its_log_and_tells_the_next_what_is_missing() {
+fn a_node_survives_a_closed_log_pipe_and_reports_the_lost_lines() {
     let scratch = Scratch::new("log-gone");
     let pipe = scratch.path().join("pipe");
     assert!(
@@ -112,32 +112,32 @@ fn a_node_outlives_the_reader_of_its_log_and_tells_the_next_what_is_missing() {
     // Opening a FIFO for both reading and writing does not block.
     let reader = File::options().read(true).write(true).open(&pipe).unwrap();
     let writer = File::options().write(true).open(&pipe).unwrap();
-    let served = Served::start(&scratch, writer.into());
+    let node = Node::start(&scratch, writer.into());
     drop(reader);
-    served.signal("-HUP");
+    node.signal("-HUP");
     let started = Instant::now();
-    while served.lost() < 1.0 {
+    while node.lost() < 1.0 {
         assert!(
             started.elapsed() < Duration::from_secs(20),
             "nothing is lost"
         );
     }
-    served.use_it();
+    node.round_trip();
     let mut lines = BufReader::new(File::open(&pipe).unwrap()).lines();
-    served.signal("-HUP");
+    node.signal("-HUP");
     let mut next = || lines.next().unwrap().unwrap();
     // Skip the unread lines that are still in the pipe.
     while !next().contains("SIGHUP") {}
     // On a busy machine, the node may log other lines first.
-    let told = loop {
+    let warning = loop {
         let line = next();
         if line.contains("log lines were lost") {
             break line;
         }
     };
-    let lost = format!("lost={}", served.lost());
-    assert!(told.contains(&lost), "{told}, not {lost}");
-    served.stop();
+    let lost = format!("lost={}", node.lost());
+    assert!(warning.contains(&lost), "{warning}, not {lost}");
+    node.stop();
     assert!(scratch.path().join("data/clean").exists());
 }
 
@@ -148,20 +148,20 @@ fn a_node_does_not_wait_for_the_reader_of_its_log() {
     writer.set_nonblocking(true).unwrap();
     while writer.write(&[b'x'; 1024]).is_ok() {}
     writer.set_nonblocking(false).unwrap();
-    let served = Served::start(&scratch, OwnedFd::from(writer).into());
-    served.use_it();
-    served.stop();
+    let node = Node::start(&scratch, OwnedFd::from(writer).into());
+    node.round_trip();
+    node.stop();
     assert!(scratch.path().join("data/clean").exists());
 }
 
 #[test]
-fn sighup_is_a_line_in_the_log() {
+fn sighup_is_logged_once() {
     let scratch = Scratch::new("sighup");
-    let mut served = Served::start(&scratch, Stdio::piped());
-    served.signal("-HUP");
-    served.use_it();
-    let mut stderr = served.child.stderr.take().unwrap();
-    served.stop();
+    let mut node = Node::start(&scratch, Stdio::piped());
+    node.signal("-HUP");
+    node.round_trip();
+    let mut stderr = node.child.stderr.take().unwrap();
+    node.stop();
     let mut log = String::new();
     stderr.read_to_string(&mut log).unwrap();
     assert_eq!(log.matches("SIGHUP").count(), 1, "{log}");

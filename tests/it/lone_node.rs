@@ -17,8 +17,8 @@ use wire::messages::{
     update_features,
 };
 
-use crate::support::ask::{ask, ask_each, ask_newest};
 use crate::support::librdkafka::{Producer, init_transactions};
+use crate::support::requests::{call, call_all_versions, call_latest};
 use crate::support::{Broker, Scratch};
 
 /// Starts a broker with one topic, `known`, of two partitions.
@@ -35,14 +35,14 @@ fn broker(name: &str) -> (Scratch, Broker) {
         topics: vec![topic],
         ..create_topics::Request::default()
     };
-    assert_eq!(ask_newest(&broker, &request).topics[0].error_code, 0);
+    assert_eq!(call_latest(&broker, &request).topics[0].error_code, 0);
     (scratch, broker)
 }
 
 /// An error code and its message.
-type Told = (i16, Option<String>);
+type Outcome = (i16, Option<String>);
 
-fn told(code: ErrorCode, text: &str) -> Told {
+fn error(code: ErrorCode, text: &str) -> Outcome {
     (code.code(), Some(text.to_owned()))
 }
 
@@ -62,8 +62,8 @@ fn no_leader_needs_to_be_elected() {
         ]),
         ..elect_leaders::Request::default()
     };
-    let partitions = |answer: elect_leaders::Response| -> Vec<Told> {
-        let topics = answer.replica_election_results.into_iter();
+    let partitions = |response: elect_leaders::Response| -> Vec<Outcome> {
+        let topics = response.replica_election_results.into_iter();
         let partitions = topics.flat_map(|topic| topic.partition_result);
         partitions
             .map(|it| (it.error_code, it.error_message))
@@ -71,47 +71,47 @@ fn no_leader_needs_to_be_elected() {
     };
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let want = [
-        told(
+        error(
             ErrorCode::ElectionNotNeeded,
             "Leader election not needed for topic partition.",
         ),
-        told(unknown, "No such partition as known-7"),
-        told(unknown, "No such partition as known--1"),
-        told(unknown, "No such topic as unknown"),
-        told(unknown, "No such topic as "),
+        error(unknown, "No such partition as known-7"),
+        error(unknown, "No such partition as known--1"),
+        error(unknown, "No such topic as unknown"),
+        error(unknown, "No such topic as "),
     ];
     for kind in [
         elect_leaders::ELECTION_PREFERRED,
         elect_leaders::ELECTION_UNCLEAN,
     ] {
         for version in 1..=2 {
-            let answer = ask(&broker, version, &request(kind));
-            assert_eq!(answer.error_code, 0);
-            assert_eq!(partitions(answer), want);
+            let response = call(&broker, version, &request(kind));
+            assert_eq!(response.error_code, 0);
+            assert_eq!(partitions(response), want);
         }
     }
-    assert_eq!(partitions(ask(&broker, 0, &request(0))), want);
+    assert_eq!(partitions(call(&broker, 0, &request(0))), want);
 
-    let answer = ask_newest(&broker, &request(2));
-    assert_eq!(answer.error_code, ErrorCode::InvalidRequest.code());
-    let refused = told(ErrorCode::InvalidRequest, "Unknown election type 2");
-    assert!(partitions(answer).iter().all(|it| *it == refused));
+    let response = call_latest(&broker, &request(2));
+    assert_eq!(response.error_code, ErrorCode::InvalidRequest.code());
+    let refused = error(ErrorCode::InvalidRequest, "Unknown election type 2");
+    assert!(partitions(response).iter().all(|it| *it == refused));
 
     let every = elect_leaders::Request::default();
-    let answer = ask_newest(&broker, &every);
-    assert_eq!(answer.replica_election_results.len(), 1, "{answer:?}");
-    assert_eq!(partitions(answer), [], "nothing changed");
+    let response = call_latest(&broker, &every);
+    assert_eq!(response.replica_election_results.len(), 1, "{response:?}");
+    assert_eq!(partitions(response), [], "nothing changed");
     let unknown = elect_leaders::Request {
         election_type: 2,
         ..every
     };
-    let answer = ask_newest(&broker, &unknown);
-    assert_eq!(answer.error_code, ErrorCode::InvalidRequest.code());
-    assert!(answer.replica_election_results.is_empty(), "{answer:?}");
+    let response = call_latest(&broker, &unknown);
+    assert_eq!(response.error_code, ErrorCode::InvalidRequest.code());
+    assert!(response.replica_election_results.is_empty(), "{response:?}");
 }
 
 #[test]
-fn partitions_stay_where_they_are() {
+fn reassignments_are_validated_as_in_kafka() {
     let (_scratch, broker) = broker("reassignments");
     let move_to = |topic: &str, partition_index, replicas| {
         let partition = alter_partition_reassignments::Partition {
@@ -125,18 +125,18 @@ fn partitions_stay_where_they_are() {
             }],
             ..alter_partition_reassignments::Request::default()
         };
-        let mut answers = ask_each(&broker, |_| request.clone());
-        let (_, mut answer) = answers.pop().unwrap();
-        for (version, earlier) in answers {
-            assert_eq!(earlier.responses, answer.responses, "version {version}");
+        let mut responses = call_all_versions(&broker, |_| request.clone());
+        let (_, mut response) = responses.pop().unwrap();
+        for (version, earlier) in responses {
+            assert_eq!(earlier.responses, response.responses, "version {version}");
         }
-        assert_eq!((answer.error_code, answer.error_message), (0, None));
-        let result = answer.responses[0].partitions.remove(0);
+        assert_eq!((response.error_code, response.error_message), (0, None));
+        let result = response.responses[0].partitions.remove(0);
         (result.error_code, result.error_message)
     };
     let refused = |text: &str| {
         let text = format!("The manual partition assignment includes {text}");
-        told(ErrorCode::InvalidReplicaAssignment, &text)
+        error(ErrorCode::InvalidReplicaAssignment, &text)
     };
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let cases = [
@@ -144,11 +144,11 @@ fn partitions_stay_where_they_are() {
         (("known", 0, None), (85, None)),
         (
             ("known", 7, None),
-            told(unknown, "Unable to find partition known:7."),
+            error(unknown, "Unable to find partition known:7."),
         ),
         (
             ("unknown", 0, Some(vec![1])),
-            told(unknown, "Unable to find a topic named unknown."),
+            error(unknown, "Unable to find a topic named unknown."),
         ),
         (
             ("known", 0, Some(Vec::new())),
@@ -171,8 +171,8 @@ fn partitions_stay_where_they_are() {
         assert_eq!(move_to(topic, partition, replicas), want);
     }
     let all = list_partition_reassignments::Request::default();
-    let answer = ask_newest(&broker, &all);
-    assert_eq!((answer.error_code, answer.topics), (0, Vec::new()));
+    let response = call_latest(&broker, &all);
+    assert_eq!((response.error_code, response.topics), (0, Vec::new()));
 }
 
 /// Builds a request from tuples of feature name, level and upgrade type.
@@ -190,36 +190,36 @@ fn feature_updates(updates: &[(&str, i16, i8)]) -> update_features::Request {
 }
 
 #[test]
-fn features_stand_at_the_levels_that_are_kept() {
+fn feature_levels_are_reported_and_cannot_be_changed() {
     let (_scratch, broker) = broker("features");
     let software = |_| api_versions::Request {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
     };
-    for (version, answer) in ask_each(&broker, software) {
+    for (version, response) in call_all_versions(&broker, software) {
         if version < 3 {
             continue;
         }
-        let [supported] = answer.supported_features.as_slice() else {
-            panic!("{answer:?}");
+        let [supported] = response.supported_features.as_slice() else {
+            panic!("{response:?}");
         };
         assert_eq!(supported.name, "metadata.version");
         // Below version 4, clients reject the whole response if a minimum level is 0 (KAFKA-17492).
         assert!(supported.min_version > 0);
-        let [finalized] = answer.finalized_features.as_slice() else {
-            panic!("{answer:?}");
+        let [finalized] = response.finalized_features.as_slice() else {
+            panic!("{response:?}");
         };
         assert_eq!(finalized.name, "metadata.version");
         assert_eq!(finalized.max_version_level, supported.max_version);
-        assert!(answer.finalized_features_epoch > 0);
+        assert!(response.finalized_features_epoch > 0);
     }
     let set = |feature: &str, level, upgrade_type| {
         let request = feature_updates(&[(feature, level, upgrade_type)]);
-        let old = ask(&broker, 1, &request);
-        let answer = ask(&broker, 2, &request);
-        assert_eq!(old.error_code, answer.error_code);
-        assert_eq!(old.results.len(), usize::from(answer.error_code == 0));
-        (answer.error_code, answer.error_message)
+        let old = call(&broker, 1, &request);
+        let response = call(&broker, 2, &request);
+        assert_eq!(old.error_code, response.error_code);
+        assert_eq!(old.results.len(), usize::from(response.error_code == 0));
+        (response.error_code, response.error_message)
     };
     assert_eq!(set("metadata.version", 30, 1), (0, None));
     let refusals = [
@@ -243,66 +243,66 @@ fn features_stand_at_the_levels_that_are_kept() {
             "The update failed for all features since the following feature had an error: \
              Invalid update version {level} for feature {feature}. {reason}"
         );
-        let want = told(ErrorCode::InvalidUpdateVersion, &text);
+        let want = error(ErrorCode::InvalidUpdateVersion, &text);
         assert_eq!(set(feature, level, kind), want);
     }
 }
 
 #[test]
-fn of_a_feature_that_is_named_twice_the_last_word_counts() {
+fn the_last_update_of_a_repeated_feature_wins() {
     let (_scratch, broker) = broker("features-twice");
     let refused = ErrorCode::InvalidUpdateVersion.code();
     for (last, want) in [(30, 0), (28, refused)] {
         let name = "metadata.version";
         let request = feature_updates(&[(name, 29, 1), (name, last, 1)]);
-        assert_eq!(ask_newest(&broker, &request).error_code, want);
+        assert_eq!(call_latest(&broker, &request).error_code, want);
     }
 }
 
 #[test]
-fn access_rules_are_switched_off() {
+fn acl_requests_return_security_disabled() {
     let (_scratch, broker) = broker("acls");
     let disabled = ErrorCode::SecurityDisabled;
-    for (_, answer) in ask_each(&broker, |_| describe_acls::Request::default()) {
-        let want = told(disabled, "No Authorizer is configured on the broker");
-        assert_eq!((answer.error_code, answer.error_message), want);
+    for (_, response) in call_all_versions(&broker, |_| describe_acls::Request::default()) {
+        let want = error(disabled, "No Authorizer is configured on the broker");
+        assert_eq!((response.error_code, response.error_message), want);
     }
-    let want = told(disabled, "No Authorizer is configured.");
+    let want = error(disabled, "No Authorizer is configured.");
     let creations = create_acls::Request {
         creations: vec![create_acls::Creation::default(); 2],
     };
-    for (_, answer) in ask_each(&broker, |_| creations.clone()) {
-        assert_eq!(answer.results.len(), 2);
-        for result in answer.results {
+    for (_, response) in call_all_versions(&broker, |_| creations.clone()) {
+        assert_eq!(response.results.len(), 2);
+        for result in response.results {
             assert_eq!((result.error_code, result.error_message), want);
         }
     }
     let deletions = delete_acls::Request {
         filters: vec![delete_acls::Filter::default(); 2],
     };
-    for (_, answer) in ask_each(&broker, |_| deletions.clone()) {
-        assert_eq!(answer.filter_results.len(), 2);
-        for result in answer.filter_results {
+    for (_, response) in call_all_versions(&broker, |_| deletions.clone()) {
+        assert_eq!(response.filter_results.len(), 2);
+        for result in response.filter_results {
             assert_eq!((result.error_code, result.error_message), want);
         }
     }
     let nothing = create_acls::Request::default();
-    assert_eq!(ask_newest(&broker, &nothing).results, []);
+    assert_eq!(call_latest(&broker, &nothing).results, []);
 }
 
 #[test]
-fn nobody_has_a_password() {
+fn there_are_no_scram_credentials() {
     let (_scratch, broker) = broker("scram");
-    let described = |users: Option<&[&str]>| -> Vec<(String, Told)> {
+    let described = |users: Option<&[&str]>| -> Vec<(String, Outcome)> {
         let user = |name: &&str| describe_user_scram_credentials::User {
             name: (*name).to_owned(),
         };
         let request = describe_user_scram_credentials::Request {
             users: users.map(|users| users.iter().map(user).collect()),
         };
-        let answer = ask_newest(&broker, &request);
-        assert_eq!(answer.error_code, 0);
-        let results = answer.results.into_iter();
+        let response = call_latest(&broker, &request);
+        assert_eq!(response.error_code, 0);
+        let results = response.results.into_iter();
         let results = results.map(|it| (it.user, (it.error_code, it.error_message)));
         results.collect()
     };
@@ -311,8 +311,8 @@ fn nobody_has_a_password() {
     let absent = "Attempt to describe a user credential that does not exist: b";
     let twice = "Cannot describe SCRAM credentials for the same user twice in a single request: a";
     let want = [
-        ("a".to_owned(), told(ErrorCode::DuplicateResource, twice)),
-        ("b".to_owned(), told(ErrorCode::ResourceNotFound, absent)),
+        ("a".to_owned(), error(ErrorCode::DuplicateResource, twice)),
+        ("b".to_owned(), error(ErrorCode::ResourceNotFound, absent)),
     ];
     assert_eq!(described(Some(&["a", "b", "a"])), want);
 
@@ -337,8 +337,8 @@ fn nobody_has_a_password() {
             upsertion("few", 4_096),
         ],
     };
-    let answer = ask_newest(&broker, &request);
-    let users = answer
+    let response = call_latest(&broker, &request);
+    let users = response
         .results
         .iter()
         .map(|it| (it.user.as_str(), it.error_code));
@@ -362,24 +362,24 @@ fn there_are_no_transactions() {
         state_filters: states.map(str::to_owned).to_vec(),
         ..list_transactions::Request::default()
     };
-    for (_, answer) in ask_each(&broker, request) {
+    for (_, response) in call_all_versions(&broker, request) {
         assert_eq!(
-            (answer.error_code, answer.transaction_states),
+            (response.error_code, response.transaction_states),
             (0, Vec::new())
         );
-        assert_eq!(answer.unknown_state_filters, ["", "nope", "ongoing"]);
+        assert_eq!(response.unknown_state_filters, ["", "nope", "ongoing"]);
     }
     let request = describe_transactions::Request {
         transactional_ids: vec!["a".to_owned(), String::new()],
     };
-    let answer = ask_newest(&broker, &request);
-    let told = answer.transaction_states.iter();
-    let told = told.map(|it| (it.transactional_id.as_str(), it.error_code));
-    assert_eq!(told.collect::<Vec<_>>(), [("a", 105), ("", 42)]);
+    let response = call_latest(&broker, &request);
+    let reported = response.transaction_states.iter();
+    let reported = reported.map(|it| (it.transactional_id.as_str(), it.error_code));
+    assert_eq!(reported.collect::<Vec<_>>(), [("a", 105), ("", 42)]);
 }
 
 #[test]
-fn a_transactional_producer_is_refused_for_good() {
+fn a_transactional_producer_gets_a_fatal_error() {
     let (_scratch, broker) = broker("transactional-producer");
     // librdkafka retries a non-fatal error until it times out.
     match init_transactions(&broker.bootstrap()) {
@@ -392,27 +392,27 @@ fn a_transactional_producer_is_refused_for_good() {
 fn the_broker_stays_registered() {
     let (_scratch, broker) = broker("unregistering");
     let unregister = |broker_id| {
-        let answer = ask_newest(&broker, &unregister_broker::Request { broker_id });
-        (answer.error_code, answer.error_message)
+        let response = call_latest(&broker, &unregister_broker::Request { broker_id });
+        (response.error_code, response.error_message)
     };
     for id in [9, -1, i32::MAX] {
         let text = format!("Broker ID {id} is not currently registered");
         assert_eq!(
             unregister(id),
-            told(ErrorCode::BrokerIdNotRegistered, &text)
+            error(ErrorCode::BrokerIdNotRegistered, &text)
         );
     }
     assert_eq!(unregister(1).0, ErrorCode::InvalidRequest.code());
 }
 
 #[test]
-fn partitions_lie_in_the_directory_that_is_told() {
+fn describe_log_dirs_reports_the_data_directory() {
     let (scratch, broker) = broker("log-dirs");
     let own = scratch.path().to_str().unwrap();
     let every = describe_log_dirs::Request::default();
-    for (version, answer) in ask_each(&broker, |_| every.clone()) {
-        let [dir] = answer.results.as_slice() else {
-            panic!("{answer:?}");
+    for (version, response) in call_all_versions(&broker, |_| every.clone()) {
+        let [dir] = response.results.as_slice() else {
+            panic!("{response:?}");
         };
         assert_eq!((dir.error_code, dir.log_dir.as_str()), (0, own));
         if version >= 4 {
@@ -432,7 +432,7 @@ fn partitions_lie_in_the_directory_that_is_told() {
             }],
         };
         let request = alter_replica_log_dirs::Request { dirs: vec![dir] };
-        ask_newest(&broker, &request).results[0].partitions[0].error_code
+        call_latest(&broker, &request).results[0].partitions[0].error_code
     };
     assert_eq!(move_to(own, "known", 1), 0);
     assert_eq!(move_to(own, "known", 2), 3);
@@ -443,7 +443,7 @@ fn partitions_lie_in_the_directory_that_is_told() {
 }
 
 #[test]
-fn all_replicas_are_enough_however_many_are_wanted() {
+fn min_isr_is_capped_at_the_replication_factor() {
     let (_scratch, broker) = broker("min-insync");
     let wanted = create_topics::Config {
         name: "min.insync.replicas".to_owned(),
@@ -460,17 +460,17 @@ fn all_replicas_are_enough_however_many_are_wanted() {
         topics: vec![topic],
         ..create_topics::Request::default()
     };
-    assert_eq!(ask_newest(&broker, &request).topics[0].error_code, 0);
+    assert_eq!(call_latest(&broker, &request).topics[0].error_code, 0);
     let producer = Producer::new(&broker.bootstrap(), &[("acks", "all"), ("retries", "0")]);
     producer.send("careful", 0, 0, b"record");
     let [report] = &producer.flush()[..] else {
         panic!("one record, one report")
     };
-    assert!(report.place.is_some(), "{report:?}");
+    assert!(report.position.is_some(), "{report:?}");
 }
 
 #[test]
-fn a_bad_value_is_told_otherwise_of_brokers_than_of_topics() {
+fn invalid_values_get_different_errors_for_brokers_and_topics() {
     let (_scratch, broker) = broker("bad-values");
     let change = |operation, name: &str| incremental_alter_configs::Change {
         name: name.to_owned(),
@@ -487,7 +487,7 @@ fn a_bad_value_is_told_otherwise_of_brokers_than_of_topics() {
             resources: vec![resource],
             ..incremental_alter_configs::Request::default()
         };
-        ask_newest(&broker, &request).responses[0].error_code
+        call_latest(&broker, &request).responses[0].error_code
     };
     let (request, config) = (ErrorCode::InvalidRequest, ErrorCode::InvalidConfig);
     let bad = || change(OPERATION_SET, "message.max.bytes");
@@ -504,7 +504,7 @@ fn a_bad_value_is_told_otherwise_of_brokers_than_of_topics() {
 }
 
 #[test]
-fn resources_beside_topics_and_brokers_have_no_configs_of_their_own() {
+fn other_resource_types_have_only_fixed_configs() {
     let (_scratch, broker) = broker("lone-resources");
     let describe = |resource_type, name: &str| {
         let resource = describe_configs::Resource {
@@ -516,7 +516,7 @@ fn resources_beside_topics_and_brokers_have_no_configs_of_their_own() {
             resources: vec![resource],
             ..describe_configs::Request::default()
         };
-        let result = ask_newest(&broker, &request).results.remove(0);
+        let result = call_latest(&broker, &request).results.remove(0);
         let configs = result.configs.into_iter();
         let configs = configs.map(|config| (config.name, config.value.unwrap_or_default()));
         (result.error_code, configs.collect::<Vec<_>>())

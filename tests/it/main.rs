@@ -3,7 +3,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test fails by panicking, also in a function that it calls"
+    reason = "test helpers fail by panicking"
 )]
 #![expect(
     clippy::disallowed_methods,

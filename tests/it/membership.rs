@@ -8,7 +8,7 @@ use serde_json::Value;
 use wire::messages::find_coordinator;
 
 use crate::admin::get;
-use crate::support::librdkafka::PATIENCE;
+use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 use crate::support::{Caller, Port};
 
@@ -16,15 +16,14 @@ const THREE_VOTERS: [(i64, &str); 3] = [(1, "voter"), (2, "voter"), (3, "voter")
 
 #[track_caller]
 fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_true() {
-        assert!(Instant::now() < deadline, "never: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
     }
 }
 
 fn controller(nodes: &Nodes) -> usize {
-    let quorum: Value =
-        serde_json::from_str(&nodes.printed("cluster quorum -o json", b"")).unwrap();
+    let quorum: Value = serde_json::from_str(&nodes.run_ok("cluster quorum -o json", b"")).unwrap();
     usize::try_from(quorum["controller"].as_u64().unwrap()).unwrap()
 }
 
@@ -54,8 +53,8 @@ fn a_voter_with_an_older_or_missing_metadata_log_catches_up_and_keeps_its_logs()
     copy_directory(&metadata, &copy);
     nodes.spawn(id, &[]);
     nodes.await_log(id, " ready");
-    nodes.printed("topic create t -p 1", b"");
-    nodes.printed("produce t", b"kept\n");
+    nodes.run_ok("topic create t -p 1", b"");
+    nodes.run_ok("produce t", b"kept\n");
     for has_copy in [true, false] {
         nodes.await_health();
         nodes.stop(id);
@@ -101,9 +100,9 @@ fn a_member_that_is_started_alone_exits_with_the_reason() {
 fn a_broker_joins_and_changes_its_address_under_a_controller_that_is_not_listed() {
     let mut nodes = Nodes::start("membership-addresses", 3);
     let _four = start_broker(&mut nodes, 4);
-    nodes.printed("cluster quorum --add 4", b"");
+    nodes.run_ok("cluster quorum --add 4", b"");
     for id in 1..=3 {
-        nodes.printed(&format!("cluster quorum --remove {id}"), b"");
+        nodes.run_ok(&format!("cluster quorum --remove {id}"), b"");
     }
     eventually("node 4 leads", || controller(&nodes) == 4);
     let _before = start_broker(&mut nodes, 5);
@@ -118,7 +117,7 @@ fn removed_brokers_leave_the_quorum_and_a_listed_one_gets_its_vote_back() {
     let _four = start_broker(&mut nodes, 4);
     for id in [3, 4] {
         nodes.stop(id);
-        nodes.printed(&format!("cluster remove {id}"), b"");
+        nodes.run_ok(&format!("cluster remove {id}"), b"");
     }
     nodes.await_roles(&THREE_VOTERS[..2]);
     nodes.spawn(3, &[]);
@@ -126,7 +125,7 @@ fn removed_brokers_leave_the_quorum_and_a_listed_one_gets_its_vote_back() {
 }
 
 #[test]
-fn a_broker_that_was_removed_while_it_stood_still_serves_until_it_has_registered_again() {
+fn a_broker_removed_while_paused_keeps_serving_until_it_registers_again() {
     let mut nodes = Nodes::start("membership-returned", 3);
     let (clients, _nodes) = start_broker(&mut nodes, 4);
     let mut caller = Caller::new(clients.address(), "producer");
@@ -157,23 +156,23 @@ fn a_broker_that_was_removed_while_it_stood_still_serves_until_it_has_registered
 }
 
 #[test]
-fn a_node_is_not_ready_while_its_replica_lags_or_it_is_cut_off() {
+fn a_node_is_not_ready_while_it_lags_or_is_isolated() {
     let mut nodes = Nodes::start("membership-readiness", 3);
-    nodes.printed("topic create t -p 1", b"");
+    nodes.run_ok("topic create t -p 1", b"");
     let leader = usize::try_from(nodes.partition("t")["leader"].as_u64().unwrap()).unwrap();
     let id = leader % 3 + 1;
     nodes.stop(id);
     // The leader serves old records to this follower at one byte a second.
-    nodes.printed(
+    nodes.run_ok(
         "config set --topic t leader.replication.throttled.replicas=*",
         b"",
     );
-    nodes.printed(
+    nodes.run_ok(
         "config set --brokers leader.replication.throttled.rate=1",
         b"",
     );
     let line = "x".repeat(100_000) + "\n";
-    nodes.printed("produce t", line.repeat(100).as_bytes());
+    nodes.run_ok("produce t", line.repeat(100).as_bytes());
     nodes.stop(leader);
     nodes.spawn(leader, &[]);
     let admin = Port::reserve();
@@ -186,7 +185,7 @@ fn a_node_is_not_ready_while_its_replica_lags_or_it_is_cut_off() {
         });
     };
     await_page(503, "replicas that are not in sync: 1");
-    nodes.printed(
+    nodes.run_ok(
         "config unset --brokers leader.replication.throttled.rate",
         b"",
     );
@@ -203,13 +202,13 @@ fn a_node_is_not_ready_while_its_replica_lags_or_it_is_cut_off() {
 fn a_recovery_from_an_outdated_voter_keeps_the_records_of_the_other_brokers() {
     let mut nodes = Nodes::start("membership-recovery", 3);
     let _ports = [4, 5].map(|id| start_broker(&mut nodes, id));
-    nodes.printed("topic create shared -p 1 -r 5", b"");
-    nodes.printed("produce shared", b"before\n");
+    nodes.run_ok("topic create shared -p 1 -r 5", b"");
+    nodes.run_ok("produce shared", b"before\n");
     nodes.kill(1);
     nodes.await_partition("shared", |it| it["in_sync"].as_array().unwrap().len() == 4);
-    nodes.printed("produce shared", b"after\n");
-    nodes.printed("topic create late -p 1 -r 4", b"");
-    nodes.printed("produce late", b"unknown to node 1\n");
+    nodes.run_ok("produce shared", b"after\n");
+    nodes.run_ok("topic create late -p 1 -r 4", b"");
+    nodes.run_ok("produce late", b"unknown to node 1\n");
     let epoch = nodes.partition("shared")["leader_epoch"].as_i64().unwrap();
     for id in [2, 3, 5] {
         nodes.kill(id);
@@ -220,7 +219,7 @@ fn a_recovery_from_an_outdated_voter_keeps_the_records_of_the_other_brokers() {
     assert!(recovered.status.success(), "{recovered:?}");
     nodes.spawn(1, &[]);
     nodes.await_log(1, " ready");
-    nodes.printed("topic create new -p 8 -r 1", b"");
+    nodes.run_ok("topic create new -p 8 -r 1", b"");
     // Broker 4 has been running throughout, and broker 5 starts now.
     nodes.await_log(4, " ready");
     let _five = start_broker(&mut nodes, 5);
@@ -233,6 +232,6 @@ fn a_recovery_from_an_outdated_voter_keeps_the_records_of_the_other_brokers() {
     }
     nodes.await_partition("shared", |it| it["in_sync"].as_array().unwrap().len() == 3);
     assert!(nodes.partition("shared")["leader_epoch"].as_i64().unwrap() > epoch);
-    let read = nodes.printed("consume shared --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume shared --offset beginning --exit", b"");
     assert_eq!(read, "before\nafter\n");
 }

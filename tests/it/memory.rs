@@ -49,7 +49,7 @@ fn record_bytes(response: &fetch::Response) -> usize {
 }
 
 #[test]
-fn the_metrics_state_the_budget_and_its_pools() {
+fn metrics_report_the_budget_and_its_pools() {
     let (_scratch, broker, _caller) = start("memory-metrics");
     let (_, page) = get(broker.admin(), "/metrics");
     let mib = |name: &str| sample(&page, name) / f64::from(1 << 20);
@@ -91,12 +91,12 @@ fn fetches_that_wait_for_data_make_room_for_others() {
     second.send(&waiting, 4);
     assert!(record_bytes(&caller.call(&wide_fetch(1, 0), 4)) > 0);
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
-    while !first.has_answer() && !second.has_answer() {
+    while !first.has_response() && !second.has_response() {
         assert!(std::time::Instant::now() < deadline);
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     produce(&mut caller, b"next");
-    let sizes = [first, second].map(|mut it| record_bytes(&it.answer::<fetch::Request>(4)));
+    let sizes = [first, second].map(|mut it| record_bytes(&it.receive::<fetch::Request>(4)));
     assert!(sizes.contains(&0), "{sizes:?}");
 }
 
@@ -110,7 +110,7 @@ fn a_batch_larger_than_the_share_of_a_response_is_sent_whole() {
 }
 
 #[test]
-fn a_partition_is_looked_up_a_few_times_in_one_request() {
+fn repeated_lookups_of_a_partition_are_capped_in_a_request() {
     let (_scratch, _broker, mut caller) = start("memory-repeats");
     let request = list_offsets::Request {
         topics: vec![list_offsets::Topic {

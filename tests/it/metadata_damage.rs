@@ -15,7 +15,7 @@ fn produce(broker: &Broker, topic: &str, records: usize) {
         producer.send(topic, 0, number, format!("{topic} {number}").as_bytes());
     }
     let reports = producer.flush();
-    assert!(reports.iter().all(|report| report.place.is_some()));
+    assert!(reports.iter().all(|report| report.position.is_some()));
 }
 
 fn assert_holds(broker: &Broker, topic: &str, records: usize) {
@@ -43,7 +43,7 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn logs_that_the_metadata_lost_are_kept_and_their_places_are_not_given_out_again() {
+fn logs_missing_from_the_metadata_are_kept_and_never_reused() {
     let scratch = Scratch::new("lost_topic");
     let data = scratch.path();
     let broker = Broker::start(data);
@@ -81,14 +81,14 @@ fn logs_that_the_metadata_lost_are_kept_and_their_places_are_not_given_out_again
         .arg(data)
         .output()
         .unwrap();
-    let told = String::from_utf8(doctor.stdout).unwrap();
-    assert!(told.contains("1 logs of partitions missing"), "{told}");
+    let report = String::from_utf8(doctor.stdout).unwrap();
+    assert!(report.contains("1 logs of partitions missing"), "{report}");
 }
 
 /// The deleted topic's files are gone, but the node still serves all other topics.
 #[test]
-fn a_deletion_that_the_metadata_lost_costs_no_other_topic() {
-    for ends_in_order in [true, false] {
+fn a_lost_deletion_record_affects_no_other_topic() {
+    for is_clean_shutdown in [true, false] {
         let scratch = Scratch::new("lost_deletion");
         let data = scratch.path();
         let broker = Broker::start(data);
@@ -98,7 +98,7 @@ fn a_deletion_that_the_metadata_lost_costs_no_other_topic() {
             .args(["topic", "delete", "deleted", "-b", &broker.bootstrap()])
             .status();
         assert!(deleted.unwrap().success());
-        if ends_in_order {
+        if is_clean_shutdown {
             assert!(broker.terminate().0.success());
         } else {
             broker.kill();

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::support::librdkafka::PATIENCE;
+use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 
 /// Writes three segments of one batch each, and returns the lines of the batches.
 fn write(nodes: &Nodes) -> [String; 3] {
-    nodes.printed("topic create t -p 1 -r 2 -c segment.bytes=1048576", b"");
+    nodes.run_ok("topic create t -p 1 -r 2 -c segment.bytes=1048576", b"");
     ["a", "b", "c"].map(|letter| {
         let line = format!("{}\n", letter.repeat(700_000));
-        nodes.printed("produce t", line.as_bytes());
+        nodes.run_ok("produce t", line.as_bytes());
         line
     })
 }
@@ -22,7 +22,7 @@ fn folder(data: &Path) -> PathBuf {
 }
 
 fn await_problem(nodes: &Nodes, want: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let health = nodes.run("cluster health", b"");
         if String::from_utf8_lossy(&health.stdout).contains(want) {
@@ -61,12 +61,12 @@ fn a_deleted_folder_is_copied_from_the_other_replica() {
         };
         lines.iter().all(has)
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_repaired() {
         assert!(Instant::now() < deadline, "the records are not copied back");
     }
     assert_eq!(
-        nodes.printed("consume t --offset beginning --exit", b""),
+        nodes.run_ok("consume t --offset beginning --exit", b""),
         lines.concat()
     );
 }
@@ -89,13 +89,13 @@ fn a_segment_that_all_replicas_lack_is_an_error_until_its_loss_is_accepted() {
         nodes.await_log(id, "segment files are missing");
     }
     await_problem(&nodes, "is missing: offsets 1 to 1 cannot be read");
-    nodes.printed("produce t", b"later\n");
-    let recovered = nodes.printed("topic recover t --accept-data-loss", b"");
+    nodes.run_ok("produce t", b"later\n");
+    let recovered = nodes.run_ok("topic recover t --accept-data-loss", b"");
     assert!(
         recovered.contains("t partition 0 can be read again"),
         "{recovered}"
     );
     nodes.await_health();
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert!(read == format!("{first}{last}later\n"));
 }

@@ -5,9 +5,8 @@ use std::time::Instant;
 use wire::messages::{heartbeat, join_group, sync_group};
 
 use crate::admin::get;
-use crate::support::coordinators::await_coordinators;
-use crate::support::librdkafka::{PATIENCE, Producer, read_partition};
-use crate::support::requests::{create_topic, fetch_request, produce_request};
+use crate::support::librdkafka::{Producer, TIMEOUT, read_partition};
+use crate::support::requests::{await_coordinators, create_topic, fetch_request, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 /// The number of connections that write to one partition. They are spread over both shards, so half
@@ -38,7 +37,7 @@ fn connections_move_to_their_partition_and_lose_nothing() {
         .map(|_| Producer::new(&bootstrap, &settings))
         .collect();
     let mut sent = 0;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // A busy shard declines connections, so repeat until one has moved.
     while sent < REQUESTS || moved(&broker) < 1.0 {
         assert!(Instant::now() < deadline, "no connection moved");
@@ -51,7 +50,7 @@ fn connections_move_to_their_partition_and_lose_nothing() {
         sent += REQUESTS;
         for producer in &producers {
             let delivered = producer.flush();
-            assert!(delivered.iter().all(|it| it.place.is_some()));
+            assert!(delivered.iter().all(|it| it.position.is_some()));
         }
     }
     let values: Vec<String> = read_partition(&bootstrap, "moving", 0)
@@ -111,7 +110,7 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
     arguments.extend(["--set", "group.initial.rebalance.delay.ms=0"]);
     let broker = Broker::start_with(scratch.path(), &arguments);
     await_coordinators(&mut Caller::new(broker.address(), "boss"));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut round = 0;
     // A busy shard declines connections, so repeat with new members until one has moved.
     while moved(&broker) < 1.0 {
@@ -120,15 +119,18 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
         let mut members: Vec<_> = (0..MEMBERS)
             .map(|member| {
                 let mut caller = Caller::new(broker.address(), "member");
-                let beat = join(&mut caller, format!("{round}-{member}"));
-                (caller, beat)
+                let heartbeat_request = join(&mut caller, format!("{round}-{member}"));
+                (caller, heartbeat_request)
             })
             .collect();
-        assert!(moved(&broker) < 1.0, "one that has only joined has moved");
+        assert!(
+            moved(&broker) < 1.0,
+            "a member moved before its first heartbeat"
+        );
         // Send only two heartbeats each, because 32 consecutive requests would move any connection.
-        for (caller, beat) in &mut members {
+        for (caller, heartbeat_request) in &mut members {
             for _ in 0..2 {
-                assert_eq!(caller.call(beat, 3).error_code, 0);
+                assert_eq!(caller.call(heartbeat_request, 3).error_code, 0);
             }
         }
     }
@@ -150,10 +152,10 @@ fn a_connection_that_fetches_stays_where_its_session_is() {
             caller.call(&fetch, 11);
         }
     }
-    assert!(moved(&broker) < 1.0, "one that fetches has moved");
-    let deadline = Instant::now() + PATIENCE;
+    assert!(moved(&broker) < 1.0, "a fetching connection moved");
+    let deadline = Instant::now() + TIMEOUT;
     while moved(&broker) < 1.0 {
-        assert!(Instant::now() < deadline, "none that only writes moves");
+        assert!(Instant::now() < deadline, "no producing connection moved");
         for caller in &mut callers {
             caller.call(&produce, 9);
         }

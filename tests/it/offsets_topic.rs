@@ -12,10 +12,8 @@ use wire::messages::{
     create_partitions, delete_topics, describe_log_dirs, metadata, offset_commit, offset_fetch,
 };
 
-use crate::support::ask::ask_newest;
-use crate::support::coordinators::{self, await_coordinators};
-use crate::support::librdkafka::{PATIENCE, read_partition};
-use crate::support::requests::create_topic;
+use crate::support::librdkafka::{TIMEOUT, read_partition};
+use crate::support::requests::{self, await_coordinators, call_latest, create_topic};
 use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "read";
@@ -46,7 +44,7 @@ fn fetch(caller: &mut Caller, group: &str, topic: &str, partition: i32) -> (i64,
 
 /// Replays the offsets topic as an external tool would, and returns the offsets by group, topic and
 /// partition.
-fn told(broker: &Broker) -> BTreeMap<(String, String, i32), i64> {
+fn replay_offsets(broker: &Broker) -> BTreeMap<(String, String, i32), i64> {
     let mut offsets = BTreeMap::new();
     for read in read_partition(&broker.bootstrap(), "__consumer_offsets", 0) {
         let value = Some(read.value).filter(|value| !value.is_empty());
@@ -58,17 +56,17 @@ fn told(broker: &Broker) -> BTreeMap<(String, String, i32), i64> {
             value,
         }) = record
         {
-            let place = (group.to_string(), topic.to_string(), partition.get());
+            let key = (group.to_string(), topic.to_string(), partition.get());
             match value {
-                Some(committed) => offsets.insert(place, committed.offset),
-                None => offsets.remove(&place),
+                Some(committed) => offsets.insert(key, committed.offset),
+                None => offsets.remove(&key),
             };
         }
     }
     offsets
 }
 
-fn named(topic: &str) -> metadata::Request {
+fn metadata_request(topic: &str) -> metadata::Request {
     metadata::Request {
         topics: Some(vec![metadata::RequestTopic {
             name: Some(topic.to_owned()),
@@ -79,7 +77,7 @@ fn named(topic: &str) -> metadata::Request {
 }
 
 #[test]
-fn nothing_that_a_client_may_do_to_the_topic_of_the_groups_costs_them_their_offsets() {
+fn clients_cannot_resize_or_delete_the_offsets_topic() {
     let scratch = Scratch::new("group-topic");
     let broker = Broker::start(scratch.path());
     let mut caller = Caller::new(broker.address(), "client");
@@ -87,10 +85,10 @@ fn nothing_that_a_client_may_do_to_the_topic_of_the_groups_costs_them_their_offs
     await_coordinators(&mut caller);
     let groups: Vec<String> = (0..20).map(|number| format!("group-{number}")).collect();
     for group in &groups {
-        coordinators::commit(&mut caller, group, TOPIC, 0, 7);
+        requests::commit(&mut caller, group, TOPIC, 0, 7);
     }
     let known = caller
-        .call(&named("__consumer_offsets"), 12)
+        .call(&metadata_request("__consumer_offsets"), 12)
         .topics
         .remove(0);
     let more = create_partitions::Request {
@@ -135,7 +133,7 @@ fn nothing_that_a_client_may_do_to_the_topic_of_the_groups_costs_them_their_offs
 
 /// Returns the size of the offsets topic in bytes.
 fn size(broker: &Broker) -> i64 {
-    let described = ask_newest(broker, &describe_log_dirs::Request::default());
+    let described = call_latest(broker, &describe_log_dirs::Request::default());
     let topics = described.results.into_iter().flat_map(|it| it.topics);
     let ours = topics.filter(|it| it.name == "__consumer_offsets");
     let partitions = ours.flat_map(|it| it.partitions);
@@ -143,7 +141,7 @@ fn size(broker: &Broker) -> i64 {
 }
 
 #[test]
-fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_it() {
+fn offsets_survive_compaction_and_can_be_read_from_the_topic() {
     let scratch = Scratch::new("group-compaction");
     let port = Port::reserve();
     let broker = Broker::start_at(&port, scratch.path(), &ONE_PARTITION);
@@ -151,7 +149,7 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
     // Metadata of the maximum length fills several segments. One group commits only once.
-    let note = "n".repeat(4_096);
+    let offset_metadata = "n".repeat(4_096);
     let mut commit = |group: &str, offset| {
         let request = offset_commit::Request {
             group_id: group.to_owned(),
@@ -160,7 +158,7 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
                 name: TOPIC.to_owned(),
                 partitions: vec![offset_commit::Partition {
                     committed_offset: offset,
-                    committed_metadata: Some(note.clone()),
+                    committed_metadata: Some(offset_metadata.clone()),
                     ..Default::default()
                 }],
                 ..Default::default()
@@ -175,7 +173,7 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
         commit("busy", offset);
     }
     // The active segment, of up to 4 MiB, is not compacted.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while size(&broker) > 5_000_000 {
         assert!(
             Instant::now() < deadline,
@@ -189,11 +187,14 @@ fn every_offset_outlives_the_compaction_of_its_log_and_is_told_to_whoever_reads_
     await_coordinators(&mut caller);
     let want = [("early", 7), ("busy", 2_499)];
     for (group, offset) in want {
-        assert_eq!(fetch(&mut caller, group, TOPIC, 0), (offset, note.clone()));
+        assert_eq!(
+            fetch(&mut caller, group, TOPIC, 0),
+            (offset, offset_metadata.clone())
+        );
     }
-    let place = |group: &str| (group.to_owned(), TOPIC.to_owned(), 0);
-    let want = want.map(|(group, offset)| (place(group), offset));
-    assert_eq!(told(&broker), BTreeMap::from(want));
+    let key = |group: &str| (group.to_owned(), TOPIC.to_owned(), 0);
+    let want = want.map(|(group, offset)| (key(group), offset));
+    assert_eq!(replay_offsets(&broker), BTreeMap::from(want));
 }
 
 /// Returns where release 0.1.0 kept the snapshot of the only coordinator.
@@ -219,10 +220,10 @@ fn the_snapshot_of_release_0_1_0_moves_into_the_log() {
     // The snapshot covers the log up to offset 17. Both of its memberless groups commit again after
     // that.
     for offset in 0..20 {
-        coordinators::commit(&mut caller, "later", "t", 0, offset);
+        requests::commit(&mut caller, "later", "t", 0, offset);
     }
-    coordinators::commit(&mut caller, "simple", "u", 5, 77);
-    let known = caller.call(&named("__consumer_offsets"), 12);
+    requests::commit(&mut caller, "simple", "u", 5, 77);
+    let known = caller.call(&metadata_request("__consumer_offsets"), 12);
     assert!(broker.terminate().0.success());
     let path = snapshot_path(&scratch, known.topics[0].topic_id);
     let snapshot = include_bytes!("../../replication/coordinator/tests/golden/state.v1.snapshot");
@@ -243,10 +244,10 @@ fn the_snapshot_of_release_0_1_0_moves_into_the_log() {
             let found = fetch(&mut caller, group, topic, partition).0;
             assert_eq!(found, offset, "{group} {topic}-{partition}");
         }
-        let place = |(group, topic, partition, offset): (&str, &str, i32, i64)| {
+        let key = |(group, topic, partition, offset): (&str, &str, i32, i64)| {
             ((group.to_owned(), topic.to_owned(), partition), offset)
         };
-        assert_eq!(told(&broker), BTreeMap::from(want.map(place)));
+        assert_eq!(replay_offsets(&broker), BTreeMap::from(want.map(key)));
         broker.kill();
     }
 }

@@ -10,43 +10,47 @@ fn parsed(text: &str) -> Value {
 }
 
 /// Creates a topic and counts its replicas on node 3.
-fn placed_on_node_3(nodes: &Nodes, topic: &str) -> usize {
-    nodes.printed(&format!("topic create {topic} -p 6 -r 2"), b"");
+fn create_and_count_on_node_3(nodes: &Nodes, topic: &str) -> usize {
+    nodes.run_ok(&format!("topic create {topic} -p 6 -r 2"), b"");
     on_node_3(nodes, topic)
 }
 
 fn on_node_3(nodes: &Nodes, topic: &str) -> usize {
-    let told = parsed(&nodes.printed(&format!("topic describe {topic} -o json"), b""));
-    let partitions = told["partitions"].as_array().unwrap();
-    let is_there = |it: &&Value| it["replicas"].as_array().unwrap().contains(&json!(3));
-    partitions.iter().filter(is_there).count()
+    let report = parsed(&nodes.run_ok(&format!("topic describe {topic} -o json"), b""));
+    let partitions = report["partitions"].as_array().unwrap();
+    let has_replica = |it: &&Value| it["replicas"].as_array().unwrap().contains(&json!(3));
+    partitions.iter().filter(has_replica).count()
 }
 
 #[test]
 fn a_drained_broker_stays_empty_until_that_is_undone() {
     let mut nodes = Nodes::start("cluster-drain", 3);
-    assert!(placed_on_node_3(&nodes, "before") > 0);
-    nodes.printed("cluster drain 3", b"");
+    assert!(create_and_count_on_node_3(&nodes, "before") > 0);
+    nodes.run_ok("cluster drain 3", b"");
     assert_eq!(on_node_3(&nodes, "before"), 0);
     nodes.stop(3);
     let drained = |nodes: &Nodes| {
-        let told = parsed(&nodes.printed("cluster describe -o json", b""));
-        told["brokers"][2]["drained"].clone()
+        let report = parsed(&nodes.run_ok("cluster describe -o json", b""));
+        report["brokers"][2]["drained"].clone()
     };
-    assert_eq!(drained(&nodes), json!(null), "nobody can say");
+    assert_eq!(
+        drained(&nodes),
+        json!(null),
+        "unknown while the broker is down"
+    );
     nodes.spawn(3, &[]);
     nodes.await_health();
     assert_eq!(drained(&nodes), json!(true));
-    assert_eq!(placed_on_node_3(&nodes, "during"), 0);
-    nodes.printed("cluster rebalance", b"");
+    assert_eq!(create_and_count_on_node_3(&nodes, "during"), 0);
+    nodes.run_ok("cluster rebalance", b"");
     assert_eq!(on_node_3(&nodes, "before"), 0);
-    nodes.printed("cluster drain 3 --undo", b"");
+    nodes.run_ok("cluster drain 3 --undo", b"");
     assert_eq!(drained(&nodes), json!(false));
-    assert!(placed_on_node_3(&nodes, "after") > 0);
+    assert!(create_and_count_on_node_3(&nodes, "after") > 0);
 }
 
 #[test]
-fn the_doctor_says_which_other_nodes_answer() {
+fn doctor_reports_which_nodes_are_reachable() {
     let mut nodes = Nodes::start("cluster-doctor", 3);
     let scratch = Scratch::new("doctor-of-a-cluster");
     let path = |name: &str| scratch.path().join(name);
@@ -56,32 +60,32 @@ fn the_doctor_says_which_other_nodes_answer() {
         "data.dir = {data:?}\nquorum.voters = \"{voters}\"\ncluster.secret.file = {secret:?}\n"
     );
     std::fs::write(path("node.toml"), config).unwrap();
-    let answering = || {
+    let reachable = || {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun"))
             .args(["doctor", "-o", "json", "--config"])
             .arg(path("node.toml"))
             .output()
             .unwrap();
-        let told = parsed(std::str::from_utf8(&output.stdout).unwrap());
-        let checks = told["checks"].as_array().unwrap().iter();
+        let report = parsed(std::str::from_utf8(&output.stdout).unwrap());
+        let checks = report["checks"].as_array().unwrap().iter();
         let others = checks.filter(|it| it["name"] == "other nodes");
         let others: Vec<bool> = others.map(|it| it["ok"].as_bool().unwrap()).collect();
         (others, output.status.success())
     };
-    assert_eq!(answering(), (vec![true, true], true));
+    assert_eq!(reachable(), (vec![true, true], true));
     nodes.kill(3);
-    assert_eq!(answering(), (vec![true, false], false));
+    assert_eq!(reachable(), (vec![true, false], false));
     std::fs::write(path("secret"), "another secret\n").unwrap();
-    assert_eq!(answering(), (vec![false, false], false));
+    assert_eq!(reachable(), (vec![false, false], false));
 }
 
 #[test]
-fn a_bundle_has_what_helps_from_afar_and_no_secret() {
+fn a_debug_bundle_has_diagnostics_but_no_secret() {
     let nodes = Nodes::start("cluster-bundle", 3);
     let scratch = Scratch::new("bundle");
     let path = scratch.path().join("bundle.tar.gz");
     let path = path.to_str().unwrap();
-    nodes.printed(&format!("debug bundle --out {path}"), b"");
+    nodes.run_ok(&format!("debug bundle --out {path}"), b"");
     let tar = |arguments: &[&str]| {
         let output = std::process::Command::new("tar").args(arguments).output();
         String::from_utf8(output.unwrap().stdout).unwrap()
@@ -101,7 +105,10 @@ fn a_bundle_has_what_helps_from_afar_and_no_secret() {
     let cluster = parsed(&tar(&["xzOf", path, "riverrun-debug/cluster.json"]));
     assert_eq!(cluster["brokers"].as_array().unwrap().len(), 3);
     let all = tar(&["xzOf", path]);
-    assert!(!all.contains(SECRET), "the secret of the cluster is in it");
+    assert!(
+        !all.contains(SECRET),
+        "the bundle contains the cluster secret"
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn a_taken_port_says_by_whom_and_what_to_do() {
+fn a_port_in_use_is_reported_with_its_owner_and_a_hint() {
     let (first, second) = (Scratch::new("port-a"), Scratch::new("port-b"));
     let broker = Broker::start(first.path());
     let data = second.path().to_str().unwrap();
@@ -74,7 +74,7 @@ fn an_unknown_key_is_refused_with_the_nearest_name() {
 }
 
 #[test]
-fn a_data_directory_that_must_be_mounted_is_looked_at_before_it_is_made() {
+fn a_required_mount_is_checked_before_the_directory_is_created() {
     let scratch = Scratch::new("mount");
     let data = scratch.path().join("a/b");
     let file = scratch.path().join("node.toml");
@@ -88,7 +88,7 @@ fn a_data_directory_that_must_be_mounted_is_looked_at_before_it_is_made() {
 }
 
 #[test]
-fn every_key_explains_itself() {
+fn config_explain_describes_a_key() {
     let output = riverrun(&["config", "explain", "journal.max.bytes"]);
     assert_eq!(output.status.code(), Some(0));
     let text = String::from_utf8(output.stdout).unwrap();
@@ -123,7 +123,7 @@ fn completions_and_manual_pages_follow_the_command_line() {
 }
 
 #[test]
-fn the_doctor_checks_and_measures() {
+fn doctor_runs_checks_and_measurements() {
     let scratch = Scratch::new("doctor");
     let data = scratch.path().to_str().unwrap();
     let data = format!("{data}/a,{data}/b");
@@ -144,28 +144,32 @@ fn the_doctor_checks_and_measures() {
 }
 
 #[test]
-fn the_doctor_tells_what_is_well_beside_what_is_not() {
+fn doctor_reports_both_passed_and_failed_checks() {
     let scratch = Scratch::new("doctor-unfit");
     let data = scratch.path().join("a/b");
     let data = format!("/proc/riverrun/a,{}", data.display());
     let output = riverrun(&["doctor", "--data", &data, "--output", "json"]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     assert!(stderr(&output).contains("cannot run a node yet"));
-    let told: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let checks = told["checks"].as_array().unwrap();
-    let unmade = checks
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let checks = report["checks"].as_array().unwrap();
+    let failed = checks
         .iter()
         .find(|check| check["name"] == "data directory");
-    let unmade = unmade.expect("the directory that cannot be made is told");
-    assert_eq!(unmade["ok"], false);
-    assert!(unmade["fix"].is_string(), "{unmade}");
+    let failed = failed.expect("the unusable directory is reported");
+    assert_eq!(failed["ok"], false);
+    assert!(failed["fix"].is_string(), "{failed}");
     assert!(checks.iter().any(|check| check["name"] == "direct I/O"));
-    assert_eq!(told["measured"].as_array().map(Vec::len), Some(2), "{told}");
+    assert_eq!(
+        report["measured"].as_array().map(Vec::len),
+        Some(2),
+        "{report}"
+    );
     assert!(!scratch.path().join("a").exists());
 }
 
 #[test]
-fn what_cannot_be_listened_on_is_named_by_its_option() {
+fn listen_errors_name_the_option() {
     let scratch = Scratch::new("listen-refused");
     let data = scratch.path().join("data");
     let data = data.to_str().unwrap();
@@ -200,15 +204,18 @@ fn what_cannot_be_listened_on_is_named_by_its_option() {
     ] {
         let output = riverrun(&[command, &more].concat());
         assert_eq!(output.status.code(), Some(1));
-        let told = stderr(&output);
-        assert!(told.contains(want), "{want} in {told}");
+        let report = stderr(&output);
+        assert!(report.contains(want), "{want} in {report}");
         // Only the config file has a second, unusable directory, which causes a warning.
         assert_eq!(
             command == ["serve"],
-            told.contains("cannot be used"),
-            "{told}"
+            report.contains("cannot be used"),
+            "{report}"
         );
-        assert!(!told.contains('\u{1b}'), "no colours in a file: {told:?}");
+        assert!(
+            !report.contains('\u{1b}'),
+            "no colours in a file: {report:?}"
+        );
     }
     drop(held);
 }

@@ -31,7 +31,7 @@ fn round_trip(name: &str, settings: &[(&str, &str)]) {
     let reports = producer.flush();
     assert_eq!(reports.len(), lines.len());
     assert!(
-        reports.iter().all(|report| report.place.is_some()),
+        reports.iter().all(|report| report.position.is_some()),
         "every record is acknowledged"
     );
     for partition in 0..3_usize {
@@ -57,12 +57,12 @@ fn round_trip(name: &str, settings: &[(&str, &str)]) {
 }
 
 #[test]
-fn plain_records_come_back() {
+fn uncompressed_records_round_trip() {
     round_trip("plain", &[("linger.ms", "5")]);
 }
 
 #[test]
-fn zstd_and_idempotence_come_back() {
+fn idempotent_zstd_records_round_trip() {
     let settings = [
         ("enable.idempotence", "true"),
         ("compression.type", "zstd"),
@@ -72,12 +72,12 @@ fn zstd_and_idempotence_come_back() {
 }
 
 #[test]
-fn gzip_comes_back() {
+fn gzip_records_round_trip() {
     round_trip("gzip", &[("compression.type", "gzip"), ("linger.ms", "5")]);
 }
 
 #[test]
-fn snappy_comes_back() {
+fn snappy_records_round_trip() {
     round_trip(
         "snappy",
         &[("compression.type", "snappy"), ("linger.ms", "5")],
@@ -85,7 +85,7 @@ fn snappy_comes_back() {
 }
 
 #[test]
-fn lz4_comes_back() {
+fn lz4_records_round_trip() {
     round_trip("lz4", &[("compression.type", "lz4"), ("linger.ms", "5")]);
 }
 
@@ -125,14 +125,14 @@ fn fetch_all(caller: &mut Caller, topic: &str, count: i32, sizes: (i32, i32)) ->
         max_bytes,
         ..fetch::Request::default()
     };
-    let mut answer = caller.call(&request, 11);
-    let answered = answer
+    let mut response = caller.call(&request, 11);
+    let returned = response
         .responses
         .remove(0)
         .partitions
         .into_iter()
         .enumerate();
-    let records = answered.map(|(slot, partition)| {
+    let records = returned.map(|(slot, partition)| {
         assert_eq!(partition.error_code, 0);
         assert_eq!(usize::try_from(partition.partition_index), Ok(slot));
         partition.records.unwrap_or_default()
@@ -145,7 +145,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     const PARTITIONS: usize = 50;
     const FITTING: usize = 20;
     /// The broker rewrites the first bytes of a batch: base offset, length and leader epoch.
-    const PLACED: usize = 16;
+    const REWRITTEN_BYTES: usize = 16;
     let scratch = Scratch::new("many-cold");
     let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
     let mut caller = Caller::new(broker.address(), "many-cold");
@@ -158,8 +158,8 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
             let data = &mut request.topic_data[0].partition_data[0];
             data.index = partition;
             let batch = data.records.clone().unwrap();
-            let answer = caller.call(&request, 7);
-            assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+            let response = caller.call(&request, 7);
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
             batch
         })
         .collect();
@@ -170,7 +170,9 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     // After the restart, all reads come from disk.
     let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
     let mut caller = Caller::new(broker.address(), "many-cold");
-    let is_like = |read: &Bytes, written: &Bytes| read.get(PLACED..) == written.get(PLACED..);
+    let is_like = |read: &Bytes, written: &Bytes| {
+        read.get(REWRITTEN_BYTES..) == written.get(REWRITTEN_BYTES..)
+    };
     let read = fetch_all(&mut caller, "many", count, (size, i32::MAX));
     assert_eq!(read.len(), PARTITIONS);
     assert!(read.iter().zip(&batches).all(|(r, w)| is_like(r, w)));
@@ -190,7 +192,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
 }
 
 /// Returns the CPU time of a process in milliseconds.
-fn processor_ms(pid: u32) -> u64 {
+fn cpu_ms(pid: u32) -> u64 {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it is running");
     let used = tasks.map(|task| {
         let task = task.expect("it is running").path().join("schedstat");
@@ -205,7 +207,7 @@ fn processor_ms(pid: u32) -> u64 {
 }
 
 #[test]
-fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
+fn a_fetch_below_min_bytes_waits_without_using_cpu() {
     const WAIT_MS: i32 = 2_000;
     let scratch = Scratch::new("fetch-waits");
     let broker = Broker::start_with(scratch.path(), &["--cores", "2"]);
@@ -215,8 +217,8 @@ fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
     for index in 0..4 {
         let mut request = produce_request("little", b"a little");
         request.topic_data[0].partition_data[0].index = index;
-        let answer = caller.call(&request, 7);
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response = caller.call(&request, 7);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     let mut request = fetch_request("little", 1_000_000);
     let partition = request.topics[0].partitions[0].clone();
@@ -227,16 +229,16 @@ fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
         })
         .collect();
     (request.min_bytes, request.max_wait_ms) = (100_000, WAIT_MS);
-    let before = processor_ms(broker.pid());
-    let answer = caller.call(&request, 11);
-    let used = processor_ms(broker.pid()) - before;
-    let records = answer.responses[0].partitions.iter();
-    let told = records.filter(|it| {
+    let before = cpu_ms(broker.pid());
+    let response = caller.call(&request, 11);
+    let used = cpu_ms(broker.pid()) - before;
+    let records = response.responses[0].partitions.iter();
+    let with_records = records.filter(|it| {
         it.records
             .as_ref()
             .is_some_and(|records| !records.is_empty())
     });
-    assert_eq!(told.count(), 4);
+    assert_eq!(with_records.count(), 4);
     let wait = u64::try_from(WAIT_MS).unwrap();
     assert!(
         used < wait / 4,
@@ -248,13 +250,13 @@ fn a_fetch_that_wants_more_than_there_is_waits_without_work() {
     caller.send(&request, 11);
     let mut other = Caller::new(broker.address(), "writing");
     other.call(&produce_request("little", &vec![b'x'; 100_000]), 7);
-    let answer: fetch::Response = caller.answer::<fetch::Request>(11);
-    let read = answer.responses[0].partitions[0].records.as_ref();
+    let response: fetch::Response = caller.receive::<fetch::Request>(11);
+    let read = response.responses[0].partitions[0].records.as_ref();
     assert!(read.is_some_and(|records| records.len() > 100_000));
 }
 
 #[test]
-fn a_batch_that_is_large_once_it_is_decompressed_comes_back() {
+fn a_highly_compressed_batch_round_trips() {
     let scratch = Scratch::new("large-inside");
     let broker = Broker::start_with(scratch.path(), &[]);
     let mut caller = Caller::new(broker.address(), "large");
@@ -272,8 +274,8 @@ fn a_batch_that_is_large_once_it_is_decompressed_comes_back() {
     assert!(written.len() < 100_000);
     let mut request = produce_request("large", b"");
     request.topic_data[0].partition_data[0].records = Some(written.clone());
-    let answer = caller.call(&request, 9);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = caller.call(&request, 9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     let read = fetch_all(&mut caller, "large", 1, (1_000_000, 1_000_000));
     assert_eq!(read[0].get(16..), written.get(16..));
     // A corrupt batch of this kind is rejected too.
@@ -281,7 +283,7 @@ fn a_batch_that_is_large_once_it_is_decompressed_comes_back() {
     let last = garbled.len() - 1;
     garbled[last] ^= 1;
     request.topic_data[0].partition_data[0].records = Some(garbled.into());
-    let answer = caller.call(&request, 9);
-    let code = answer.responses[0].partition_responses[0].error_code;
+    let response = caller.call(&request, 9);
+    let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code, ErrorCode::CorruptMessage.code());
 }

@@ -19,32 +19,32 @@ const TOPIC: &str = "limited";
 const BATCH_SIZE: usize = 700 * 1024;
 
 /// The requests that these tests send.
-trait Limited {
+trait QuotaClient {
     fn produce(&mut self) -> (usize, Duration);
     fn fetch(&mut self) -> (usize, Duration);
-    fn greet(&mut self);
+    fn ping(&mut self);
     fn set(&mut self, client_id: Option<&str>, quota: &str, value: Option<f64>);
 }
 
-impl Limited for Caller {
+impl QuotaClient for Caller {
     /// Produces a batch, and returns the bytes sent and the throttle time.
     fn produce(&mut self) -> (usize, Duration) {
         let sent = self.send(&produce_request(TOPIC, &vec![7; BATCH_SIZE]), 9);
-        let answer = self.answer::<produce::Request>(9);
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-        (sent, wait(answer.throttle_time_ms))
+        let response = self.receive::<produce::Request>(9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        (sent, wait(response.throttle_time_ms))
     }
 
     /// Fetches a batch, and returns the bytes received and the throttle time.
     fn fetch(&mut self) -> (usize, Duration) {
         let request = fetch_request(TOPIC, 1 << 20);
-        let answer = self.call(&request, 11);
-        let records = answer.responses[0].partitions[0].records.as_ref();
-        (records.unwrap().len(), wait(answer.throttle_time_ms))
+        let response = self.call(&request, 11);
+        let records = response.responses[0].partitions[0].records.as_ref();
+        (records.unwrap().len(), wait(response.throttle_time_ms))
     }
 
     /// Sends ApiVersions, which is valid at any time.
-    fn greet(&mut self) {
+    fn ping(&mut self) {
         self.call(&api_versions::Request::default(), 0);
     }
 
@@ -64,8 +64,8 @@ impl Limited for Caller {
             }],
             validate_only: false,
         };
-        let answer = self.call(&request, 1);
-        assert_eq!(answer.entries[0].error_code, 0, "{answer:?}");
+        let response = self.call(&request, 1);
+        assert_eq!(response.entries[0].error_code, 0, "{response:?}");
     }
 }
 
@@ -77,31 +77,31 @@ fn wait(throttle_time_ms: i32) -> Duration {
 fn start(scratch: &Scratch) -> (Broker, Caller) {
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
-    let mut boss = Caller::new(broker.address(), "boss");
-    create_topic(&mut boss, TOPIC, 1);
-    (broker, boss)
+    let mut admin = Caller::new(broker.address(), "boss");
+    create_topic(&mut admin, TOPIC, 1);
+    (broker, admin)
 }
 
 /// Asserts that `wait` matches the token bucket's debt: the bytes beyond ten seconds of the rate,
 /// minus the refill since `begun`.
-fn assert_owed(wait: Duration, used: usize, rate: u32, begun: Instant) {
+fn assert_throttle_time(wait: Duration, used: usize, rate: u32, begun: Instant) {
     let used = f64::from(u32::try_from(used).unwrap());
     let rate = f64::from(rate);
-    let most = used / rate - 10.0;
-    let least = most - begun.elapsed().as_secs_f64();
-    let told = wait.as_secs_f64();
+    let max = used / rate - 10.0;
+    let min = max - begun.elapsed().as_secs_f64();
+    let reported = wait.as_secs_f64();
     assert!(
-        told <= most + 0.002 && told >= least - 0.002,
-        "{least} {told} {most}"
+        reported <= max + 0.002 && reported >= min - 0.002,
+        "{min} {reported} {max}"
     );
 }
 
 #[test]
-fn a_producer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
+fn a_producer_over_its_quota_is_throttled_and_muted() {
     const RATE: u32 = 256 * 1024;
     let scratch = Scratch::new("quota-produce");
-    let (broker, mut boss) = start(&scratch);
-    boss.set(Some("eager"), "producer_byte_rate", Some(RATE.into()));
+    let (broker, mut admin) = start(&scratch);
+    admin.set(Some("eager"), "producer_byte_rate", Some(RATE.into()));
 
     let mut eager = Caller::new(broker.address(), "eager");
     let begun = Instant::now();
@@ -113,31 +113,31 @@ fn a_producer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
         if wait > Duration::ZERO {
             break (last, wait);
         }
-        assert!(used < 100 * BATCH_SIZE, "it never ends");
+        assert!(used < 100 * BATCH_SIZE, "the client is never throttled");
     };
     let free = 10 * usize::try_from(RATE).unwrap();
     assert!(used > free, "ten seconds of the rate are free");
-    assert_owed(wait, used, RATE, begun);
+    assert_throttle_time(wait, used, RATE, begun);
 
     // The response was immediate. This client's next request is delayed, but other clients'
     // requests are not.
     let mut other = Caller::new(broker.address(), "other");
-    other.greet();
+    other.ping();
     assert_eq!(other.produce().1, Duration::ZERO);
-    eager.greet();
-    assert!(last.elapsed() >= wait, "it was mute");
+    eager.ping();
+    assert!(last.elapsed() >= wait, "the connection was muted");
 
     // The quota applies to the client across all of its connections and shards.
     for _ in 0..4 {
         let (sent, wait) = Caller::new(broker.address(), "eager").produce();
         used += sent;
-        assert_owed(wait, used, RATE, begun);
+        assert_throttle_time(wait, used, RATE, begun);
     }
     let (_, page) = get(broker.admin(), "/metrics");
     let count = "riverrun_quota_throttle_seconds_count{quota=\"producer_byte_rate\"}";
     assert!(sample(&page, count) >= 5.0);
 
-    boss.set(Some("eager"), "producer_byte_rate", None);
+    admin.set(Some("eager"), "producer_byte_rate", None);
     assert_eq!(
         Caller::new(broker.address(), "eager").produce().1,
         Duration::ZERO
@@ -145,25 +145,25 @@ fn a_producer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
 }
 
 #[test]
-fn a_consumer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
+fn a_consumer_over_its_quota_is_throttled_and_muted() {
     const RATE: u32 = 64 * 1024;
     let scratch = Scratch::new("quota-fetch");
-    let (broker, mut boss) = start(&scratch);
-    boss.produce();
-    boss.set(Some("eager"), "consumer_byte_rate", Some(RATE.into()));
+    let (broker, mut admin) = start(&scratch);
+    admin.produce();
+    admin.set(Some("eager"), "consumer_byte_rate", Some(RATE.into()));
     let mut eager = Caller::new(broker.address(), "eager");
     let begun = Instant::now();
     let (found, wait) = eager.fetch();
     assert!(found > BATCH_SIZE, "a batch is whole");
     assert!(wait > Duration::ZERO);
-    assert_owed(wait, found, RATE, begun);
-    eager.greet();
-    assert!(begun.elapsed() >= wait, "it was mute");
+    assert_throttle_time(wait, found, RATE, begun);
+    eager.ping();
+    assert!(begun.elapsed() >= wait, "the connection was muted");
     assert_eq!(
         Caller::new(broker.address(), "other").fetch().1,
         Duration::ZERO
     );
-    boss.set(Some("eager"), "consumer_byte_rate", None);
+    admin.set(Some("eager"), "consumer_byte_rate", None);
     assert_eq!(
         Caller::new(broker.address(), "eager").fetch().1,
         Duration::ZERO
@@ -171,37 +171,33 @@ fn a_consumer_beyond_its_rate_is_told_to_wait_and_then_not_read() {
 }
 
 #[test]
-fn the_default_holds_each_client_id_by_itself_until_it_has_a_quota_of_its_own() {
+fn the_default_quota_applies_to_each_client_id_without_an_override() {
     let scratch = Scratch::new("quota-default");
-    let (broker, mut boss) = start(&scratch);
-    boss.set(None, "producer_byte_rate", Some(100_000.0));
+    let (broker, mut admin) = start(&scratch);
+    admin.set(None, "producer_byte_rate", Some(100_000.0));
     let (_, first) = Caller::new(broker.address(), "first").produce();
     assert_eq!(first, Duration::ZERO, "700 KiB are below a megabyte");
     let (_, first) = Caller::new(broker.address(), "first").produce();
     assert!(first > Duration::ZERO);
     let (_, second) = Caller::new(broker.address(), "second").produce();
-    assert_eq!(
-        second,
-        Duration::ZERO,
-        "what the first used is not the second's"
-    );
-    boss.set(Some("first"), "producer_byte_rate", Some(1e9));
+    assert_eq!(second, Duration::ZERO, "each client has its own bucket");
+    admin.set(Some("first"), "producer_byte_rate", Some(1e9));
     assert_eq!(
         Caller::new(broker.address(), "first").produce().1,
         Duration::ZERO
     );
-    boss.set(Some("first"), "producer_byte_rate", None);
+    admin.set(Some("first"), "producer_byte_rate", None);
     // The high rate has refilled the bucket in the meantime.
     Caller::new(broker.address(), "first").produce();
     assert!(Caller::new(broker.address(), "first").produce().1 > Duration::ZERO);
 }
 
 #[test]
-fn the_time_of_the_broker_has_a_quota_too() {
+fn request_percentage_limits_processing_time() {
     let scratch = Scratch::new("quota-time");
-    let (broker, mut boss) = start(&scratch);
+    let (broker, mut admin) = start(&scratch);
     // At a ten-millionth of a core, any request exceeds ten seconds of the quota.
-    boss.set(Some("busy"), "request_percentage", Some(1e-5));
+    admin.set(Some("busy"), "request_percentage", Some(1e-5));
     let (_, wait) = Caller::new(broker.address(), "busy").produce();
     assert!(wait > Duration::ZERO);
     assert_eq!(
@@ -209,14 +205,14 @@ fn the_time_of_the_broker_has_a_quota_too() {
         Duration::ZERO
     );
     let any = describe_client_quotas::Request::default();
-    let told = |name| {
+    let reported = |name| {
         Caller::new(broker.address(), name)
             .call(&any, 1)
             .throttle_time_ms
     };
-    assert!(told("busy") > 0, "whatever it asks for");
-    assert_eq!(told("idle"), 0);
-    boss.set(Some("busy"), "request_percentage", None);
+    assert!(reported("busy") > 0, "every API is throttled");
+    assert_eq!(reported("idle"), 0);
+    admin.set(Some("busy"), "request_percentage", None);
     assert_eq!(
         Caller::new(broker.address(), "busy").produce().1,
         Duration::ZERO
@@ -224,18 +220,18 @@ fn the_time_of_the_broker_has_a_quota_too() {
 }
 
 #[test]
-fn quotas_outlive_the_broker() {
+fn quotas_survive_a_restart() {
     let scratch = Scratch::new("quota-restart");
-    let (broker, mut boss) = start(&scratch);
-    boss.set(None, "producer_byte_rate", Some(1e6));
-    boss.set(Some("a"), "request_percentage", Some(12.5));
-    boss.set(Some("b"), "consumer_byte_rate", Some(1e6));
-    boss.set(Some("b"), "consumer_byte_rate", None);
+    let (broker, mut admin) = start(&scratch);
+    admin.set(None, "producer_byte_rate", Some(1e6));
+    admin.set(Some("a"), "request_percentage", Some(12.5));
+    admin.set(Some("b"), "consumer_byte_rate", Some(1e6));
+    admin.set(Some("b"), "consumer_byte_rate", None);
     broker.kill();
     let broker = Broker::start(scratch.path());
     let all = describe_client_quotas::Request::default();
-    let answer = Caller::new(broker.address(), "boss").call(&all, 1);
-    let told: Vec<_> = answer
+    let response = Caller::new(broker.address(), "boss").call(&all, 1);
+    let reported: Vec<_> = response
         .entries
         .unwrap()
         .into_iter()
@@ -252,13 +248,13 @@ fn quotas_outlive_the_broker() {
             Float64(12.5),
         ),
     ];
-    assert_eq!(told, want);
+    assert_eq!(reported, want);
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_kafkas_words() {
+fn invalid_quota_requests_get_kafka_error_messages() {
     let scratch = Scratch::new("quota-refused");
-    let (_broker, mut boss) = start(&scratch);
+    let (_broker, mut admin) = start(&scratch);
     let component = describe_client_quotas::Component {
         entity_type: "group".to_owned(),
         match_type: describe_client_quotas::MATCH_ANY,
@@ -268,12 +264,12 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
         components: vec![component],
         strict: false,
     };
-    let answer = boss.call(&request, 1);
+    let response = admin.call(&request, 1);
     assert_eq!(
         (
-            answer.error_code,
-            answer.error_message.as_deref(),
-            answer.entries
+            response.error_code,
+            response.error_message.as_deref(),
+            response.entries
         ),
         (35, Some("Unsupported entity type group"), None)
     );
@@ -299,8 +295,8 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
         ],
         validate_only: false,
     };
-    let answer = boss.call(&request, 1);
-    let told: Vec<_> = answer
+    let response = admin.call(&request, 1);
+    let reported: Vec<_> = response
         .entries
         .iter()
         .map(|entry| (entry.error_code, entry.error_message.as_deref().unwrap()))
@@ -312,5 +308,5 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
             "Ignoring duplicate entity ClientQuotaEntity(entries={client-id=b})",
         ),
     ];
-    assert_eq!(told, want);
+    assert_eq!(reported, want);
 }

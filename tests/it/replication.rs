@@ -11,7 +11,7 @@ use wire::messages::{
 };
 
 use crate::support::Caller;
-use crate::support::librdkafka::PATIENCE;
+use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
 
@@ -28,7 +28,7 @@ pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
 /// Creates a topic with one partition and one record.
 fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
     create_partitions(nodes, topic, &[replicas]);
-    nodes.printed(&format!("produce {topic}"), b"first\n");
+    nodes.run_ok(&format!("produce {topic}"), b"first\n");
 }
 
 fn create_partitions(nodes: &Nodes, topic: &str, partitions: &[&[i32]]) {
@@ -112,9 +112,9 @@ fn reassign(nodes: &Nodes, replicas: Option<&[i32]>) {
 }
 
 #[test]
-fn a_record_counts_when_every_in_sync_replica_has_it() {
+fn a_record_is_committed_when_the_whole_isr_has_it() {
     let nodes = start("replicas-acks", &[1, 2], "broker.session.timeout.ms=60000");
-    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
     nodes.signal(2, "-STOP");
     let mut producer = caller(&nodes, 1);
     assert_eq!(code(&producer.call(&record(1, 30_000), 9)), None);
@@ -127,13 +127,13 @@ fn a_record_counts_when_every_in_sync_replica_has_it() {
 }
 
 #[test]
-fn a_producer_is_told_whether_replicas_were_missing_before_or_after_the_append() {
+fn the_error_shows_whether_the_isr_shrank_before_or_after_the_append() {
     let mut nodes = start(
         "replicas-minimum",
         &[1, 2],
         "broker.session.timeout.ms=60000",
     );
-    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
     nodes.signal(2, "-STOP");
     let (mut waiting, mut other) = (caller(&nodes, 1), caller(&nodes, 1));
     waiting.send(&record(-1, 30_000), 9);
@@ -142,16 +142,16 @@ fn a_producer_is_told_whether_replicas_were_missing_before_or_after_the_append()
         || other.call(&record(1, 30_000), 9).responses[0].partition_responses[0].base_offset;
     assert!((1..10_000).any(|offset| next() > offset));
     nodes.kill(2);
-    let after = waiting.answer::<produce::Request>(9);
+    let after = waiting.receive::<produce::Request>(9);
     assert_eq!(code(&after), Some(ErrorCode::NotEnoughReplicasAfterAppend));
     let before = waiting.call(&record(-1, 30_000), 9);
     assert_eq!(code(&before), Some(ErrorCode::NotEnoughReplicas));
 }
 
 #[test]
-fn a_batch_behind_a_refused_one_gets_the_same_error() {
+fn a_batch_after_a_rejected_one_gets_the_same_error() {
     let mut nodes = start("replicas-gap", &[1, 2], "broker.session.timeout.ms=60000");
-    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
     let mut producer = caller(&nodes, 1);
     let mut send = |request| code(&producer.call(&request, 9));
     assert_eq!(send(numbered(-1, 0)), None);
@@ -169,7 +169,7 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
 #[test]
 fn the_second_batch_of_a_producer_is_not_stored_before_its_refused_first() {
     let mut nodes = start("replicas-first", &[1, 2], "broker.session.timeout.ms=60000");
-    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
     let (mut producer, mut other) = (caller(&nodes, 1), caller(&nodes, 1));
     let mut send = |request| code(&producer.call(&request, 9));
     let early = |sequence| {
@@ -219,15 +219,15 @@ fn the_preferred_replica_leads_again_after_its_return() {
 }
 
 #[test]
-fn a_throttled_move_takes_its_time_and_can_be_called_off() {
+fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
     let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
-    nodes.printed("produce t", lines.as_bytes());
-    nodes.printed(
+    nodes.run_ok("produce t", lines.as_bytes());
+    nodes.run_ok(
         "config set --topic t leader.replication.throttled.replicas=*",
         b"",
     );
-    nodes.printed(
+    nodes.run_ok(
         "config set --brokers leader.replication.throttled.rate=1MB",
         b"",
     );
@@ -240,12 +240,12 @@ fn a_throttled_move_takes_its_time_and_can_be_called_off() {
     // Moving 8 MB takes less than 8 s, because the first read and the in-memory end of the log are
     // not throttled.
     assert!(began.elapsed() > Duration::from_secs(4));
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
 }
 
 #[test]
-fn records_are_deleted_when_no_replica_has_them() {
+fn delete_records_waits_for_all_replicas() {
     let mut nodes = start(
         "replicas-deletion",
         &[1, 2],
@@ -279,7 +279,7 @@ fn records_are_deleted_when_no_replica_has_them() {
 }
 
 #[test]
-fn a_follower_leaves_it_to_the_leader_whether_an_offset_is_out_of_range() {
+fn a_follower_defers_out_of_range_offsets_to_the_leader() {
     let nodes = start("replicas-range", &[1, 2], "min.insync.replicas=1");
     let mut request = fetch_request("t", 1_000);
     request.topics[0].partitions[0].fetch_offset = 100;
@@ -307,7 +307,7 @@ pub(crate) fn list_offset(nodes: &Nodes, id: usize, timestamp: i64, version: i16
 }
 
 pub(crate) fn await_condition(name: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "timed out waiting until {name}");
     }
@@ -332,7 +332,7 @@ fn the_earliest_offset_is_listed_while_the_latest_is_not_known() {
 fn followers_delete_expired_records_of_an_idle_partition() {
     let often = "log.retention.check.interval.ms=100";
     let nodes = start("replicas-expiry", &[1, 2], often);
-    nodes.printed("config set --topic t retention.ms=1", b"");
+    nodes.run_ok("config set --topic t retention.ms=1", b"");
     let request = fetch_request("t", 1_000);
     let mut consumer = caller(&nodes, 2);
     await_condition("the follower has deleted the record", || {
@@ -344,7 +344,7 @@ fn followers_delete_expired_records_of_an_idle_partition() {
 #[test]
 fn a_node_that_stops_responds_to_requests_that_are_still_waiting() {
     let mut nodes = start("replicas-stop", &[1, 2], "broker.session.timeout.ms=60000");
-    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
     nodes.stop(2);
     let mut consumer = caller(&nodes, 1);
     let mut waiting = fetch::Request {
@@ -356,13 +356,13 @@ fn a_node_that_stops_responds_to_requests_that_are_still_waiting() {
     // The broker reads the second request together with the first, which completes immediately.
     consumer.send(&fetch_request("t", 1_000), 12);
     consumer.send(&waiting, 12);
-    consumer.answer::<fetch::Request>(12);
+    consumer.receive::<fetch::Request>(12);
     nodes.stop(1);
-    assert!(consumer.answered::<fetch::Request>(12).is_some());
+    assert!(consumer.try_receive::<fetch::Request>(12).is_some());
 }
 
 #[test]
-fn a_leader_that_stops_sends_an_old_producer_away_before_it_closes_the_connection() {
+fn a_stopping_leader_returns_not_leader_to_an_old_producer_before_closing() {
     let nodes = start("replicas-old", &[1, 2, 3], "min.insync.replicas=2");
     let mut producer = caller(&nodes, 1);
     assert_eq!(code(&producer.call(&record(-1, 30_000), 7)), None);
@@ -376,7 +376,7 @@ fn a_leader_that_stops_sends_an_old_producer_away_before_it_closes_the_connectio
 fn only_the_late_partition_of_a_request_times_out() {
     let nodes = start("replicas-late", &[1], "broker.session.timeout.ms=60000");
     create_partitions(&nodes, "three", &[&[1, 3], &[1, 2], &[1, 3]]);
-    nodes.printed("config set --topic three min.insync.replicas=2", b"");
+    nodes.run_ok("config set --topic three min.insync.replicas=2", b"");
     let mut request = record(-1, 3_000);
     let topic = &mut request.topic_data[0];
     let first = topic.partition_data.remove(0);

@@ -40,12 +40,12 @@ fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)
 
     nodes.spawn(1, &[]);
     nodes.await_health();
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, "first\nvalue\n");
 }
 
 #[test]
-fn a_copy_of_a_running_node_costs_no_record() {
+fn restoring_a_copy_of_a_running_node_loses_no_record() {
     let (pause, resume) = (
         |nodes: &mut Nodes| nodes.signal(2, "-STOP"),
         |nodes: &mut Nodes| nodes.signal(2, "-CONT"),
@@ -54,7 +54,7 @@ fn a_copy_of_a_running_node_costs_no_record() {
 }
 
 #[test]
-fn a_copy_of_a_stopped_node_costs_no_record() {
+fn restoring_a_copy_of_a_stopped_node_loses_no_record() {
     let start = |nodes: &mut Nodes| {
         nodes.spawn(2, &[]);
         nodes.await_log(2, " ready");

@@ -41,8 +41,8 @@ impl Service {
     }
 
     /// Returns the next notification, or `None` after a timeout.
-    fn hear(&self, within: Duration) -> Option<String> {
-        self.manager.set_read_timeout(Some(within)).unwrap();
+    fn receive(&self, timeout: Duration) -> Option<String> {
+        self.manager.set_read_timeout(Some(timeout)).unwrap();
         let mut buffer = [0; 64];
         let length = self.manager.recv(&mut buffer).ok()?;
         Some(String::from_utf8(buffer[..length].to_vec()).unwrap())
@@ -57,33 +57,36 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        let _ended_already = self.node.kill();
-        let _reaped_already = self.node.wait();
+        let _already_exited = self.node.kill();
+        let _already_reaped = self.node.wait();
     }
 }
 
 #[test]
-fn the_watchdog_hears_from_a_node_that_turns_and_from_no_other() {
+fn only_a_running_node_notifies_the_watchdog() {
     const START: Duration = Duration::from_mins(1);
     let scratch = Scratch::new("service");
     let mut service = Service::start(&scratch);
-    assert_eq!(service.hear(START).as_deref(), Some("READY=1"));
+    assert_eq!(service.receive(START).as_deref(), Some("READY=1"));
     for _ in 0..5 {
-        assert_eq!(service.hear(START).as_deref(), Some("WATCHDOG=1"));
+        assert_eq!(service.receive(START).as_deref(), Some("WATCHDOG=1"));
     }
 
     service.send("-STOP");
     // A few notifications may still be queued in the socket.
-    let late = (0..5).take_while(|_| service.hear(SILENCE).is_some());
-    assert!(late.count() < 5, "a stopped process cannot be alive");
+    let late = (0..5).take_while(|_| service.receive(SILENCE).is_some());
+    assert!(
+        late.count() < 5,
+        "a paused node must not notify the watchdog"
+    );
     service.send("-CONT");
-    assert_eq!(service.hear(START).as_deref(), Some("WATCHDOG=1"));
+    assert_eq!(service.receive(START).as_deref(), Some("WATCHDOG=1"));
 
     service.send("-TERM");
     let status = service.node.wait().unwrap();
     assert_eq!(status.code(), Some(0));
     let mut last = None;
-    while let Some(state) = service.hear(Duration::from_millis(1)) {
+    while let Some(state) = service.receive(Duration::from_millis(1)) {
         last = Some(state);
     }
     assert_eq!(last.as_deref(), Some("STOPPING=1"), "nothing follows it");

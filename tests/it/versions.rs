@@ -15,19 +15,19 @@ use wire::messages::{
     update_features,
 };
 
-use crate::support::ask::ask_each as ask;
 use crate::support::librdkafka::Producer;
+use crate::support::requests::call_all_versions;
 use crate::support::{Broker, Scratch};
 
 #[test]
-fn every_advertised_version_is_answered() {
+fn every_advertised_version_gets_a_response() {
     let scratch = Scratch::new("versions");
     let broker = Broker::start(scratch.path());
     let producer = Producer::new(&broker.bootstrap(), &[]);
     producer.send("known", 0, 0, b"x");
     producer.flush();
 
-    ask(&broker, |_| api_versions::Request {
+    call_all_versions(&broker, |_| api_versions::Request {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
     });
@@ -36,8 +36,8 @@ fn every_advertised_version_is_answered() {
         topics: (version == 0).then(Vec::new),
         ..metadata::Request::default()
     };
-    for (_, answer) in ask(&broker, every) {
-        let mut names = answer.topics.iter().map(|topic| topic.name.as_deref());
+    for (_, response) in call_all_versions(&broker, every) {
+        let mut names = response.topics.iter().map(|topic| topic.name.as_deref());
         assert!(names.any(|name| name == Some("known")));
     }
     for topic in ["known", "unknown"] {
@@ -50,11 +50,11 @@ fn every_advertised_version_is_answered() {
                 })
                 .collect(),
         };
-        ask(&broker, |_| list_offsets::Request {
+        call_all_versions(&broker, |_| list_offsets::Request {
             topics: vec![named()],
             ..list_offsets::Request::default()
         });
-        ask(&broker, |version| metadata::Request {
+        call_all_versions(&broker, |version| metadata::Request {
             topics: Some(vec![metadata::RequestTopic {
                 name: Some(topic.to_owned()),
                 ..metadata::RequestTopic::default()
@@ -63,27 +63,27 @@ fn every_advertised_version_is_answered() {
             ..metadata::Request::default()
         });
         let partitions = || vec![offset_for_leader_epoch::Partition::default()];
-        ask(&broker, |_| offset_for_leader_epoch::Request {
+        call_all_versions(&broker, |_| offset_for_leader_epoch::Request {
             topics: vec![offset_for_leader_epoch::Topic {
                 topic: topic.to_owned(),
                 partitions: partitions(),
             }],
             ..offset_for_leader_epoch::Request::default()
         });
-        ask(&broker, |_| describe_producers::Request {
+        call_all_versions(&broker, |_| describe_producers::Request {
             topics: vec![describe_producers::Topic {
                 name: topic.to_owned(),
                 partition_indexes: vec![0, 7, -1],
             }],
         });
-        ask(&broker, |_| delete_records::Request {
+        call_all_versions(&broker, |_| delete_records::Request {
             topics: vec![delete_records::Topic {
                 name: topic.to_owned(),
                 partitions: vec![delete_records::Partition::default()],
             }],
             timeout_ms: 1_000,
         });
-        ask(&broker, |_| describe_configs::Request {
+        call_all_versions(&broker, |_| describe_configs::Request {
             resources: vec![describe_configs::Resource {
                 resource_type: 2,
                 resource_name: topic.to_owned(),
@@ -92,33 +92,33 @@ fn every_advertised_version_is_answered() {
             ..describe_configs::Request::default()
         });
     }
-    the_rest(&broker);
+    call_remaining_apis(&broker);
 }
 
-fn what_a_lone_node_answers_alike(broker: &Broker) {
-    ask(broker, |_| describe_acls::Request::default());
-    ask(broker, |_| create_acls::Request::default());
-    ask(broker, |_| delete_acls::Request::default());
-    ask(broker, |_| alter_replica_log_dirs::Request::default());
-    ask(broker, |_| elect_leaders::Request::default());
-    ask(broker, |_| {
+fn call_cluster_admin_apis(broker: &Broker) {
+    call_all_versions(broker, |_| describe_acls::Request::default());
+    call_all_versions(broker, |_| create_acls::Request::default());
+    call_all_versions(broker, |_| delete_acls::Request::default());
+    call_all_versions(broker, |_| alter_replica_log_dirs::Request::default());
+    call_all_versions(broker, |_| elect_leaders::Request::default());
+    call_all_versions(broker, |_| {
         alter_partition_reassignments::Request::default()
     });
-    ask(broker, |_| list_partition_reassignments::Request::default());
-    ask(broker, |_| {
+    call_all_versions(broker, |_| list_partition_reassignments::Request::default());
+    call_all_versions(broker, |_| {
         describe_user_scram_credentials::Request::default()
     });
-    ask(broker, |_| alter_user_scram_credentials::Request::default());
-    ask(broker, |_| update_features::Request::default());
-    ask(broker, |_| unregister_broker::Request::default());
-    ask(broker, |_| add_raft_voter::Request::default());
-    ask(broker, |_| remove_raft_voter::Request::default());
-    ask(broker, |_| describe_transactions::Request::default());
-    ask(broker, |_| list_transactions::Request::default());
+    call_all_versions(broker, |_| alter_user_scram_credentials::Request::default());
+    call_all_versions(broker, |_| update_features::Request::default());
+    call_all_versions(broker, |_| unregister_broker::Request::default());
+    call_all_versions(broker, |_| add_raft_voter::Request::default());
+    call_all_versions(broker, |_| remove_raft_voter::Request::default());
+    call_all_versions(broker, |_| describe_transactions::Request::default());
+    call_all_versions(broker, |_| list_transactions::Request::default());
 }
 
-fn the_rest(broker: &Broker) {
-    ask(broker, |version| {
+fn call_remaining_apis(broker: &Broker) {
+    call_all_versions(broker, |version| {
         let unknown = metadata::RequestTopic {
             topic_id: types::TopicId([9; 16]),
             name: None,
@@ -132,60 +132,60 @@ fn the_rest(broker: &Broker) {
             ..metadata::Request::default()
         }
     });
-    ask(broker, |_| produce::Request {
+    call_all_versions(broker, |_| produce::Request {
         acks: 1,
         ..produce::Request::default()
     });
-    ask(broker, |_| fetch::Request::default());
-    ask(broker, |_| init_producer_id::Request::default());
-    ask(broker, |_| init_producer_id::Request {
+    call_all_versions(broker, |_| fetch::Request::default());
+    call_all_versions(broker, |_| init_producer_id::Request::default());
+    call_all_versions(broker, |_| init_producer_id::Request {
         transactional_id: Some("t".to_owned()),
         ..init_producer_id::Request::default()
     });
-    ask(broker, |_| create_topics::Request::default());
-    ask(broker, |_| delete_topics::Request::default());
-    ask(broker, |_| create_partitions::Request::default());
-    ask(broker, |_| describe_cluster::Request::default());
-    ask(broker, |_| describe_topic_partitions::Request::default());
-    ask(broker, |_| describe_log_dirs::Request::default());
-    ask(broker, |_| describe_quorum::Request {
+    call_all_versions(broker, |_| create_topics::Request::default());
+    call_all_versions(broker, |_| delete_topics::Request::default());
+    call_all_versions(broker, |_| create_partitions::Request::default());
+    call_all_versions(broker, |_| describe_cluster::Request::default());
+    call_all_versions(broker, |_| describe_topic_partitions::Request::default());
+    call_all_versions(broker, |_| describe_log_dirs::Request::default());
+    call_all_versions(broker, |_| describe_quorum::Request {
         topics: vec![describe_quorum::Topic {
             topic_name: "__cluster_metadata".to_owned(),
             partitions: vec![describe_quorum::Partition::default()],
         }],
     });
-    ask(broker, |_| describe_client_quotas::Request::default());
-    ask(broker, |_| alter_client_quotas::Request::default());
-    ask(broker, |_| list_config_resources::Request::default());
-    ask(broker, |_| alter_configs::Request::default());
-    ask(broker, |_| incremental_alter_configs::Request::default());
-    what_a_lone_node_answers_alike(broker);
-    what_a_coordinator_answers(broker);
-    let asked = 48;
+    call_all_versions(broker, |_| describe_client_quotas::Request::default());
+    call_all_versions(broker, |_| alter_client_quotas::Request::default());
+    call_all_versions(broker, |_| list_config_resources::Request::default());
+    call_all_versions(broker, |_| alter_configs::Request::default());
+    call_all_versions(broker, |_| incremental_alter_configs::Request::default());
+    call_cluster_admin_apis(broker);
+    call_group_apis(broker);
+    let covered = 48;
     assert_eq!(
         wire::api::table().len(),
-        asked,
-        "an API that this test does not ask: {:?}",
+        covered,
+        "this test misses an API: {:?}",
         ApiKey::Produce
     );
 }
 
 /// Uses an empty group ID, so that no request waits for other members.
-fn what_a_coordinator_answers(broker: &Broker) {
-    for (version, found) in ask(broker, |_| find_coordinator::Request::default()) {
+fn call_group_apis(broker: &Broker) {
+    for (version, found) in call_all_versions(broker, |_| find_coordinator::Request::default()) {
         assert_eq!(found.error_code, 0, "{version}");
     }
-    ask(broker, |_| join_group::Request::default());
-    ask(broker, |_| sync_group::Request::default());
-    ask(broker, |_| heartbeat::Request::default());
-    ask(broker, |_| leave_group::Request::default());
-    ask(broker, |_| offset_commit::Request::default());
-    ask(broker, |version| offset_fetch::Request {
+    call_all_versions(broker, |_| join_group::Request::default());
+    call_all_versions(broker, |_| sync_group::Request::default());
+    call_all_versions(broker, |_| heartbeat::Request::default());
+    call_all_versions(broker, |_| leave_group::Request::default());
+    call_all_versions(broker, |_| offset_commit::Request::default());
+    call_all_versions(broker, |version| offset_fetch::Request {
         topics: (version < 2).then(Vec::new),
         ..offset_fetch::Request::default()
     });
-    ask(broker, |_| offset_delete::Request::default());
-    ask(broker, |_| describe_groups::Request::default());
-    ask(broker, |_| list_groups::Request::default());
-    ask(broker, |_| delete_groups::Request::default());
+    call_all_versions(broker, |_| offset_delete::Request::default());
+    call_all_versions(broker, |_| describe_groups::Request::default());
+    call_all_versions(broker, |_| list_groups::Request::default());
+    call_all_versions(broker, |_| delete_groups::Request::default());
 }

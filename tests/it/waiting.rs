@@ -9,13 +9,13 @@ use crate::support::requests::{create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 /// Longer than any test timeout, so a fetch that waits this long fails the test.
-const FOR_EVER_MS: i32 = 600_000;
+const FOREVER_MS: i32 = 600_000;
 
 /// A Fetch version that has sessions but no topic IDs.
 const VERSION: i16 = 9;
 
 /// Returns a fetch that waits for at least one byte from these topics, partitions and offsets.
-fn patient(partitions: &[(&str, i32, i64)]) -> fetch::Request {
+fn long_poll(partitions: &[(&str, i32, i64)]) -> fetch::Request {
     let topic = |&(topic, partition, fetch_offset): &(&str, i32, i64)| fetch::Topic {
         topic: topic.to_owned(),
         partitions: vec![fetch::Partition {
@@ -27,7 +27,7 @@ fn patient(partitions: &[(&str, i32, i64)]) -> fetch::Request {
         ..fetch::Topic::default()
     };
     fetch::Request {
-        max_wait_ms: FOR_EVER_MS,
+        max_wait_ms: FOREVER_MS,
         min_bytes: 1,
         topics: partitions.iter().map(topic).collect(),
         ..fetch::Request::default()
@@ -35,8 +35,11 @@ fn patient(partitions: &[(&str, i32, i64)]) -> fetch::Request {
 }
 
 /// Returns each partition's error code and whether it has records, in response order.
-fn told(answer: &fetch::Response) -> Vec<(i16, bool)> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn outcomes(response: &fetch::Response) -> Vec<(i16, bool)> {
+    let partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
     let has_records =
         |it: &fetch::PartitionResponse| it.records.as_ref().is_some_and(|it| !it.is_empty());
     partitions
@@ -50,31 +53,31 @@ fn produce(address: SocketAddr, topic: &str) {
 }
 
 #[test]
-fn a_fetch_that_has_nothing_to_wait_for_is_answered_at_once() {
+fn a_fetch_without_valid_partitions_returns_immediately() {
     let scratch = Scratch::new("fetch-nothing");
     let broker = Broker::start(scratch.path());
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "quiet", 1);
-    assert_eq!(told(&caller.call(&patient(&[]), VERSION)), []);
+    assert_eq!(outcomes(&caller.call(&long_poll(&[]), VERSION)), []);
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
-    let answer = caller.call(&patient(&[("nowhere", 0, 0)]), VERSION);
-    assert_eq!(told(&answer), [(unknown, false)]);
+    let response = caller.call(&long_poll(&[("nowhere", 0, 0)]), VERSION);
+    assert_eq!(outcomes(&response), [(unknown, false)]);
 
     // A closing consumer ends its session with a fetch that has no partitions. That fetch must not
     // wait.
     let open = fetch::Request {
         max_wait_ms: 0,
         session_epoch: 0,
-        ..patient(&[("quiet", 0, 0)])
+        ..long_poll(&[("quiet", 0, 0)])
     };
     let session_id = caller.call(&open, VERSION).session_id;
     assert_ne!(session_id, 0);
     let close = fetch::Request {
         session_id,
         session_epoch: -1,
-        ..patient(&[])
+        ..long_poll(&[])
     };
-    assert_eq!(told(&caller.call(&close, VERSION)), []);
+    assert_eq!(outcomes(&caller.call(&close, VERSION)), []);
 
     // Forgetting the last partition ends a session.
     let session_id = caller.call(&open, VERSION).session_id;
@@ -86,14 +89,14 @@ fn a_fetch_that_has_nothing_to_wait_for_is_answered_at_once() {
             partitions: vec![0],
             ..fetch::ForgottenTopic::default()
         }],
-        ..patient(&[])
+        ..long_poll(&[])
     };
-    let answer = caller.call(&forget, VERSION);
-    assert_eq!((answer.error_code, answer.session_id), (0, 0));
+    let response = caller.call(&forget, VERSION);
+    assert_eq!((response.error_code, response.session_id), (0, 0));
 }
 
 #[test]
-fn a_topic_that_is_not_there_does_not_end_the_wait_for_others() {
+fn an_unknown_partition_does_not_end_the_wait_for_others() {
     let scratch = Scratch::new("fetch-unknown");
     let broker = Broker::start_with(
         scratch.path(),
@@ -108,17 +111,17 @@ fn a_topic_that_is_not_there_does_not_end_the_wait_for_others() {
     {
         let offset = i64::try_from(offset).unwrap();
         caller.send(
-            &patient(&[("quiet", 0, offset), (other.0, other.1, 0)]),
+            &long_poll(&[("quiet", 0, offset), (other.0, other.1, 0)]),
             VERSION,
         );
         produce(broker.address(), "quiet");
-        let answer = caller.answer::<fetch::Request>(VERSION);
-        assert_eq!(told(&answer), [(0, true), unknown], "{other:?}");
+        let response = caller.receive::<fetch::Request>(VERSION);
+        assert_eq!(outcomes(&response), [(0, true), unknown], "{other:?}");
     }
 }
 
 #[test]
-fn what_is_wrong_with_a_partition_is_told_at_once() {
+fn a_partition_error_is_returned_immediately() {
     let scratch = Scratch::new("fetch-wrong");
     let broker = Broker::start(scratch.path());
     let mut caller = Caller::new(broker.address(), "consumer");
@@ -126,26 +129,29 @@ fn what_is_wrong_with_a_partition_is_told_at_once() {
     create_topic(&mut caller, "other", 1);
     let out_of_range = ErrorCode::OffsetOutOfRange.code();
     for offset in [1, -5] {
-        let answer = caller.call(&patient(&[("quiet", 0, 0), ("other", 0, offset)]), VERSION);
-        assert_eq!(told(&answer), [(0, false), (out_of_range, false)]);
+        let response = caller.call(
+            &long_poll(&[("quiet", 0, 0), ("other", 0, offset)]),
+            VERSION,
+        );
+        assert_eq!(outcomes(&response), [(0, false), (out_of_range, false)]);
     }
-    let mut newer = patient(&[("quiet", 0, 0), ("other", 0, 0)]);
+    let mut newer = long_poll(&[("quiet", 0, 0), ("other", 0, 0)]);
     newer.topics[1].partitions[0].current_leader_epoch = 99;
-    let answer = caller.call(&newer, VERSION);
+    let response = caller.call(&newer, VERSION);
     let code = ErrorCode::UnknownLeaderEpoch.code();
-    assert_eq!(told(&answer), [(0, false), (code, false)]);
+    assert_eq!(outcomes(&response), [(0, false), (code, false)]);
 }
 
 #[test]
-fn a_partition_that_is_named_twice_is_answered_once() {
+fn a_repeated_partition_appears_once_in_the_response() {
     let scratch = Scratch::new("fetch-twice");
     let broker = Broker::start(scratch.path());
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "twice", 1);
     produce(broker.address(), "twice");
     // The last entry wins.
-    let answer = caller.call(&patient(&[("twice", 0, 1), ("twice", 0, 0)]), VERSION);
-    assert_eq!(told(&answer), [(0, true)]);
+    let response = caller.call(&long_poll(&[("twice", 0, 1), ("twice", 0, 0)]), VERSION);
+    assert_eq!(outcomes(&response), [(0, true)]);
 }
 
 #[test]
@@ -156,15 +162,19 @@ fn the_first_batch_is_sent_whatever_the_limits() {
     create_topic(&mut caller, "one", 1);
     produce(broker.address(), "one");
     for limit in [0, 1] {
-        let mut fetch = patient(&[("one", 0, 0)]);
+        let mut fetch = long_poll(&[("one", 0, 0)]);
         fetch.max_bytes = limit;
         fetch.topics[0].partitions[0].partition_max_bytes = limit;
-        assert_eq!(told(&caller.call(&fetch, VERSION)), [(0, true)], "{limit}");
+        assert_eq!(
+            outcomes(&caller.call(&fetch, VERSION)),
+            [(0, true)],
+            "{limit}"
+        );
     }
 }
 
 #[test]
-fn behind_the_high_watermark_there_is_nothing_yet() {
+fn a_fetch_above_the_high_watermark_is_empty_and_not_an_error() {
     let scratch = Scratch::new("fetch-behind");
     let broker = Broker::start(scratch.path());
     let mut caller = Caller::new(broker.address(), "consumer");
@@ -186,12 +196,12 @@ fn behind_the_high_watermark_there_is_nothing_yet() {
     for end in 1..=200 {
         let produced = caller.call(&produce_request("fast", b"value"), 9);
         assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
-        let look = fetch::Request {
+        let probe = fetch::Request {
             max_wait_ms: 0,
-            ..patient(&[("fast", 0, end)])
+            ..long_poll(&[("fast", 0, end)])
         };
         assert_eq!(
-            told(&caller.call(&look, VERSION)),
+            outcomes(&caller.call(&probe, VERSION)),
             [(0, false)],
             "offset {end}"
         );

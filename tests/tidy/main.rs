@@ -4,14 +4,14 @@
 //! The tables of dependencies and layers are read from ARCHITECTURE.md, so that the document cannot
 //! go stale.
 
-mod circles;
+mod cycles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use circles::{Imports, circles, imports, top_level};
+use cycles::{Imports, cycles, imports, top_level};
 
 /// A longer file must be split.
 const FILE_LINES_MAX: usize = 800;
@@ -67,8 +67,12 @@ fn relative(path: &Path) -> String {
     path.to_str().expect("paths are UTF-8").to_owned()
 }
 
-fn report(rule: &str, offences: &[String]) {
-    assert!(offences.is_empty(), "{rule}:\n  {}", offences.join("\n  "));
+fn report(rule: &str, violations: &[String]) {
+    assert!(
+        violations.is_empty(),
+        "{rule}:\n  {}",
+        violations.join("\n  ")
+    );
 }
 
 /// Returns the package name without `riverrun-`, and the keys in one section of a manifest.
@@ -113,14 +117,14 @@ fn names(cell: &str) -> impl Iterator<Item = String> {
 }
 
 /// Returns the allowed dependencies of each package, from the table in ARCHITECTURE.md.
-fn allowed_arrows() -> BTreeMap<String, BTreeSet<String>> {
+fn allowed_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let row = |cells: &Vec<String>| (names(&cells[0]).collect(), names(&cells[1]).collect());
     table("dependencies").iter().map(row).collect()
 }
 
 #[test]
-fn crates_depend_only_along_the_arrows_of_the_architecture() {
-    let allowed = allowed_arrows();
+fn crate_dependencies_match_the_architecture() {
+    let allowed = allowed_dependencies();
     let manifests = files("toml")
         .into_iter()
         .filter(|(path, _)| path.ends_with("Cargo.toml"));
@@ -135,21 +139,24 @@ fn crates_depend_only_along_the_arrows_of_the_architecture() {
         allowed.keys().cloned().collect(),
         "the packages of the workspace and the rows of ARCHITECTURE.md's table"
     );
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (package, keys) in &uses {
         for key in keys
             .intersection(&ours)
             .filter(|key| !allowed[package].contains(*key))
         {
-            offences.push(format!("{package} -> {key}"));
+            violations.push(format!("{package} -> {key}"));
         }
     }
-    report("arrows that ARCHITECTURE.md does not draw", &offences);
+    report(
+        "dependencies that ARCHITECTURE.md does not allow",
+        &violations,
+    );
 }
 
 #[test]
-fn one_manifest_names_glommio() {
-    let offences: Vec<String> = files("toml")
+fn only_the_runtime_depends_on_glommio() {
+    let violations: Vec<String> = files("toml")
         .into_iter()
         .filter(|(path, text)| {
             path.ends_with("Cargo.toml") && path != "Cargo.toml" && text.contains("glommio")
@@ -159,13 +166,13 @@ fn one_manifest_names_glommio() {
         .collect();
     report(
         "manifests that name glommio besides engine/runtime",
-        &offences,
+        &violations,
     );
 }
 
 #[test]
-fn unsafe_stands_only_where_it_is_allowed() {
-    let mut offences = Vec::new();
+fn unsafe_is_confined_to_the_allowed_directories() {
+    let mut violations = Vec::new();
     for (path, text) in files("rs") {
         if UNSAFE_ALLOWED
             .iter()
@@ -177,38 +184,38 @@ fn unsafe_stands_only_where_it_is_allowed() {
             let code = line.split("//").next().unwrap_or_default();
             let words = code.split(|c: char| !(c.is_alphanumeric() || c == '_'));
             if words.into_iter().any(|word| word == "unsafe") && !code.contains('"') {
-                offences.push(format!("{path}:{}", index + 1));
+                violations.push(format!("{path}:{}", index + 1));
             }
         }
     }
-    report("`unsafe` outside its places", &offences);
+    report("`unsafe` outside the allowed directories", &violations);
 }
 
 #[test]
-fn files_keep_their_budget() {
-    let mut offences = Vec::new();
+fn files_stay_within_the_line_limit() {
+    let mut violations = Vec::new();
     for (path, text) in files("rs") {
         let lines = text.lines().count();
         if lines > FILE_LINES_MAX {
-            offences.push(format!("{path}: {lines} lines, at most {FILE_LINES_MAX}"));
+            violations.push(format!("{path}: {lines} lines, at most {FILE_LINES_MAX}"));
         }
     }
-    report("files over their budget", &offences);
+    report("files over the line limit", &violations);
 }
 
 #[test]
 fn every_module_begins_with_its_documentation() {
-    let offences: Vec<String> = files("rs")
+    let violations: Vec<String> = files("rs")
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//!"))
         .map(|(path, _)| path)
         .collect();
-    report("modules that do not begin with `//!`", &offences);
+    report("modules that do not begin with `//!`", &violations);
 }
 
 #[test]
 fn roots_of_modules_hold_no_logic() {
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in files("rs") {
         if (path.ends_with("/lib.rs") || path.ends_with("/mod.rs")) && !path.starts_with("tests/") {
             for (index, line) in text.lines().enumerate() {
@@ -217,25 +224,25 @@ fn roots_of_modules_hold_no_logic() {
                     || line.starts_with("pub fn ")
                     || line.starts_with("impl")
                 {
-                    offences.push(format!("{path}:{}", index + 1));
+                    violations.push(format!("{path}:{}", index + 1));
                 }
             }
         }
     }
-    report("logic in lib.rs or mod.rs", &offences);
+    report("logic in lib.rs or mod.rs", &violations);
 }
 
 #[test]
 fn nothing_is_marked_unfinished() {
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in files("rs") {
         for (index, line) in text.lines().enumerate() {
             if UNFINISHED.iter().any(|mark| line.contains(mark)) {
-                offences.push(format!("{path}:{}", index + 1));
+                violations.push(format!("{path}:{}", index + 1));
             }
         }
     }
-    report("unfinished marks", &offences);
+    report("markers of unfinished work", &violations);
 }
 
 /// Returns the imports between the files of each package, by its `src` folder. Tests are left out.
@@ -261,23 +268,29 @@ fn imports_by_package() -> BTreeMap<String, Imports> {
 /// Shared by the tests below, so that every file is parsed once.
 static IMPORTS: LazyLock<BTreeMap<String, Imports>> = LazyLock::new(imports_by_package);
 
-fn cycles(graph: impl Fn(&Imports) -> Imports) -> Vec<String> {
-    let mut offences = Vec::new();
+fn cycles_in_packages(graph: impl Fn(&Imports) -> Imports) -> Vec<String> {
+    let mut violations = Vec::new();
     for (sources, imports) in IMPORTS.iter() {
-        let circles = circles(&graph(imports));
-        offences.extend(circles.iter().map(|circle| format!("{sources}: {circle}")));
+        let found = cycles(&graph(imports));
+        violations.extend(found.iter().map(|cycle| format!("{sources}: {cycle}")));
     }
-    offences
+    violations
 }
 
 #[test]
-fn files_of_a_package_do_not_import_each_other_in_circles() {
-    report("files that import each other", &cycles(Imports::clone));
+fn files_of_a_package_have_no_import_cycle() {
+    report(
+        "files that import each other",
+        &cycles_in_packages(Imports::clone),
+    );
 }
 
 #[test]
 fn top_level_modules_of_a_package_have_no_import_cycle() {
-    report("modules that import each other", &cycles(top_level));
+    report(
+        "modules that import each other",
+        &cycles_in_packages(top_level),
+    );
 }
 
 /// Returns the row of each module in ARCHITECTURE.md's table of the broker's layers, counted from the top.
@@ -297,12 +310,12 @@ fn broker_modules_import_only_from_lower_layers() {
         layers.keys().collect::<Vec<_>>(),
         "the modules of the broker and those of ARCHITECTURE.md's table of layers"
     );
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (module, used) in &imports {
         let module = &module[0];
         let used = used.iter().map(|used| &used[0]);
         let upward = used.filter(|used| layers[*used] <= layers[module]);
-        offences.extend(upward.map(|used| format!("{module} -> {used}")));
+        violations.extend(upward.map(|used| format!("{module} -> {used}")));
     }
-    report("imports from the same or a higher layer", &offences);
+    report("imports from the same or a higher layer", &violations);
 }

@@ -2,37 +2,37 @@
 
 use serde_json::json;
 
-use super::bench::Bench;
+use super::fixture::Fixture;
 
 #[test]
 fn a_cluster_is_described_with_its_brokers_and_directories() {
-    let bench = Bench::new("cli-cluster");
-    bench.produce("t", b"one\n");
-    let told = bench.json("cluster describe -o json");
-    assert_eq!(told["controller"], 1);
-    assert_eq!(told["brokers"][0]["id"], 1);
-    assert_eq!(told["brokers"][0]["fenced"], false);
-    let directory = &told["log_directories"][0];
+    let fixture = Fixture::new("cli-cluster");
+    fixture.produce("t", b"one\n");
+    let described = fixture.json("cluster describe -o json");
+    assert_eq!(described["controller"], 1);
+    assert_eq!(described["brokers"][0]["id"], 1);
+    assert_eq!(described["brokers"][0]["fenced"], false);
+    let directory = &described["log_directories"][0];
     assert_eq!(directory["error"], json!(null));
     assert!(directory["logs"].as_u64() >= Some(1), "{directory}");
-    let text = bench.printed("cluster describe");
-    let id = told["id"].as_str().expect("a cluster has an id");
+    let text = fixture.run_ok("cluster describe");
+    let id = described["id"].as_str().expect("a cluster has an id");
     assert!(
         text.starts_with(&format!("cluster {id}, controller 1\n")),
         "{text}"
     );
-    assert!(text.contains(&bench.broker.bootstrap()), "{text}");
+    assert!(text.contains(&fixture.broker.bootstrap()), "{text}");
 }
 
 #[test]
-fn a_cluster_is_healthy_if_every_partition_takes_writes() {
-    let bench = Bench::new("cli-health");
-    bench.printed("topic create t -p 2");
-    let text = bench.printed("cluster health");
+fn a_cluster_is_healthy_if_every_partition_is_writable() {
+    let fixture = Fixture::new("cli-health");
+    fixture.run_ok("topic create t -p 2");
+    let text = fixture.run_ok("cluster health");
     assert!(text.starts_with("healthy: 1 broker, "), "{text}");
-    assert_eq!(bench.json("cluster health -o json")["healthy"], true);
+    assert_eq!(fixture.json("cluster health -o json")["healthy"], true);
 
     // The effective minimum is capped at the replication factor, so the partition stays writable.
-    bench.printed("config set --topic t min.insync.replicas=2");
-    assert_eq!(bench.json("cluster health -o json")["healthy"], true);
+    fixture.run_ok("config set --topic t min.insync.replicas=2");
+    assert_eq!(fixture.json("cluster health -o json")["healthy"], true);
 }

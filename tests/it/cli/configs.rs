@@ -2,24 +2,24 @@
 
 use serde_json::json;
 
-use super::bench::Bench;
+use super::fixture::Fixture;
 
 #[test]
-fn configurations_of_a_topic_are_read_set_and_put_back() {
-    let bench = Bench::new("cli-config-topic");
-    bench.printed("topic create t");
-    assert!(bench.printed("config get --topic t").contains("--all"));
-    let told = bench.printed("config set --topic t retention.ms=60000 segment.ms=1000000");
-    assert_eq!(told, "t: retention.ms = 60000\nt: segment.ms = 1000000\n");
+fn topic_configs_can_be_read_set_and_unset() {
+    let fixture = Fixture::new("cli-config-topic");
+    fixture.run_ok("topic create t");
+    assert!(fixture.run_ok("config get --topic t").contains("--all"));
+    let output = fixture.run_ok("config set --topic t retention.ms=60000 segment.ms=1000000");
+    assert_eq!(output, "t: retention.ms = 60000\nt: segment.ms = 1000000\n");
 
-    let text = bench.printed("config get --topic t");
+    let text = fixture.run_ok("config get --topic t");
     let rows: Vec<Vec<&str>> = (text.lines())
         .map(|line| line.split_whitespace().collect())
         .collect();
     assert_eq!(rows[0], ["key", "value", "from", "default"]);
     assert_eq!(rows[1], ["retention.ms", "60000", "topic", "604800000"]);
     assert_eq!(rows.len(), 3, "{text}");
-    let one = bench.json("config get --topic t retention.ms -o json");
+    let one = fixture.json("config get --topic t retention.ms -o json");
     assert_eq!(
         one,
         json!({
@@ -35,20 +35,20 @@ fn configurations_of_a_topic_are_read_set_and_put_back() {
         })
     );
 
-    let told = bench.json("config unset --topic t retention.ms segment.ms -o json");
-    assert_eq!(told["configs"]["retention.ms"], json!(null));
-    let all = bench.json("config get --topic t --all -o json");
+    let output = fixture.json("config unset --topic t retention.ms segment.ms -o json");
+    assert_eq!(output["configs"]["retention.ms"], json!(null));
+    let all = fixture.json("config get --topic t --all -o json");
     assert_eq!(all["configs"]["retention.ms"]["source"], "default");
 }
 
 #[test]
-fn times_and_sizes_are_typed_with_their_units() {
-    let bench = Bench::new("cli-config-units");
-    bench.printed("topic create t -c retention.ms=7d -c compression.type=ZSTD");
-    let told = bench.printed("config set --topic t segment.bytes=256MiB");
-    assert_eq!(told, "t: segment.bytes = 268435456\n");
-    bench.printed("topic alter t -c segment.ms=36h");
-    let configs = bench.json("config get --topic t -o json");
+fn durations_and_sizes_accept_units() {
+    let fixture = Fixture::new("cli-config-units");
+    fixture.run_ok("topic create t -c retention.ms=7d -c compression.type=ZSTD");
+    let output = fixture.run_ok("config set --topic t segment.bytes=256MiB");
+    assert_eq!(output, "t: segment.bytes = 268435456\n");
+    fixture.run_ok("topic alter t -c segment.ms=36h");
+    let configs = fixture.json("config get --topic t -o json");
     for (name, value) in [
         ("retention.ms", "604800000"),
         ("compression.type", "zstd"),
@@ -60,10 +60,10 @@ fn times_and_sizes_are_typed_with_their_units() {
 }
 
 #[test]
-fn what_has_no_configurations_is_named() {
-    let bench = Bench::new("cli-config-refused");
-    bench.printed("topic create t");
-    for (typed, want) in [
+fn errors_name_the_unknown_resource_or_key() {
+    let fixture = Fixture::new("cli-config-refused");
+    fixture.run_ok("topic create t");
+    for (args, want) in [
         ("config get --topic nope", "there is no topic nope"),
         (
             "config set --topic nope retention.ms=1",
@@ -85,27 +85,27 @@ fn what_has_no_configurations_is_named() {
             "nope is not set for all brokers",
         ),
     ] {
-        let told = bench.refused(typed);
-        assert!(told.contains(want), "{typed}: {told}");
+        let output = fixture.run_failing(args);
+        assert!(output.contains(want), "{args}: {output}");
     }
-    for typed in [
+    for args in [
         "config get",
         "config set --topic t",
         "config get --topic t --brokers",
     ] {
-        assert_eq!(bench.run(typed).status.code(), Some(2), "{typed}");
+        assert_eq!(fixture.run(args).status.code(), Some(2), "{args}");
     }
 }
 
 #[test]
-fn a_broker_tells_what_it_was_started_with() {
-    let bench = Bench::new("cli-config-broker");
-    let told = bench.json("config get --broker 1 -o json");
-    let listen = &told["configs"]["listen"];
+fn a_broker_reports_its_static_config() {
+    let fixture = Fixture::new("cli-config-broker");
+    let output = fixture.json("config get --broker 1 -o json");
+    let listen = &output["configs"]["listen"];
     assert_eq!(listen["source"], "file");
     assert_eq!(listen["default"], "127.0.0.1:9092");
     assert_eq!(
-        bench.printed("config get --brokers"),
+        fixture.run_ok("config get --brokers"),
         "nothing is set for all brokers\n"
     );
 }

@@ -2,25 +2,24 @@
 
 use serde_json::{Value, json};
 
-use super::bench::Bench;
-use super::following::following;
+use super::fixture::{Fixture, spawn_consumer};
 
 /// Creates a topic with two partitions of ten records each.
-fn two_partitions(name: &str) -> Bench {
-    let bench = Bench::new(name);
-    bench.printed("topic create t -p 2");
+fn two_partitions(name: &str) -> Fixture {
+    let fixture = Fixture::new(name);
+    fixture.run_ok("topic create t -p 2");
     for partition in 0..2 {
         let lines: Vec<_> = (0..10)
             .map(|number| format!("{partition} {number}\n"))
             .collect();
-        bench.produce(&format!("t -p {partition}"), lines.concat().as_bytes());
+        fixture.produce(&format!("t -p {partition}"), lines.concat().as_bytes());
     }
-    bench
+    fixture
 }
 
-fn committed(bench: &Bench, group: &str) -> Vec<Value> {
-    let told = bench.json(&format!("group lag {group} -o json"));
-    let partitions = told["partitions"].as_array().cloned().unwrap_or_default();
+fn committed(fixture: &Fixture, group: &str) -> Vec<Value> {
+    let output = fixture.json(&format!("group lag {group} -o json"));
+    let partitions = output["partitions"].as_array().cloned().unwrap_or_default();
     partitions
         .into_iter()
         .map(|row| row["committed"].clone())
@@ -28,92 +27,98 @@ fn committed(bench: &Bench, group: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_group_goes_on_where_it_stopped() {
-    let bench = two_partitions("cli-group-resume");
-    let first = String::from_utf8(bench.consumed("t --group g -n 7")).unwrap();
+fn a_group_resumes_at_its_committed_offsets() {
+    let fixture = two_partitions("cli-group-resume");
+    let first = String::from_utf8(fixture.consumed("t --group g -n 7")).unwrap();
     assert_eq!(first.lines().count(), 7, "{first}");
-    let rest = String::from_utf8(bench.consumed("t --group g")).unwrap();
+    let rest = String::from_utf8(fixture.consumed("t --group g")).unwrap();
     assert_eq!(rest.lines().count(), 13, "{rest}");
-    assert_eq!(committed(&bench, "g"), [10, 10]);
-    assert_eq!(bench.consumed("t --group g"), b"");
-    assert_eq!(bench.consumed("t --group late -o end"), b"");
-    let told = bench.refused("consume t --group g -o 5");
-    assert!(told.contains("riverrun group reset g"), "{told}");
-    assert_eq!(bench.run("consume t --group g -p 1").status.code(), Some(2));
+    assert_eq!(committed(&fixture, "g"), [10, 10]);
+    assert_eq!(fixture.consumed("t --group g"), b"");
+    assert_eq!(fixture.consumed("t --group late -o end"), b"");
+    let output = fixture.run_failing("consume t --group g -o 5");
+    assert!(output.contains("riverrun group reset g"), "{output}");
+    assert_eq!(
+        fixture.run("consume t --group g -p 1").status.code(),
+        Some(2)
+    );
 }
 
 #[test]
 fn ctrl_c_commits_what_was_printed_and_leaves() {
-    let bench = two_partitions("cli-group-ctrl-c");
-    let mut reading = following(&bench, "t --group g");
+    let fixture = two_partitions("cli-group-ctrl-c");
+    let mut consumer = spawn_consumer(&fixture, "t --group g");
     for _ in 0..20 {
-        reading.line();
+        consumer.line();
     }
-    reading.interrupt();
-    assert_eq!(committed(&bench, "g"), [10, 10]);
-    assert_eq!(bench.json("group describe g -o json")["state"], "Empty");
+    consumer.interrupt();
+    assert_eq!(committed(&fixture, "g"), [10, 10]);
+    assert_eq!(fixture.json("group describe g -o json")["state"], "Empty");
 }
 
 #[test]
-fn an_active_group_names_its_members_and_is_left_alone() {
-    let bench = two_partitions("cli-group-active");
-    let mut reading = following(&bench, "t --group g");
-    reading.line();
-    let described = bench.json("group describe g -o json");
+fn an_active_group_lists_its_members_and_cannot_be_reset_or_deleted() {
+    let fixture = two_partitions("cli-group-active");
+    let mut consumer = spawn_consumer(&fixture, "t --group g");
+    consumer.line();
+    let described = fixture.json("group describe g -o json");
     let member = &described["members"][0];
     assert_eq!(member["client_id"], "riverrun");
     assert_eq!(member["partitions"].as_array().map(Vec::len), Some(2));
     let id = member["id"].as_str().expect("a member has an id");
-    for typed in [
+    for args in [
         "group reset g --all-topics --to-earliest",
         "group reset g --topic t --to-earliest --execute",
         "group delete g",
     ] {
-        let told = bench.refused(typed);
-        let named = told.contains("riverrun at 127.0.0.1") && told.contains(id);
-        assert!(named, "{typed}: {told}");
+        let output = fixture.run_failing(args);
+        let named = output.contains("riverrun at 127.0.0.1") && output.contains(id);
+        assert!(named, "{args}: {output}");
     }
     for _ in 1..20 {
-        reading.line();
+        consumer.line();
     }
-    reading.interrupt();
-    assert_eq!(bench.printed("group delete g"), "deleted g\n");
-    for typed in ["group describe g", "group lag g", "group delete g"] {
-        let told = bench.refused(typed);
-        assert!(told.contains("there is no group g"), "{typed}: {told}");
+    consumer.interrupt();
+    assert_eq!(fixture.run_ok("group delete g"), "deleted g\n");
+    for args in ["group describe g", "group lag g", "group delete g"] {
+        let output = fixture.run_failing(args);
+        assert!(output.contains("there is no group g"), "{args}: {output}");
     }
 }
 
 #[test]
-fn lag_is_told_in_records_and_in_seconds() {
-    let bench = Bench::new("cli-group-lag");
+fn lag_is_reported_in_records_and_seconds() {
+    let fixture = Fixture::new("cli-group-lag");
     // One record per second, starting on 2026-01-01.
     let stamped = |number: i64| {
         let time = 1_767_225_600_000 + number * 1000;
         format!("{{\"value\":\"{number}\",\"timestamp\":{time}}}\n")
     };
     let input: String = (0..10).map(stamped).collect();
-    bench.produce("t -f json", input.as_bytes());
-    bench.printed("group reset g --topic t --to-offset 4 --execute");
-    let told = bench.json("group lag g -o json");
-    assert_eq!((&told["lag"], &told["state"]), (&json!(6), &json!("Empty")));
-    let waits = told["lag_seconds"]
+    fixture.produce("t -f json", input.as_bytes());
+    fixture.run_ok("group reset g --topic t --to-offset 4 --execute");
+    let output = fixture.json("group lag g -o json");
+    assert_eq!(
+        (&output["lag"], &output["state"]),
+        (&json!(6), &json!("Empty"))
+    );
+    let earlier = output["lag_seconds"]
         .as_f64()
         .expect("there is something to read");
-    bench.printed("group reset g --topic t --to-offset 7 --execute");
-    let later = bench.json("group lag g -o json")["lag_seconds"].as_f64();
+    fixture.run_ok("group reset g --topic t --to-offset 7 --execute");
+    let later = fixture.json("group lag g -o json")["lag_seconds"].as_f64();
     // Offset 4 is three seconds older than offset 7. The test's own run time, assumed to be under
     // an hour, reduces the difference.
-    let difference = waits - later.expect("there is something to read");
+    let difference = earlier - later.expect("there is something to read");
     assert!(difference > -3600.0 && difference <= 3.0, "{difference}");
 
-    bench.printed("group reset g --topic t --to-latest --execute");
-    let told = bench.json("group lag g -o json");
+    fixture.run_ok("group reset g --topic t --to-latest --execute");
+    let output = fixture.json("group lag g -o json");
     assert_eq!(
-        (&told["lag"], &told["lag_seconds"]),
+        (&output["lag"], &output["lag_seconds"]),
         (&json!(0), &json!(0.0))
     );
-    let listed = bench.json("group list -o json");
+    let listed = fixture.json("group list -o json");
     assert_eq!(
         (&listed[0]["group"], &listed[0]["state"]),
         (&json!("g"), &json!("Empty"))
@@ -121,21 +126,25 @@ fn lag_is_told_in_records_and_in_seconds() {
 }
 
 #[test]
-fn a_reset_is_shown_first_and_done_if_asked() {
-    let bench = two_partitions("cli-group-reset");
-    let text = bench.printed("group reset g --topic t --to-offset 3");
+fn a_reset_is_a_dry_run_without_execute() {
+    let fixture = two_partitions("cli-group-reset");
+    let text = fixture.run_ok("group reset g --topic t --to-offset 3");
     assert!(
         text.ends_with("nothing was changed; add --execute to apply\n"),
         "{text}"
     );
-    assert!(bench.refused("group lag g").contains("there is no group g"));
     assert!(
-        bench
-            .refused("group reset g --all-topics --to-latest")
+        fixture
+            .run_failing("group lag g")
+            .contains("there is no group g")
+    );
+    assert!(
+        fixture
+            .run_failing("group reset g --all-topics --to-latest")
             .contains("--topic")
     );
 
-    for (typed, want) in [
+    for (args, want) in [
         ("--topic t --to-offset 3", [3, 3]),
         ("--topic t:1 --to-latest", [3, 10]),
         ("--all-topics --shift-by 2", [5, 10]),
@@ -146,16 +155,19 @@ fn a_reset_is_shown_first_and_done_if_asked() {
         ("--topic t --to-offset 99", [10, 10]),
         ("--all-topics --to-earliest", [0, 0]),
     ] {
-        let told = bench.json(&format!("group reset g {typed} --execute -o json"));
-        assert_eq!(told["executed"], true);
-        assert_eq!(committed(&bench, "g"), want, "{typed}");
+        let output = fixture.json(&format!("group reset g {args} --execute -o json"));
+        assert_eq!(output["executed"], true);
+        assert_eq!(committed(&fixture, "g"), want, "{args}");
     }
-    for (typed, want) in [
+    for (args, want) in [
         ("--topic nope --to-latest", "there is no topic nope"),
         ("--topic t:2 --to-latest", "no partition 2"),
     ] {
-        let told = bench.refused(&format!("group reset g {typed}"));
-        assert!(told.contains(want), "{typed}: {told}");
+        let output = fixture.run_failing(&format!("group reset g {args}"));
+        assert!(output.contains(want), "{args}: {output}");
     }
-    assert_eq!(bench.run("group reset g --topic t").status.code(), Some(2));
+    assert_eq!(
+        fixture.run("group reset g --topic t").status.code(),
+        Some(2)
+    );
 }

@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use super::bench::{Bench, refusal};
+use super::fixture::{Fixture, error_line};
 use crate::support::librdkafka::Producer;
 
 /// Returns text with empty lines, long lines, invalid UTF-8, carriage returns and NUL bytes.
@@ -20,19 +20,19 @@ fn awkward_text() -> Vec<u8> {
 
 #[test]
 fn a_file_comes_back_byte_for_byte() {
-    let bench = Bench::new("cli-file");
+    let fixture = Fixture::new("cli-file");
     let text = awkward_text();
-    let file = bench.scratch.path().join("text");
+    let file = fixture.scratch.path().join("text");
     std::fs::write(&file, &text).unwrap();
     let file = file.to_str().unwrap();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let told = bench.json(&format!("produce {codec} --from {file} -z {codec} -o json"));
+        let output = fixture.json(&format!("produce {codec} --from {file} -z {codec} -o json"));
         let lines = text.split(|&byte| byte == b'\n').count() - 1;
-        assert_eq!(told["records"], lines, "{codec}");
-        assert_eq!(told["bytes"], text.len());
-        assert_eq!(told["partitions"][0]["last_offset"], lines - 1);
+        assert_eq!(output["records"], lines, "{codec}");
+        assert_eq!(output["bytes"], text.len());
+        assert_eq!(output["partitions"][0]["last_offset"], lines - 1);
         assert!(
-            bench.consumed(codec) == text,
+            fixture.consumed(codec) == text,
             "{codec}: other bytes came back"
         );
     }
@@ -40,32 +40,32 @@ fn a_file_comes_back_byte_for_byte() {
 
 #[test]
 fn a_missing_last_newline_is_added_and_nothing_else() {
-    let bench = Bench::new("cli-newline");
-    bench.produce("t", b"");
-    bench.produce("t", b"one\n\ntwo");
-    assert_eq!(bench.consumed("t"), b"one\n\ntwo\n");
+    let fixture = Fixture::new("cli-newline");
+    fixture.produce("t", b"");
+    fixture.produce("t", b"one\n\ntwo");
+    assert_eq!(fixture.consumed("t"), b"one\n\ntwo\n");
 }
 
 #[test]
 fn keys_choose_partitions_and_are_printed() {
-    let bench = Bench::new("cli-keys");
-    bench.printed("topic create t --partitions 8");
-    bench.produce("t -K =>", b"a=>1\nb=>2\na=>3=>4\nno key\n");
-    let records = bench.records("t");
-    let place = |key: &str| {
+    let fixture = Fixture::new("cli-keys");
+    fixture.run_ok("topic create t --partitions 8");
+    fixture.produce("t -K =>", b"a=>1\nb=>2\na=>3=>4\nno key\n");
+    let records = fixture.records("t");
+    let partitions_of = |key: &str| {
         let of_key = records.iter().filter(|record| record["key"] == key);
-        let mut places: Vec<_> = of_key.map(|record| record["partition"].clone()).collect();
-        places.dedup();
-        places
+        let mut partitions: Vec<_> = of_key.map(|record| record["partition"].clone()).collect();
+        partitions.dedup();
+        partitions
     };
-    assert_eq!(place("a").len(), 1, "{records:?}");
+    assert_eq!(partitions_of("a").len(), 1, "{records:?}");
     assert!(
         records
             .iter()
             .any(|record| record["key"].is_null() && record["value"] == "no key")
     );
-    let mut lines: Vec<_> = bench
-        .printed("consume t --exit -K :")
+    let mut lines: Vec<_> = fixture
+        .run_ok("consume t --exit -K :")
         .lines()
         .map(str::to_owned)
         .collect();
@@ -75,14 +75,14 @@ fn keys_choose_partitions_and_are_printed() {
 
 #[test]
 fn json_carries_keys_headers_nulls_and_bytes() {
-    let bench = Bench::new("cli-json");
+    let fixture = Fixture::new("cli-json");
     let input = r#"{"key":"k","value":"v","headers":[{"key":"h","value":"1"},{"key":"h","value":null}],"timestamp":1767225600000}
 {"key_base64":"/w==","value_base64":"AAH/"}
 {"key":null}
 {}
 "#;
-    bench.produce("t -f json -H added=x=y", input.as_bytes());
-    let records = bench.records("t");
+    fixture.produce("t -f json -H added=x=y", input.as_bytes());
+    let records = fixture.records("t");
     let added = serde_json::json!({"key": "added", "value": "x=y"});
     assert_eq!(records[0]["key"], "k");
     assert_eq!(records[0]["timestamp"], 1_767_225_600_000_i64);
@@ -95,9 +95,9 @@ fn json_carries_keys_headers_nulls_and_bytes() {
     assert_eq!(records[3]["headers"], serde_json::json!([added]));
 
     // The output can be produced again, and gives the same records apart from the topic name.
-    let printed = bench.consumed("t -f json");
-    bench.produce("copy -f json", &printed);
-    let mut copies = bench.records("copy");
+    let exported = fixture.consumed("t -f json");
+    fixture.produce("copy -f json", &exported);
+    let mut copies = fixture.records("copy");
     for copy in &mut copies {
         copy["topic"] = "t".into();
     }
@@ -105,11 +105,13 @@ fn json_carries_keys_headers_nulls_and_bytes() {
 }
 
 #[test]
-fn a_line_that_cannot_be_a_record_is_named() {
-    let bench = Bench::new("cli-line");
-    bench.printed("topic create t --config max.message.bytes=2000");
+fn errors_name_the_invalid_line() {
+    let fixture = Fixture::new("cli-line");
+    fixture.run_ok("topic create t --config max.message.bytes=2000");
     let long = "x".repeat(3000);
-    let told = refusal(&bench.fed("produce t", format!("one\ntwo\n{long}\nfour\n").as_bytes()));
+    let output = error_line(
+        &fixture.run_with_input("produce t", format!("one\ntwo\n{long}\nfour\n").as_bytes()),
+    );
     for want in [
         "line 3:",
         "3000",
@@ -117,7 +119,7 @@ fn a_line_that_cannot_be_a_record_is_named() {
         "max.message.bytes",
         "2 records written",
     ] {
-        assert!(told.contains(want), "{want} in {told}");
+        assert!(output.contains(want), "{want} in {output}");
     }
     // Only the broker checks the size after compression, so send bytes that zstd cannot shrink
     // enough.
@@ -128,41 +130,42 @@ fn a_line_that_cannot_be_a_record_is_named() {
     };
     let incompressible: String = (0..4000).map(|_| noise()).collect();
     let input = format!("three\n{long}\n{incompressible}\nsix\n");
-    let told = refusal(&bench.fed("produce t -z zstd", input.as_bytes()));
+    let output = error_line(&fixture.run_with_input("produce t -z zstd", input.as_bytes()));
     for want in ["line 3:", "MESSAGE_TOO_LARGE", "max.message.bytes"] {
-        assert!(told.contains(want), "{want} in {told}");
+        assert!(output.contains(want), "{want} in {output}");
     }
-    let text = String::from_utf8(bench.consumed("t")).unwrap();
+    let text = String::from_utf8(fixture.consumed("t")).unwrap();
     assert!(
         text.starts_with(&format!("one\ntwo\nthree\n{long}\n")),
         "{text}"
     );
     assert!(!text.contains(&incompressible));
 
-    let told = refusal(&bench.fed("produce t -f json", b"{\"value\":\"a\"}\nhello\n"));
+    let output =
+        error_line(&fixture.run_with_input("produce t -f json", b"{\"value\":\"a\"}\nhello\n"));
     assert!(
-        told.contains("line 2:") && told.contains("1 record written"),
-        "{told}"
+        output.contains("line 2:") && output.contains("1 record written"),
+        "{output}"
     );
 }
 
 #[test]
-fn what_other_clients_wrote_is_read() {
-    let bench = Bench::new("cli-others");
-    let producer = Producer::new(&bench.broker.bootstrap(), &[("compression.type", "zstd")]);
+fn consume_reads_records_from_librdkafka() {
+    let fixture = Fixture::new("cli-others");
+    let producer = Producer::new(&fixture.broker.bootstrap(), &[("compression.type", "zstd")]);
     for number in 0..1000 {
         producer.send("t", 0, number, number.to_string().as_bytes());
     }
     producer.flush();
-    let text = String::from_utf8(bench.consumed("t")).unwrap();
+    let text = String::from_utf8(fixture.consumed("t")).unwrap();
     let numbers = text.lines().map(|line| line.parse::<usize>().unwrap());
     assert!(numbers.eq(0..1000), "{text}");
 }
 
 #[test]
-fn json_lines_are_read_as_tools_and_editors_leave_them() {
-    let bench = Bench::new("cli-json-lines");
-    let file = bench.scratch.path().join("lines");
+fn json_input_may_have_blank_lines_crlf_and_byte_order_marks() {
+    let fixture = Fixture::new("cli-json-lines");
+    let file = fixture.scratch.path().join("lines");
     for (index, text) in [
         "{\"value\":\"a\"}\n{\"value\":\"b\"}\n\n",
         "\u{feff}{\"value\":\"a\"}\r\n\r\n{\"value\":\"b\"}\r\n",
@@ -171,31 +174,32 @@ fn json_lines_are_read_as_tools_and_editors_leave_them() {
     .into_iter()
     .enumerate()
     {
-        bench.produce(&format!("fed{index} -f json"), text.as_bytes());
-        assert_eq!(bench.consumed(&format!("fed{index}")), b"a\nb\n");
+        fixture.produce(&format!("fed{index} -f json"), text.as_bytes());
+        assert_eq!(fixture.consumed(&format!("fed{index}")), b"a\nb\n");
         std::fs::write(&file, text).unwrap();
         let from = file.to_str().unwrap();
-        bench.printed(&format!("produce read{index} -f json --from {from}"));
-        assert_eq!(bench.consumed(&format!("read{index}")), b"a\nb\n");
+        fixture.run_ok(&format!("produce read{index} -f json --from {from}"));
+        assert_eq!(fixture.consumed(&format!("read{index}")), b"a\nb\n");
     }
 }
 
 #[test]
-fn a_file_is_checked_before_anything_of_it_is_sent() {
-    let bench = Bench::new("cli-checked");
-    let file = bench.scratch.path().join("lines");
+fn a_file_is_validated_before_any_record_is_sent() {
+    let fixture = Fixture::new("cli-checked");
+    let file = fixture.scratch.path().join("lines");
     let now = "{\"value\":\"a\"}\n".repeat(50_000);
     std::fs::write(&file, format!("\n{now}{{\"timestamp\":1767225600}}\n")).unwrap();
-    let typed = format!("produce t -f json --from {}", file.to_str().unwrap());
-    let told = bench.refused(&typed);
+    let args = format!("produce t -f json --from {}", file.to_str().unwrap());
+    let output = fixture.run_failing(&args);
     for want in ["line 50002: ", "use 1767225600000", "nothing was written"] {
-        assert!(told.contains(want), "{want} in {told}");
+        assert!(output.contains(want), "{want} in {output}");
     }
-    assert_eq!(bench.consumed("t"), b"");
+    assert_eq!(fixture.consumed("t"), b"");
     // Standard input cannot be validated in advance.
-    let told = refusal(&bench.fed("produce t -f json", b"\n{}\n\n{\"timestamp\":1}\n"));
+    let output =
+        error_line(&fixture.run_with_input("produce t -f json", b"\n{}\n\n{\"timestamp\":1}\n"));
     assert!(
-        told.contains("line 4: ") && told.contains("1 record written"),
-        "{told}"
+        output.contains("line 4: ") && output.contains("1 record written"),
+        "{output}"
     );
 }

@@ -16,10 +16,10 @@ pub(crate) fn send_each_codec(bootstrap: &str) {
     for (codec, body) in bombs {
         let mut client = Raw::connect(address);
         client.send_frame(&produce("bombed", &batch(codec, &body)));
-        let answer = client.frame().expect("an answer, not a crash");
+        let response = client.frame().expect("the broker responds");
         // The error code follows the correlation ID (4 bytes), topic count (4), name (2 + 6),
         // partition count (4) and index (4).
-        let code = i16::from_be_bytes([answer[24], answer[25]]);
+        let code = i16::from_be_bytes([response[24], response[25]]);
         assert!(
             code == 87 || code == 2 || code == 10,
             "codec {codec}: code {code}"

@@ -35,18 +35,18 @@ pub(crate) struct Port {
     address: SocketAddr,
     /// An open connection on the port. It keeps the kernel from assigning the port to a listener
     /// that binds to port 0.
-    _ends: [TcpStream; 2],
+    _sockets: [TcpStream; 2],
 }
 
 impl Port {
     pub(crate) fn reserve() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("it is bound");
-        let dialled = TcpStream::connect(address).expect("it listens");
-        let (accepted, _) = listener.accept().expect("it was dialled");
+        let connected = TcpStream::connect(address).expect("it listens");
+        let (accepted, _) = listener.accept().expect("a connection is pending");
         Self {
             address,
-            _ends: [dialled, accepted],
+            _sockets: [connected, accepted],
         }
     }
 
@@ -80,13 +80,13 @@ impl Broker {
     }
 
     /// Starts a broker through `command`, which must run the built binary.
-    pub(crate) fn start_by(command: Command, data: &Path, arguments: &[&str]) -> Self {
-        Self::listen_by(command, "127.0.0.1:0", data, arguments)
+    pub(crate) fn start_command(command: Command, data: &Path, arguments: &[&str]) -> Self {
+        Self::spawn(command, "127.0.0.1:0", data, arguments)
     }
 
     /// Starts a broker with a limit on open files.
     pub(crate) fn start_limited(data: &Path, open_files: u64, arguments: &[&str]) -> Self {
-        Self::start_by(Self::command_limited(open_files), data, arguments)
+        Self::start_command(Self::command_limited(open_files), data, arguments)
     }
 
     /// Returns a command that runs the binary with a limit on open files.
@@ -99,10 +99,10 @@ impl Broker {
 
     fn listen(address: &str, data: &Path, arguments: &[&str]) -> Self {
         let command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        Self::listen_by(command, address, data, arguments)
+        Self::spawn(command, address, data, arguments)
     }
 
-    fn listen_by(mut command: Command, address: &str, data: &Path, arguments: &[&str]) -> Self {
+    fn spawn(mut command: Command, address: &str, data: &Path, arguments: &[&str]) -> Self {
         let mut child = command
             .args(["dev", "--listen", address, "--data"])
             .arg(data)
@@ -184,7 +184,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        let _ended_already = self.child.kill();
-        let _reaped_already = self.child.wait();
+        let _already_exited = self.child.kill();
+        let _already_reaped = self.child.wait();
     }
 }

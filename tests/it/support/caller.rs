@@ -38,35 +38,35 @@ impl Caller {
     }
 
     /// Whether an unread response has arrived.
-    pub(crate) fn has_answer(&self) -> bool {
+    pub(crate) fn has_response(&self) -> bool {
         self.raw.has_bytes()
     }
 
     /// Reads the response to the oldest request. Returns `None` if the connection was closed.
-    pub(crate) fn answered<C: Call>(&mut self, version: i16) -> Option<C::Response> {
+    pub(crate) fn try_receive<C: Call>(&mut self, version: i16) -> Option<C::Response> {
         let api = C::KEY.api();
         let frame = Bytes::from(self.raw.frame()?);
         let (header, body) = ResponseHeader::parse(&frame, api, version).unwrap();
         assert_eq!(header.correlation_id, CORRELATION_ID);
-        let answer = C::Response::decode(&body, version);
-        Some(answer.unwrap_or_else(|error| panic!("{} {version}: {error}", api.name)))
+        let response = C::Response::decode(&body, version);
+        Some(response.unwrap_or_else(|error| panic!("{} {version}: {error}", api.name)))
     }
 
     /// Reads the response to the oldest request. Panics if the connection was closed.
-    pub(crate) fn answer<C: Call>(&mut self, version: i16) -> C::Response {
-        let answer = self.answered::<C>(version);
-        answer.unwrap_or_else(|| panic!("{} {version}: closed", C::KEY.api().name))
+    pub(crate) fn receive<C: Call>(&mut self, version: i16) -> C::Response {
+        let response = self.try_receive::<C>(version);
+        response.unwrap_or_else(|| panic!("{} {version}: closed", C::KEY.api().name))
     }
 
     /// Sends a request and reads its response. Panics if the connection was closed.
     pub(crate) fn call<C: Call>(&mut self, request: &C, version: i16) -> C::Response {
         self.send(request, version);
-        self.answer::<C>(version)
+        self.receive::<C>(version)
     }
 
     /// Like [`Self::call`], but returns `None` if the connection was closed.
     pub(crate) fn try_call<C: Call>(&mut self, request: &C, version: i16) -> Option<C::Response> {
         self.send(request, version);
-        self.answered::<C>(version)
+        self.try_receive::<C>(version)
     }
 }

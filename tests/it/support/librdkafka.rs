@@ -11,39 +11,39 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 /// The timeout for any step of a test. It allows for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The delivery report of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Delivered {
+pub(crate) struct DeliveryReport {
     /// The number that the test assigned to the record.
     pub number: usize,
     /// The partition and offset, if the record was acknowledged.
-    pub place: Option<(i32, i64)>,
+    pub position: Option<(i32, i64)>,
 }
 
 /// Sends delivery reports to a channel.
-pub(crate) struct Reports(mpsc::Sender<Delivered>);
+pub(crate) struct ReportSender(mpsc::Sender<DeliveryReport>);
 
-impl rdkafka::ClientContext for Reports {}
+impl rdkafka::ClientContext for ReportSender {}
 
-impl ProducerContext for Reports {
+impl ProducerContext for ReportSender {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
-        let place = result
+        let position = result
             .as_ref()
             .ok()
             .map(|message| (message.partition(), message.offset()));
         // The receiver is only gone if the test has already failed.
-        let _listened_to = self.0.send(Delivered { number, place });
+        let _ignored = self.0.send(DeliveryReport { number, position });
     }
 }
 
 /// A producer and its delivery reports.
 pub(crate) struct Producer {
-    inner: BaseProducer<Reports>,
-    reports: mpsc::Receiver<Delivered>,
+    inner: BaseProducer<ReportSender>,
+    reports: mpsc::Receiver<DeliveryReport>,
 }
 
 impl Producer {
@@ -55,8 +55,8 @@ impl Producer {
             config.set(*key, *value);
         }
         let inner = config
-            .create_with_context(Reports(sender))
-            .expect("the settings are right");
+            .create_with_context(ReportSender(sender))
+            .expect("the settings are valid");
         Self { inner, reports }
     }
 
@@ -66,14 +66,14 @@ impl Producer {
             BaseRecord::with_opaque_to(topic, number)
                 .partition(partition)
                 .payload(value);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.inner.send(record) {
                 Ok(()) => break,
                 Err((error, back)) => {
                     assert!(
                         Instant::now() < deadline,
-                        "librdkafka takes no record: {error}"
+                        "librdkafka does not accept the record: {error}"
                     );
                     record = back;
                     self.inner.poll(Duration::from_millis(10));
@@ -84,15 +84,15 @@ impl Producer {
     }
 
     /// Returns the delivery reports that have arrived so far.
-    pub(crate) fn reported(&self) -> Vec<Delivered> {
+    pub(crate) fn reported(&self) -> Vec<DeliveryReport> {
         self.inner.poll(Duration::ZERO);
         self.reports.try_iter().collect()
     }
 
     /// Waits until every record is delivered or has failed, and returns the reports.
-    pub(crate) fn flush(&self) -> Vec<Delivered> {
+    pub(crate) fn flush(&self) -> Vec<DeliveryReport> {
         self.inner
-            .flush(PATIENCE)
+            .flush(TIMEOUT)
             .expect("every record is delivered in time");
         self.reports.try_iter().collect()
     }
@@ -116,13 +116,13 @@ pub(crate) fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Ve
         .set("enable.partition.eof", "true")
         .set("check.crcs", "true")
         .create()
-        .expect("the settings are right");
+        .expect("the settings are valid");
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, partition, Offset::Beginning)
         .expect("a valid offset");
-    consumer.assign(&list).expect("the assignment is taken");
+    consumer.assign(&list).expect("the assignment is valid");
     let mut consumed = Vec::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         assert!(
             Instant::now() < deadline,
@@ -147,6 +147,6 @@ pub(crate) fn init_transactions(bootstrap: &str) -> Result<(), KafkaError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
     config.set("transactional.id", "any");
-    let producer: BaseProducer = config.create().expect("the settings are right");
-    producer.init_transactions(PATIENCE)
+    let producer: BaseProducer = config.create().expect("the settings are valid");
+    producer.init_transactions(TIMEOUT)
 }

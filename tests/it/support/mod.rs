@@ -1,10 +1,8 @@
 //! Shared helpers for the black-box tests.
 
-pub(crate) mod ask;
 pub(crate) mod bomb;
 pub(crate) mod broker;
 pub(crate) mod caller;
-pub(crate) mod coordinators;
 pub(crate) mod librdkafka;
 pub(crate) mod nodes;
 pub(crate) mod raw;

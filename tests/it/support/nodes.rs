@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::librdkafka::PATIENCE;
+use super::librdkafka::TIMEOUT;
 use super::{Port, Scratch};
 
 /// A running node and its log lines.
@@ -81,12 +81,12 @@ impl Nodes {
         let mut command = self.command("serve", id, settings);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let stderr = child.stderr.take().expect("it is piped");
-        let (told, log) = channel();
+        let (sender, log) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 // The test harness shows this output if the test fails.
                 eprintln!("node {id}: {line}");
-                let _test_is_over = told.send(line);
+                let _test_is_over = sender.send(line);
             }
         });
         self.running.insert(id, Node { child, log });
@@ -118,11 +118,11 @@ impl Nodes {
 
     /// Waits for a line that contains `text` in a node's log, and returns it.
     pub(crate) fn await_log(&self, id: usize, text: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let line = self.running[&id].log.recv_timeout(left);
-            let line = line.unwrap_or_else(|_| panic!("node {id} never says {text:?}"));
+            let line = line.unwrap_or_else(|_| panic!("node {id} did not log {text:?}"));
             if line.contains(text) {
                 return line;
             }
@@ -157,9 +157,9 @@ impl Nodes {
     }
 
     /// Runs a command against the cluster.
-    pub(crate) fn run(&self, typed: &str, input: &[u8]) -> Output {
+    pub(crate) fn run(&self, args: &str, input: &[u8]) -> Output {
         let mut child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(typed.split_whitespace())
+            .args(args.split_whitespace())
             .args(["-b", &self.bootstrap()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -174,25 +174,25 @@ impl Nodes {
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    pub(crate) fn printed(&self, typed: &str, input: &[u8]) -> String {
-        let output = self.run(typed, input);
-        assert!(output.status.success(), "{typed}: {output:?}");
+    pub(crate) fn run_ok(&self, args: &str, input: &[u8]) -> String {
+        let output = self.run(args, input);
+        assert!(output.status.success(), "{args}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Returns partition 0 from the output of `topic describe`.
     pub(crate) fn partition(&self, topic: &str) -> Value {
-        let told = self.printed(&format!("topic describe {topic} -o json"), b"");
-        let told: Value = serde_json::from_str(&told).unwrap();
-        told["partitions"][0].clone()
+        let output = self.run_ok(&format!("topic describe {topic} -o json"), b"");
+        let output: Value = serde_json::from_str(&output).unwrap();
+        output["partitions"][0].clone()
     }
 
     /// Waits until the description of partition 0 satisfies the predicate.
-    pub(crate) fn await_partition(&self, topic: &str, is_wanted: impl Fn(&Value) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn await_partition(&self, topic: &str, predicate: impl Fn(&Value) -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let partition = self.partition(topic);
-            if is_wanted(&partition) {
+            if predicate(&partition) {
                 return;
             }
             assert!(Instant::now() < deadline, "{partition}");
@@ -202,11 +202,11 @@ impl Nodes {
     /// Waits until the controller quorum has exactly these nodes and roles. The leader counts as a
     /// voter.
     pub(crate) fn await_roles(&self, wanted: &[(i64, &str)]) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let told = self.printed("cluster quorum -o json", b"");
-            let told: Value = serde_json::from_str(&told).unwrap();
-            let members = told["members"].as_array().unwrap();
+            let output = self.run_ok("cluster quorum -o json", b"");
+            let output: Value = serde_json::from_str(&output).unwrap();
+            let members = output["members"].as_array().unwrap();
             let mut roles: Vec<_> = (members.iter())
                 .map(|it| (it["node"].as_i64().unwrap(), it["role"].as_str().unwrap()))
                 .collect();
@@ -214,17 +214,17 @@ impl Nodes {
             if roles == wanted {
                 return;
             }
-            assert!(Instant::now() < deadline, "{told}");
+            assert!(Instant::now() < deadline, "{output}");
         }
     }
 
     /// Waits until all brokers are up and all replicas are in sync.
     pub(crate) fn await_health(&self) {
-        self.await_health_within(PATIENCE);
+        self.await_health_within(TIMEOUT);
     }
 
-    pub(crate) fn await_health_within(&self, patience: Duration) {
-        let deadline = Instant::now() + patience;
+    pub(crate) fn await_health_within(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         loop {
             let health = self.run("cluster health", b"");
             if health.status.success() {
@@ -238,8 +238,8 @@ impl Nodes {
 impl Drop for Nodes {
     fn drop(&mut self) {
         for node in self.running.values_mut() {
-            let _ended_already = node.child.kill();
-            let _reaped_already = node.child.wait();
+            let _already_exited = node.child.kill();
+            let _already_reaped = node.child.wait();
         }
     }
 }

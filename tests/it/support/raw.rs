@@ -17,10 +17,10 @@ impl Raw {
         let stream = TcpStream::connect(address).ok()?;
         stream
             .set_read_timeout(Some(Duration::from_secs(30)))
-            .expect("a valid time");
+            .expect("a valid timeout");
         stream
             .set_write_timeout(Some(Duration::from_secs(30)))
-            .expect("a valid time");
+            .expect("a valid timeout");
         Some(Self(stream))
     }
 
@@ -45,7 +45,7 @@ impl Raw {
     pub(crate) fn frame(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.0.read_exact(&mut length).ok()?;
-        let length = usize::try_from(i32::from_be_bytes(length)).expect("a length of the broker");
+        let length = usize::try_from(i32::from_be_bytes(length)).expect("a valid frame length");
         let mut frame = vec![0; length];
         self.0.read_exact(&mut frame).ok()?;
         Some(frame)

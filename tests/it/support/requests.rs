@@ -1,10 +1,13 @@
 //! Helpers that build and send common requests.
 
-use record::{BatchBuilder, Compression, NewRecord};
-use types::TimestampMs;
-use wire::messages::{create_topics, fetch, produce};
+use std::time::{Duration, Instant};
 
-use super::Caller;
+use record::{BatchBuilder, Compression, NewRecord};
+use types::{ErrorCode, TimestampMs};
+use wire::Call;
+use wire::messages::{create_topics, fetch, find_coordinator, list_groups, offset_commit, produce};
+
+use super::{Broker, Caller};
 
 pub(crate) fn create_topic(caller: &mut Caller, topic: &str, num_partitions: i32) {
     let request = create_topics::Request {
@@ -61,4 +64,68 @@ pub(crate) fn fetch_request(topic: &str, max_bytes: i32) -> fetch::Request {
         max_bytes,
         ..fetch::Request::default()
     }
+}
+
+/// Sends a request in the given version on a new connection.
+pub(crate) fn call<C: Call>(broker: &Broker, version: i16, request: &C) -> C::Response {
+    Caller::new(broker.address(), "asker").call(request, version)
+}
+
+/// Sends a request in every supported version.
+pub(crate) fn call_all_versions<C: Call>(
+    broker: &Broker,
+    request: impl Fn(i16) -> C,
+) -> Vec<(i16, C::Response)> {
+    let served = C::KEY.api().served;
+    (served.min..=served.max)
+        .map(|version| (version, call(broker, version, &request(version))))
+        .collect()
+}
+
+/// Sends a request in the latest supported version.
+pub(crate) fn call_latest<C: Call>(broker: &Broker, request: &C) -> C::Response {
+    call(broker, C::KEY.api().served.max, request)
+}
+
+/// Triggers the creation of the offsets topic, and waits until every coordinator has loaded.
+pub(crate) fn await_coordinators(caller: &mut Caller) {
+    // The first FindCoordinator request creates the topic.
+    let find = find_coordinator::Request {
+        key: "any".to_owned(),
+        ..find_coordinator::Request::default()
+    };
+    let until = Instant::now() + Duration::from_secs(30);
+    loop {
+        let mut code = caller.call(&find, 2).error_code;
+        if code == 0 {
+            // ListGroups only succeeds when all coordinators have loaded.
+            code = caller.call(&list_groups::Request::default(), 4).error_code;
+        }
+        match ErrorCode::from_wire(code) {
+            Some(ErrorCode::None) => return,
+            Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable) => {}
+            other => panic!("{other:?}"),
+        }
+        assert!(Instant::now() < until, "the coordinators do not get ready");
+    }
+}
+
+/// Commits an offset without joining the group.
+pub(crate) fn commit(caller: &mut Caller, group: &str, topic: &str, partition: i32, offset: i64) {
+    let request = offset_commit::Request {
+        group_id: group.to_owned(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![offset_commit::Topic {
+            name: topic.to_owned(),
+            partitions: vec![offset_commit::Partition {
+                partition_index: partition,
+                committed_offset: offset,
+                ..offset_commit::Partition::default()
+            }],
+            ..offset_commit::Topic::default()
+        }],
+        ..offset_commit::Request::default()
+    };
+    let response = caller.call(&request, 7);
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }

@@ -9,24 +9,24 @@ use syn::visit::{self, Visit};
 use syn::{Attribute, File, ItemMod, ItemUse, Meta, Path, UseTree, Visibility};
 
 /// The path of a module or item, relative to the crate root.
-type Place = Vec<String>;
+type ItemPath = Vec<String>;
 
 /// The paths in one file, as written.
 #[derive(Default)]
 struct Names {
-    imports: Vec<Place>,
-    exports: Vec<Place>,
+    imports: Vec<ItemPath>,
+    exports: Vec<ItemPath>,
 }
 
 /// For each module, the other modules that it imports from.
-pub(crate) type Imports = BTreeMap<Place, BTreeSet<Place>>;
+pub(crate) type Imports = BTreeMap<ItemPath, BTreeSet<ItemPath>>;
 
 /// Returns the imports between the files of a package, given each file's path below `src` and its
 /// text.
 pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
     let mut modules = BTreeMap::new();
     for (path, text) in files {
-        let parsed: File = syn::parse_file(text).expect("the compiler takes it");
+        let parsed: File = syn::parse_file(text).expect("the file is valid Rust");
         let mut names = Names::default();
         names.visit_file(&parsed);
         modules.insert(module(path), names);
@@ -38,7 +38,7 @@ pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
                 .imports
                 .iter()
                 .filter_map(|path| absolute(&modules, module, path));
-            let used = imports.map(|place| owner(&modules, &place, 0));
+            let used = imports.map(|item| owner(&modules, &item, 0));
             (module.clone(), used.filter(|used| used != module).collect())
         })
         .collect()
@@ -46,7 +46,7 @@ pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
 
 /// Reduces the imports between files to those between top-level modules. The crate root is left out.
 pub(crate) fn top_level(imports: &Imports) -> Imports {
-    let top = |module: &Place| module.get(..1).map(<[String]>::to_vec);
+    let top = |module: &ItemPath| module.get(..1).map(<[String]>::to_vec);
     let mut reduced = Imports::new();
     for (module, used) in imports {
         if let Some(module) = top(module) {
@@ -58,24 +58,24 @@ pub(crate) fn top_level(imports: &Imports) -> Imports {
 }
 
 /// Returns each import cycle as the list of its modules.
-pub(crate) fn circles(uses: &Imports) -> Vec<String> {
-    let mut circles = BTreeSet::new();
+pub(crate) fn cycles(uses: &Imports) -> Vec<String> {
+    let mut cycles = BTreeSet::new();
     for module in uses.keys() {
-        let circle: BTreeSet<String> = reached(uses, module)
+        let cycle: BTreeSet<String> = reachable(uses, module)
             .into_iter()
-            .filter(|other| reached(uses, other).contains(module))
+            .filter(|other| reachable(uses, other).contains(module))
             .map(|other| other.join("::"))
             .collect();
-        if circle.len() > 1 {
-            circles.insert(Vec::from_iter(circle).join(", "));
+        if cycle.len() > 1 {
+            cycles.insert(Vec::from_iter(cycle).join(", "));
         }
     }
-    circles.into_iter().collect()
+    cycles.into_iter().collect()
 }
 
-fn module(path: &str) -> Place {
+fn module(path: &str) -> ItemPath {
     let path = path.trim_end_matches(".rs");
-    let mut module: Place = path.split('/').map(str::to_owned).collect();
+    let mut module: ItemPath = path.split('/').map(str::to_owned).collect();
     if matches!(
         module.last().map(String::as_str),
         Some("mod" | "lib" | "main")
@@ -86,7 +86,11 @@ fn module(path: &str) -> Place {
 }
 
 /// Resolves a path used in `module`. Returns `None` if it refers to another crate.
-fn absolute(modules: &BTreeMap<Place, Names>, module: &Place, path: &Place) -> Option<Place> {
+fn absolute(
+    modules: &BTreeMap<ItemPath, Names>,
+    module: &ItemPath,
+    path: &ItemPath,
+) -> Option<ItemPath> {
     let (first, rest) = path.split_first()?;
     let child = [module.as_slice(), std::slice::from_ref(first)].concat();
     match first.as_str() {
@@ -103,17 +107,17 @@ fn absolute(modules: &BTreeMap<Place, Names>, module: &Place, path: &Place) -> O
 }
 
 /// Returns the module whose file defines an item.
-fn owner(modules: &BTreeMap<Place, Names>, place: &[String], depth: usize) -> Place {
-    let length = (0..=place.len())
+fn owner(modules: &BTreeMap<ItemPath, Names>, item: &[String], depth: usize) -> ItemPath {
+    let length = (0..=item.len())
         .rev()
-        .find(|&length| modules.contains_key(&place[..length]));
+        .find(|&length| modules.contains_key(&item[..length]));
     let length = length.unwrap_or(0);
-    let module = place[..length].to_vec();
+    let module = item[..length].to_vec();
     let exports = modules.get(&module).map(|names| &names.exports);
     let exported = exports
         .into_iter()
         .flatten()
-        .find(|export| export.last() == place.get(length));
+        .find(|export| export.last() == item.get(length));
     match exported.and_then(|export| absolute(modules, &module, export)) {
         Some(further) if depth < 8 => owner(modules, &further, depth + 1),
         _ => module,
@@ -121,17 +125,17 @@ fn owner(modules: &BTreeMap<Place, Names>, place: &[String], depth: usize) -> Pl
 }
 
 /// Returns every module that `module` imports, directly or indirectly.
-fn reached<'a>(uses: &'a Imports, module: &'a Place) -> BTreeSet<&'a Place> {
-    let mut reached = BTreeSet::new();
+fn reachable<'a>(uses: &'a Imports, module: &'a ItemPath) -> BTreeSet<&'a ItemPath> {
+    let mut reachable = BTreeSet::new();
     let mut open = vec![module];
     while let Some(next) = open.pop() {
         for used in uses.get(next).into_iter().flatten() {
-            if reached.insert(used) {
+            if reachable.insert(used) {
                 open.push(used);
             }
         }
     }
-    reached
+    reachable
 }
 
 fn is_test(attributes: &[Attribute]) -> bool {
@@ -141,7 +145,7 @@ fn is_test(attributes: &[Attribute]) -> bool {
     })
 }
 
-fn flatten(tree: &UseTree, above: &Place, all: &mut Vec<Place>) {
+fn flatten(tree: &UseTree, above: &ItemPath, all: &mut Vec<ItemPath>) {
     let with = |name: String| [above.as_slice(), &[name]].concat();
     match tree {
         UseTree::Path(path) => flatten(&path.tree, &with(path.ident.to_string()), all),
@@ -166,7 +170,7 @@ impl Visit<'_> for Names {
             Visibility::Inherited => &mut self.imports,
             _ => &mut self.exports,
         };
-        flatten(&item.tree, &Place::new(), all);
+        flatten(&item.tree, &ItemPath::new(), all);
     }
 
     fn visit_item_mod(&mut self, item: &ItemMod) {
@@ -176,7 +180,7 @@ impl Visit<'_> for Names {
     }
 
     fn visit_path(&mut self, path: &Path) {
-        let names: Place = path
+        let names: ItemPath = path
             .segments
             .iter()
             .map(|segment| segment.ident.to_string())
@@ -190,7 +194,7 @@ impl Visit<'_> for Names {
 }
 
 #[test]
-fn a_circle_is_found_through_a_re_export() {
+fn a_cycle_is_found_through_a_re_export() {
     let files = [
         ("lib.rs", "mod a; mod b; pub mod c;"),
         ("a.rs", "use crate::c::Deep; pub struct A;"),
@@ -201,8 +205,8 @@ fn a_circle_is_found_through_a_re_export() {
         ("c/mod.rs", "mod deep; pub use deep::Deep;"),
         ("c/deep.rs", "pub struct Deep(crate::b::B);"),
     ];
-    assert_eq!(circles(&imports(&files)), ["a, b, c::deep"]);
-    assert_eq!(circles(&imports(&files[..4])), [""; 0]);
+    assert_eq!(cycles(&imports(&files)), ["a, b, c::deep"]);
+    assert_eq!(cycles(&imports(&files[..4])), [""; 0]);
 }
 
 #[test]
@@ -213,6 +217,6 @@ fn folders_can_form_a_cycle_although_their_files_do_not() {
         ("a/low.rs", "pub struct Low;"),
         ("b.rs", "pub struct Middle(crate::a::low::Low);"),
     ]);
-    assert_eq!(circles(&imports), [""; 0]);
-    assert_eq!(circles(&top_level(&imports)), ["a, b"]);
+    assert_eq!(cycles(&imports), [""; 0]);
+    assert_eq!(cycles(&top_level(&imports)), ["a, b"]);
 }
