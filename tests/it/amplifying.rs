@@ -12,7 +12,7 @@ use crate::admin::{get, sample};
 use crate::support::requests::{await_coordinators, create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
-const TOPIC: &str = "asked-for";
+const TOPIC: &str = "amplified";
 
 /// The accepted number of repeated entries in a response: more than a real client requests, and far
 /// fewer than these tests do.

@@ -153,7 +153,7 @@ fn requests_to_a_non_leader_fail_in_every_version() {
     for version in served.min..=served.max {
         let mut request = produce_request("t", b"value");
         request.topic_data[0].topic_id = id;
-        let response = Caller::new(address, "asker").call(&request, version);
+        let response = Caller::new(address, "client").call(&request, version);
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, elsewhere, "{version}");
         let named = i64::from(partition.current_leader.leader_id);
@@ -164,7 +164,7 @@ fn requests_to_a_non_leader_fail_in_every_version() {
         let mut request = fetch_request("t", 1_000);
         request.topics[0].topic_id = id;
         request.topics[0].partitions[0].fetch_offset = 1;
-        let response = Caller::new(address, "asker").call(&request, version);
+        let response = Caller::new(address, "client").call(&request, version);
         let partition = &response.responses[0].partitions[0];
         assert_ne!(partition.error_code, 0, "{version}");
     }
@@ -241,7 +241,7 @@ fn the_default_min_isr_applies_to_topics_without_an_override() {
     let address = nodes.client_port(leader).address();
     let mut request = produce_request("t", b"value");
     request.acks = -1;
-    let refused = Caller::new(address, "asker").call(&request, 9);
+    let refused = Caller::new(address, "client").call(&request, 9);
     let code = refused.responses[0].partition_responses[0].error_code;
     assert_eq!(code, ErrorCode::NotEnoughReplicas.code());
 }
@@ -320,7 +320,7 @@ fn a_leader_that_cannot_repair_resigns_and_intact_records_stay_readable() {
     }
     let partition = nodes.partition("t");
     let leader = node(&partition["leader"]).unwrap();
-    let mut reader = Caller::new(nodes.client_port(leader).address(), "asker");
+    let mut reader = Caller::new(nodes.client_port(leader).address(), "client");
     let response = reader.call(&fetch_request("t", 1_000), 12);
     let code = response.responses[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::CorruptMessage.code());
@@ -367,7 +367,7 @@ fn stopped_with_a_record_on_one(
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
     let mut request = produce_request("t", b"on one");
     request.acks = 1;
-    let taken = Caller::new(nodes.client_port(longer).address(), "asker").call(&request, 9);
+    let taken = Caller::new(nodes.client_port(longer).address(), "client").call(&request, 9);
     assert_eq!(taken.responses[0].partition_responses[0].error_code, 0);
     nodes.stop(longer);
     (nodes, [longer, other])
@@ -427,7 +427,7 @@ fn a_follower_catches_up_once_corrupt_unreplicated_records_are_deleted() {
     nodes.spawn(other, &[]);
     nodes.await_log(damaged, "a damaged segment cannot be repaired yet");
     nodes.await_partition("t", |it| it["next_offset"] == 2);
-    let mut admin = Caller::new(nodes.client_port(damaged).address(), "asker");
+    let mut admin = Caller::new(nodes.client_port(damaged).address(), "client");
     let taken = admin.call(&produce_request("t", b"after"), 9);
     assert_eq!(taken.responses[0].partition_responses[0].base_offset, 2);
     assert_eq!(nodes.partition("t")["in_sync"], json!([damaged]));

@@ -5,7 +5,7 @@ use wire::messages::metadata;
 use crate::support::{Broker, Caller, Port, Scratch};
 
 fn advertised_brokers(address: std::net::SocketAddr) -> Vec<(String, i32)> {
-    let response = Caller::new(address, "asker").call(&metadata::Request::default(), 9);
+    let response = Caller::new(address, "client").call(&metadata::Request::default(), 9);
     let brokers = response.brokers.into_iter();
     brokers.map(|broker| (broker.host, broker.port)).collect()
 }

@@ -145,7 +145,7 @@ fn doctor_runs_checks_and_measurements() {
 
 #[test]
 fn doctor_reports_both_passed_and_failed_checks() {
-    let scratch = Scratch::new("doctor-unfit");
+    let scratch = Scratch::new("doctor-failure");
     let data = scratch.path().join("a/b");
     let data = format!("/proc/riverrun/a,{}", data.display());
     let output = riverrun(&["doctor", "--data", &data, "--output", "json"]);

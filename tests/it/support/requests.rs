@@ -68,7 +68,7 @@ pub(crate) fn fetch_request(topic: &str, max_bytes: i32) -> fetch::Request {
 
 /// Sends a request in the given version on a new connection.
 pub(crate) fn call<C: Call>(broker: &Broker, version: i16, request: &C) -> C::Response {
-    Caller::new(broker.address(), "asker").call(request, version)
+    Caller::new(broker.address(), "client").call(request, version)
 }
 
 /// Sends a request in every supported version.
