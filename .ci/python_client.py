@@ -1,4 +1,4 @@
-"""kafka-python once through: every line of a file to a topic and back."""
+"""Produces every line of a file with kafka-python, and consumes it again."""
 
 import sys
 

@@ -1,9 +1,9 @@
-# A cluster of three nodes on one machine, to try out. Build the image first (see Containerfile). Then, in this folder:
+# A three-node cluster on one machine, for evaluation. Build the image first (see Containerfile). Then, in this folder:
 #
 #   openssl rand -hex 32 >cluster.secret
 #   docker compose up --detach
 #
-# Clients in the network of the containers connect to node-1:9092, clients on this machine to localhost:19094.
+# Clients in the container network connect to node-1:9092, and clients on the host to localhost:19094.
 
 name: riverrun
 
@@ -22,7 +22,7 @@ x-settings: &settings
   RIVERRUN_CLUSTER_SECRET_FILE: /run/secrets/cluster
   RIVERRUN_DEFAULT_REPLICATION_FACTOR: 3
   RIVERRUN_MIN_INSYNC_REPLICAS: 2
-  # They share the processors of one machine.
+  # The nodes share the cores of one machine.
   RIVERRUN_CORES: 1
 
 services:

@@ -1,5 +1,5 @@
-# Prometheus alerts for riverrun. `severity: page` means that clients fail or data is at risk, `ticket` that somebody
-# should look in the next days. docs/operating.md says what to do about each.
+# Prometheus alerts for riverrun. `severity: page` means that clients fail or data is at risk. `severity: ticket` needs
+# attention within a few days. docs/operating.md explains how to handle each alert.
 groups:
   - name: riverrun
     rules:
@@ -8,13 +8,13 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
       - alert: RiverrunPartitionsWithoutLeader
         expr: max(riverrun_partitions_without_leader) > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} partitions have no leader: nobody can write or read them"
+          summary: "{{ $value }} partitions have no leader and cannot be read or written"
       - alert: RiverrunWritesRefused
         expr: sum by (instance) (riverrun_partitions_under_min_in_sync) > 0
         for: 30s
@@ -56,7 +56,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.instance }} lack replicas that are in sync"
+          summary: "{{ $value }} partitions of {{ $labels.instance }} are under-replicated"
       - alert: RiverrunSegmentsRepaired
         expr: sum by (instance, directory) (increase(riverrun_segments_repaired_total[1h])) > 0
         labels: { severity: ticket }
@@ -85,7 +85,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} open files, close to its limit"
-      # Adapt the time to what the applications tolerate.
+      # Adjust the threshold to the lag that your applications tolerate.
       - alert: RiverrunGroupBehind
         expr: max by (group, topic) (riverrun_group_lag_seconds) > 900
         for: 10m

@@ -1,4 +1,4 @@
-# A Prometheus that reads three nodes and has riverrun's alerts.
+# A Prometheus configuration that scrapes three nodes and loads riverrun's alerts.
 global:
   scrape_interval: 15s
 rule_files:

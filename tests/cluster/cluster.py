@@ -21,20 +21,20 @@ def until(done: Callable[[], bool], seconds: float, pause: float = 0.02) -> bool
     return True
 
 
-class Ended(Exception):
-    """The cluster does not serve any more, so that there is nothing to test."""
+class Unavailable(Exception):
+    """The cluster is unavailable, so the test cannot continue."""
 
 
 class Cluster:
     def __init__(self, binaries: list[Path], machine: Hosts | Loopback, scratch: Path, cores: int) -> None:
-        """All nodes begin with the first binary; `swap` gives a node the other one."""
+        """All nodes start with the first binary. `swap` switches a node to the other one."""
         self.machine, self.scratch, self.cores = machine, scratch, cores
         self.binaries = {node: binaries for node in machine.nodes}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.started: dict[int, float] = {}
-        # What the nodes did that no node may do.
-        self.wrong: list[str] = []
-        # Configuration keys beyond those that all nodes have.
+        # Violations observed in the nodes' behaviour.
+        self.violations: list[str] = []
+        # Per-node settings that override the common ones.
         self.settings: dict[int, dict[str, object]] = {node: {} for node in machine.nodes}
         (scratch / "secret").write_text("of this test\n")
         for node in machine.nodes:
@@ -51,7 +51,7 @@ class Cluster:
             "quorum.voters": ",".join(f"{voter}@{machine.address(voter, 'nodes')}" for voter in NODES),
             "cluster.secret.file": self.scratch / "secret",
             "cores": self.cores,
-            # Small, so that segments are closed often, and a full disk is felt.
+            # Small values, so that segments roll often and a full disk has an effect.
             "log.segment.bytes": "1MiB",
             "disk.reserve.bytes": "1MiB",
             "offsets.topic.num.partitions": 3,
@@ -79,11 +79,11 @@ class Cluster:
             self.processes[node] = subprocess.Popen(words, stdout=log, stderr=log)
 
     def swap(self, node: int) -> None:
-        """Has a node that does not run start with the other binary."""
+        """Makes a stopped node use the other binary at its next start."""
         self.binaries[node] = self.binaries[node][::-1]
 
     def kill(self, node: int) -> None:
-        self.note_ended(node)
+        self.check_exited(node)
         self.processes[node].kill()
         self.processes[node].wait()
 
@@ -91,36 +91,36 @@ class Cluster:
         self.processes[node].send_signal(number)
 
     def terminate(self, node: int) -> float:
-        """Ends a node in order; returns the seconds that it took."""
-        self.note_ended(node)
+        """Shuts a node down cleanly, and returns the time taken in seconds."""
+        self.check_exited(node)
         began = time.monotonic()
         self.processes[node].terminate()
         try:
             code = self.processes[node].wait(STOP_SECONDS_MAX)
-            # At first it is not yet the node, but what starts it.
+            # Just after the start, the process is still the wrapper, which SIGTERM simply kills.
             is_new = began - self.started[node] < START_SECONDS
             if code and not (is_new and code == -signal.SIGTERM):
-                self.wrong.append(f"node {node}: exit code {code} after SIGTERM")
+                self.violations.append(f"node {node}: exit code {code} after SIGTERM")
         except subprocess.TimeoutExpired:
-            self.wrong.append(f"node {node} still runs {STOP_SECONDS_MAX} s after SIGTERM")
+            self.violations.append(f"node {node} still runs {STOP_SECONDS_MAX} s after SIGTERM")
             self.kill(node)
         return time.monotonic() - began
 
-    def note_ended(self, node: int) -> bool:
-        """Whether a node ended by itself, which is wrong."""
+    def check_exited(self, node: int) -> bool:
+        """Returns whether a node exited unexpectedly, and records that as a violation."""
         code = self.processes[node].poll()
         if code is not None:
-            self.wrong.append(f"node {node} ended by itself with code {code}: {self.last_words(node)}")
+            self.violations.append(f"node {node} ended by itself with code {code}: {self.log_tail(node)}")
         return code is not None
 
     def log(self, node: int) -> str:
         return self.file(node, "log").read_text(errors="replace")
 
     def times_fenced(self, node: int) -> int:
-        """How often a controller has fenced a node that did not shut down in order."""
+        """Counts how often a controller has fenced the node because its session expired."""
         line = re.compile(rf"a broker was silent.* node={node}$", re.MULTILINE)
         return sum(len(line.findall(self.log(controller))) for controller in self.started)
 
-    def last_words(self, node: int) -> str:
+    def log_tail(self, node: int) -> str:
         lines = self.log(node).splitlines()
         return "".join(f"\n    | {line}" for line in lines[-8:])

@@ -1,4 +1,4 @@
-"""The faults: each begins, lasts as long as its context, and is healed. Which come when depends on the seed alone."""
+"""Fault injection. Each fault is a context manager that heals it on exit. The seed determines the sequence."""
 
 import random
 import signal
@@ -10,9 +10,9 @@ from cluster import Cluster
 from machine import NODES, Hosts
 from traffic import PARTITIONS
 
-# The part of the faults that are two at a time, and that meet the leader of a partition.
+# The fractions of faults that come in pairs, and that target a partition leader.
 PAIRS, LEADERS = 0.2, 0.6
-# The part of the faults that come so many times, before the cluster has recovered.
+# The fraction of faults that repeat before the cluster has recovered, and the maximum number of rounds.
 REPEATED, ROUNDS_MAX = 0.25, 4
 
 
@@ -55,9 +55,9 @@ def others(node: int) -> list[int]:
 
 
 @contextmanager
-def cut(cluster: Cluster, node: int, chance: random.Random) -> Iterator[None]:
-    """The node reaches no other and none reaches it. Half of the time, clients still do."""
-    far = others(node) + [0] * chance.randrange(2)
+def cut(cluster: Cluster, node: int, rng: random.Random) -> Iterator[None]:
+    """Isolates the node from the other nodes and, half of the time, from the clients too."""
+    far = others(node) + [0] * rng.randrange(2)
     pairs = [(node, host) for host in far] + [(host, node) for host in far]
     hosts(cluster).cut(pairs)
     yield
@@ -65,10 +65,10 @@ def cut(cluster: Cluster, node: int, chance: random.Random) -> Iterator[None]:
 
 
 @contextmanager
-def one_way(cluster: Cluster, node: int, chance: random.Random) -> Iterator[None]:
-    """The others do not hear the node, or it does not hear them."""
+def one_way(cluster: Cluster, node: int, rng: random.Random) -> Iterator[None]:
+    """Drops either the node's packets to the other nodes, or theirs to it."""
     pairs = [(node, other) for other in others(node)]
-    if chance.randrange(2):
+    if rng.randrange(2):
         pairs = [(other, node) for other in others(node)]
     hosts(cluster).cut(pairs)
     yield
@@ -76,8 +76,8 @@ def one_way(cluster: Cluster, node: int, chance: random.Random) -> Iterator[None
 
 
 @contextmanager
-def slow(cluster: Cluster, node: int, chance: random.Random) -> Iterator[None]:
-    hosts(cluster).slow_down(node, chance.uniform(0.01, 0.3), chance.uniform(0, 0.1), chance.randrange(1 << 32))
+def slow(cluster: Cluster, node: int, rng: random.Random) -> Iterator[None]:
+    hosts(cluster).slow_down(node, rng.uniform(0.01, 0.3), rng.uniform(0, 0.1), rng.randrange(1 << 32))
     yield
     hosts(cluster).speed_up(node)
 
@@ -103,7 +103,7 @@ def power_all(cluster: Cluster, _: int, __: random.Random) -> Iterator[None]:
 
 @contextmanager
 def without_power(cluster: Cluster, nodes: list[int]) -> Iterator[None]:
-    # The processes end first: none may see its disk fail and tell others of it.
+    # Kill the processes first, so that none sees its disk fail and reports that to the others.
     for node in nodes:
         cluster.send(node, signal.SIGKILL)
     for node in nodes:
@@ -118,7 +118,7 @@ def without_power(cluster: Cluster, nodes: list[int]) -> Iterator[None]:
 @dataclass(frozen=True)
 class Kind:
     begin: Callable[[Cluster, int, random.Random], AbstractContextManager[None]]
-    # What the machine must be able to do.
+    # The capability that the machine must have.
     needs: str
 
 
@@ -138,17 +138,17 @@ KINDS = {
 
 @dataclass(frozen=True)
 class Fault:
-    """One or two kinds at a time, each of another node."""
+    """One or two simultaneous kinds of fault, each on a different node."""
 
     parts: tuple[tuple[str, int], ...]
     seconds: float
     seed: int
-    # Which partition's leader the first one meets. Else nodes that lead nothing would get most of the faults.
+    # The partition whose leader the first part targets. Otherwise, most faults would hit nodes that lead nothing.
     leader_of: int | None = None
     rounds: int = 1
 
-    def aimed(self, leader: int) -> "Fault":
-        """The same fault with the nodes in turn, so that the first one meets the leader."""
+    def targeting(self, leader: int) -> "Fault":
+        """Returns the same fault with the nodes rotated, so that the first part hits the leader."""
         turn = leader - self.parts[0][1]
         parts = tuple((name, (node + turn - 1) % len(NODES) + 1) for name, node in self.parts)
         return replace(self, parts=parts)
@@ -163,25 +163,25 @@ class Fault:
 
 
 def roll() -> list[Fault]:
-    """One node after the other gets the other release; all get the first one back, and then the other one for good."""
+    """Returns a rolling upgrade, a rolling downgrade and a second upgrade."""
     return [Fault((("swap", node),), 0, 0) for _ in range(3) for node in NODES]
 
 
 def draw(seed: int, count: int, names: list[str], seconds_max: float) -> list[Fault]:
-    """All kinds in turn, in an order, on nodes and for times that the seed determines."""
-    chance = random.Random(seed)
+    """Cycles through all kinds. The seed determines their order, nodes and durations."""
+    rng = random.Random(seed)
     faults: list[Fault] = []
     waiting: list[str] = []
     while len(faults) < count:
         if not waiting:
-            waiting = chance.sample(names, len(names))
-        parts = [(waiting.pop(), chance.choice(NODES))]
-        # At most one node at a time is without its disk.
+            waiting = rng.sample(names, len(names))
+        parts = [(waiting.pop(), rng.choice(NODES))]
+        # Disk faults are never paired, so at most one node at a time is without its disk.
         second = [name for name in names if "disk" not in (KINDS[name].needs, KINDS[parts[0][0]].needs)]
-        if parts[0][0] != "power-all" and second and chance.random() < PAIRS:
-            parts.append((chance.choice(second), chance.choice(others(parts[0][1]))))
-        leader_of = chance.randrange(PARTITIONS) if chance.random() < LEADERS else None
-        rounds = chance.randint(2, ROUNDS_MAX) if chance.random() < REPEATED else 1
-        seconds = chance.uniform(0, seconds_max)
-        faults.append(Fault(tuple(parts), seconds, chance.randrange(1 << 32), leader_of, rounds))
+        if parts[0][0] != "power-all" and second and rng.random() < PAIRS:
+            parts.append((rng.choice(second), rng.choice(others(parts[0][1]))))
+        leader_of = rng.randrange(PARTITIONS) if rng.random() < LEADERS else None
+        rounds = rng.randint(2, ROUNDS_MAX) if rng.random() < REPEATED else 1
+        seconds = rng.uniform(0, seconds_max)
+        faults.append(Fault(tuple(parts), seconds, rng.randrange(1 << 32), leader_of, rounds))
     return faults

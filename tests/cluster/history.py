@@ -1,4 +1,4 @@
-"""What was sent, acknowledged and read, and what must be true of it: `check` names everything that is not."""
+"""The history of sent, acknowledged and consumed records. `check` reports all violated guarantees."""
 
 import itertools
 from collections import Counter, defaultdict
@@ -7,52 +7,52 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-# Of each kind of violation, so many are described; the others are counted.
+# The number of violations of each kind that are described. The rest are only counted.
 DESCRIBED_MAX = 5
-# What clients say of a group that has committed nothing.
+# The offset that librdkafka returns for a group without a commit.
 NO_OFFSET = -1001
 
 
 class Record(NamedTuple):
-    """A producer numbers its records in each partition."""
+    """A record's identity. Each producer numbers its records per partition."""
 
     producer: int
     partition: int
     number: int
 
 
-class Place(NamedTuple):
+class Position(NamedTuple):
     partition: int
     offset: int
 
 
 class Commit(Enum):
     ACKNOWLEDGED = "acknowledged"
-    # It can be carried out at any later time, as nothing orders it with the commits after it.
-    UNANSWERED = "unanswered"
-    ASKED = "asked"
+    # The commit may be applied at any later time, because nothing orders it with later commits.
+    UNKNOWN = "unknown"
+    FETCHED = "fetched"
 
 
 @dataclass
 class History:
     sent: set[Record] = field(default_factory=set)
-    # With offset -1 where the client does not know it: it was told that the record was there already.
-    acknowledged: dict[Record, Place] = field(default_factory=dict)
-    # For each reader, in its order. A reader that starts again is a new one.
-    read: dict[str, list[tuple[Place, Record]]] = field(default_factory=lambda: defaultdict(list))
-    # For each group: commits, each with a higher offset, and offsets that were asked for, in their order.
+    # The offset is -1 if the broker reported a duplicate, so that the client does not know it.
+    acknowledged: dict[Record, Position] = field(default_factory=dict)
+    # The records of each reader, in order. A restarted reader counts as a new one.
+    read: dict[str, list[tuple[Position, Record]]] = field(default_factory=lambda: defaultdict(list))
+    # The commits and offset fetches of each group, in order. Committed offsets always increase.
     commits: dict[str, list[tuple[Commit, int]]] = field(default_factory=lambda: defaultdict(list))
-    # Topics whose creation (true) or deletion (false) was acknowledged last, and those that there are at the end.
+    # Whether each topic's last acknowledged change was its creation (true) or deletion (false), and the final topics.
     topics: dict[str, bool] = field(default_factory=dict)
     final_topics: set[str] = field(default_factory=set)
-    # What every partition has below its high watermark when all is over.
-    final: dict[Place, Record] = field(default_factory=dict)
-    # For each node: its batches below the high watermark, by partition and first offset.
-    replicas: dict[int, dict[Place, bytes]] = field(default_factory=dict)
+    # The records below the high watermarks at the end of the test.
+    final: dict[Position, Record] = field(default_factory=dict)
+    # Each node's batches below the high watermark, by partition and base offset.
+    replicas: dict[int, dict[Position, bytes]] = field(default_factory=dict)
 
 
 def check(history: History) -> list[str]:
-    """Every violation, a line each."""
+    """Returns one line per violation."""
     found: dict[str, list[str]] = defaultdict(list)
     for checker in (lost, twice, order, readers, commits, topics, replicas):
         for kind, what in checker(history):
@@ -69,48 +69,53 @@ Violations = Iterator[tuple[str, str]]
 
 
 def lost(history: History) -> Violations:
-    places = {record: place for place, record in history.final.items()}
-    for record, place in history.acknowledged.items():
-        if record not in places:
-            yield "an acknowledged record is lost", f"{record} at {place}; there is {history.final.get(place)}"
-        elif place.offset >= 0 and history.final.get(place) != record:
-            yield "an acknowledged record is elsewhere", f"{record}, acknowledged at {place}, is at {places[record]}"
+    positions = {record: position for position, record in history.final.items()}
+    for record, position in history.acknowledged.items():
+        if record not in positions:
+            yield "an acknowledged record is lost", f"{record} at {position}; there is {history.final.get(position)}"
+        elif position.offset >= 0 and history.final.get(position) != record:
+            yield (
+                "an acknowledged record is elsewhere",
+                f"{record}, acknowledged at {position}, is at {positions[record]}",
+            )
 
 
 def twice(history: History) -> Violations:
     for record, count in Counter(history.final.values()).items():
         if count > 1:
-            places = [place.offset for place, one in history.final.items() if one == record]
-            yield "a record is there twice", f"{record} at {places}"
+            positions = [position.offset for position, one in history.final.items() if one == record]
+            yield "a record is there twice", f"{record} at {positions}"
         if record not in history.sent:
             yield "a record was never sent", f"{record}"
 
 
 def order(history: History) -> Violations:
     last: dict[tuple[int, int], Record] = {}
-    for place, record in sorted(history.final.items()):
+    for position, record in sorted(history.final.items()):
         before = last.get((record.producer, record.partition))
         if before and record.number < before.number:
-            yield "a producer's records are out of order", f"{record} at {place} comes after {before}"
+            yield "a producer's records are out of order", f"{record} at {position} comes after {before}"
         last[record.producer, record.partition] = record
 
 
 def readers(history: History) -> Violations:
     final = sorted(history.final)
-    following = {place: after for place, after in itertools.pairwise(final) if place.partition == after.partition}
+    following = {
+        position: after for position, after in itertools.pairwise(final) if position.partition == after.partition
+    }
     for reader, records in history.read.items():
-        last: dict[int, Place] = {}
-        for place, record in records:
-            before = last.get(place.partition)
-            if before and place <= before:
-                yield "a reader's offset moves back", f"{reader}: {place} after {before}"
-            elif before and following.get(before, place) < place:
-                yield "a reader misses records", f"{reader}: {place} after {before}"
-            last[place.partition] = place
-            if place not in history.final:
-                yield "a record that was read vanishes", f"{reader}: {record} at {place}"
-            elif history.final[place] != record:
-                what = f"{reader}: {record} at {place}, later {history.final[place]}"
+        last: dict[int, Position] = {}
+        for position, record in records:
+            before = last.get(position.partition)
+            if before and position <= before:
+                yield "a reader's offset moves back", f"{reader}: {position} after {before}"
+            elif before and following.get(before, position) < position:
+                yield "a reader misses records", f"{reader}: {position} after {before}"
+            last[position.partition] = position
+            if position not in history.final:
+                yield "a record that was read vanishes", f"{reader}: {record} at {position}"
+            elif history.final[position] != record:
+                what = f"{reader}: {record} at {position}, later {history.final[position]}"
                 yield "an offset has two different records", what
 
 
@@ -120,7 +125,7 @@ def commits(history: History) -> Violations:
         for step, offset in steps:
             if step is Commit.ACKNOWLEDGED:
                 last = offset
-            elif step is Commit.UNANSWERED:
+            elif step is Commit.UNKNOWN:
                 possible.add(offset)
             elif offset != last and offset not in possible:
                 yield "a committed offset is lost", f"{group}: {offset}, after {last} was acknowledged"
@@ -135,16 +140,18 @@ def topics(history: History) -> Violations:
 
 
 def replicas(history: History) -> Violations:
-    partitions = {place.partition for place in history.final}
+    partitions = {position.partition for position in history.final}
     for node, batches in history.replicas.items():
-        for partition in partitions - {place.partition for place in batches}:
+        for partition in partitions - {position.partition for position in batches}:
             yield "a replica is empty", f"partition {partition} on node {node}"
     every = set().union(*history.replicas.values())
-    for place in sorted(every):
+    for position in sorted(every):
         nodes: dict[bytes | None, list[int]] = defaultdict(list)
         for node, batches in history.replicas.items():
-            nodes[batches.get(place)].append(node)
+            nodes[batches.get(position)].append(node)
         if len(nodes) > 1:
             missing = nodes.pop(None, [])
-            what = f"{place}: nodes {' / '.join(map(str, nodes.values()))} differ, nodes {missing} have no batch there"
+            what = (
+                f"{position}: nodes {' / '.join(map(str, nodes.values()))} differ, nodes {missing} have no batch there"
+            )
             yield "replicas differ", what

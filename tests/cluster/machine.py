@@ -1,7 +1,7 @@
-"""The hosts of the nodes: a network that can be cut, and disks that fill up and lose power. Or plain loopback.
+"""The nodes' hosts: either plain loopback, or a network and disks that support fault injection.
 
-`run` has put this process into network, mount and process namespaces of its own. The kernel removes them with all that
-is made here when the process ends, however it ends.
+`run` starts this process in private network, mount and PID namespaces. The kernel removes everything created here when
+the process exits, for whatever reason.
 """
 
 import fcntl
@@ -15,14 +15,14 @@ from pathlib import Path
 from slow_link import SlowLink
 
 NODES = (1, 2, 3)
-# A broker without a vote, which runs only if there are operations.
+# A non-voting broker, which runs only with --operations.
 SPARE = 4
 USES = ("clients", "nodes", "admin")
-# In memory, as far as it is written: 500 faults write 1 GiB.
+# The images are sparse files in memory. 500 faults write 1 GiB.
 DISK_BYTES = 2 << 30
-# <linux/ext4.h>: shut the file system down and drop what its journal has not written.
+# From <linux/ext4.h>: shut the file system down and discard its unwritten journal.
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
-# Rules of the router, in this order: what is cut, what comes from the slow link, what goes there.
+# Priorities of the routing rules: dropped packets, packets from a slow link, and packets to a slow link.
 CUT, FROM_SLOW, TO_SLOW = "10", "20", "30"
 SLOW_TABLES = 70
 
@@ -32,7 +32,7 @@ def command(*words: object) -> None:
 
 
 class Loopback:
-    """All nodes on 127.0.0.1, each on ports of its own; their data are ordinary directories."""
+    """All nodes on 127.0.0.1 with separate ports, and with their data in ordinary directories."""
 
     faults = frozenset({"process"})
 
@@ -40,25 +40,25 @@ class Loopback:
         self.scratch, self.nodes = scratch, nodes
         names = [(node, use) for node in nodes for use in USES]
         sockets = [socket.create_server(("127.0.0.1", 0)) for _ in names]
-        self.ports = {name: place.getsockname()[1] for name, place in zip(names, sockets, strict=True)}
-        for place in sockets:
-            place.close()
+        self.ports = {name: listener.getsockname()[1] for name, listener in zip(names, sockets, strict=True)}
+        for listener in sockets:
+            listener.close()
 
     def address(self, node: int, use: str) -> str:
         return f"127.0.0.1:{self.ports[node, use]}"
 
     def move(self, node: int, use: str) -> None:
-        """Gives a listener of a node a port that no listener has."""
+        """Assigns an unused port to one of a node's listeners."""
         taken = set(self.ports.values())
         while self.ports[node, use] in taken:
-            with socket.create_server(("127.0.0.1", 0)) as place:
-                self.ports[node, use] = place.getsockname()[1]
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                self.ports[node, use] = listener.getsockname()[1]
 
     def data(self, node: int) -> Path:
         return self.scratch / f"disk{node}"
 
     def inside(self, node: int) -> list[str]:
-        """What a command is prefixed with to run on the node's host."""
+        """Returns the prefix that runs a command on the node's host."""
         return []
 
 
@@ -85,7 +85,7 @@ class Hosts:
             self._mount(node)
 
     def _network(self) -> None:
-        # The names of namespaces are files here: those of other tests stay out of sight, and ours go with the mount.
+        # Named namespaces are files in this directory. A private mount hides those of other tests and cleans up ours.
         os.makedirs("/run/netns", exist_ok=True)
         command("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
         command("ip", "netns", "add", "router")
@@ -110,23 +110,23 @@ class Hosts:
         return f"10.77.{node}.2:{self.ports[node, use]}"
 
     def move(self, node: int, use: str) -> None:
-        """Gives a listener of a node a port that no listener has."""
+        """Assigns an unused port to one of a node's listeners."""
         self.ports[node, use] = max(self.ports.values()) + 1
 
     def data(self, node: int) -> Path:
         return self.scratch / f"disk{node}"
 
     def inside(self, node: int) -> list[str]:
-        # Not `ip netns exec`: it copies the mounts, and a disk that is mounted anywhere cannot lose power.
+        # `ip netns exec` would copy the mounts, and a disk that is still mounted elsewhere cannot lose power.
         return ["nsenter", f"--net=/run/netns/node{node}"]
 
     def _rule(self, change: str, *rule: object) -> None:
         command("ip", "-n", "router", "rule", change, *rule)
 
     def cut(self, pairs: list[tuple[int, int]]) -> None:
-        """Drops what the first host of each pair sends to the second, without a word to either. Host 0: the clients."""
+        """Silently drops packets from the first host of each pair to the second. Host 0 is the clients."""
         for pair in pairs:
-            # Two faults at a time can cut the same.
+            # Two simultaneous faults can cut the same link.
             if not self.cuts[pair]:
                 self._cut("add", *pair)
             self.cuts[pair] += 1
@@ -141,7 +141,7 @@ class Hosts:
         self._rule(change, "pref", CUT, "iif", f"to{sender}", "to", f"10.77.{receiver}.0/24", "blackhole")
 
     def slow_down(self, node: int, delay_seconds: float, loss: float, seed: int) -> None:
-        """Takes all packets from and to a node over a link that is slow and loses some."""
+        """Routes all of a node's packets over a slow, lossy link."""
         link = self.slow[node] = SlowLink(f"slow{node}", delay_seconds, loss, seed)
         command("ip", "link", "set", link.name, "netns", "router")
         command("ip", "-n", "router", "link", "set", link.name, "up")
@@ -155,7 +155,7 @@ class Hosts:
         self.slow.pop(node).close()
 
     def _slow_rules(self, node: int) -> list[list[object]]:
-        # What comes from a slow link goes on at once, also to another node that is slow.
+        # Packets from a slow link are delivered immediately, even to another slow node.
         table = ["lookup", SLOW_TABLES + node]
         return [
             ["pref", FROM_SLOW, "iif", f"slow{node}", "lookup", "main"],
@@ -164,7 +164,7 @@ class Hosts:
         ]
 
     def remove(self) -> None:
-        """Unmounts the disks, so that the directories can be deleted. The rest goes with the namespaces."""
+        """Unmounts the disks, so that the directories can be deleted. The namespaces clean up the rest."""
         for node in self.nodes:
             command("umount", self.data(node))
         command("umount", self.scratch / "images")
@@ -173,7 +173,7 @@ class Hosts:
         command("mount", "-o", "loop", self.scratch / "images" / str(node), self.data(node))
 
     def lose_power(self, node: int) -> None:
-        """Everything that was not synced is gone. The node's process must have ended."""
+        """Discards all unsynced data. The node's process must have exited."""
         directory = os.open(self.data(node), os.O_RDONLY)
         try:
             fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
@@ -185,7 +185,7 @@ class Hosts:
         self._mount(node)
 
     def fill(self, node: int) -> None:
-        """Leaves no block free."""
+        """Allocates all free blocks."""
         with open(self.data(node) / "filler", "wb") as file:
             step = DISK_BYTES
             while step >= 4096:
@@ -196,7 +196,7 @@ class Hosts:
 
     def empty(self, node: int) -> None:
         (self.data(node) / "filler").unlink()
-        # A power failure would bring it back.
+        # Sync the directory, or a power failure would bring the file back.
         directory = os.open(self.data(node), os.O_RDONLY)
         os.fsync(directory)
         os.close(directory)

@@ -1,4 +1,4 @@
-"""Three nodes, producers and readers, one fault or operation after the other; then the history of it all is checked."""
+"""Runs producers and consumers on three nodes, injects faults and operations one by one, and checks the history."""
 
 import argparse
 import os
@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient
 
 import operations
 import replicas
-from cluster import Cluster, Ended, until
+from cluster import Cluster, Unavailable, until
 from faults import KINDS, Fault, draw, roll
 from history import check
 from machine import NODES, SPARE, Hosts, Loopback
@@ -27,25 +27,25 @@ from operations import OPERATIONS, Operation, Operator
 from traffic import CLIENT, PARTITIONS, TOPIC, Traffic
 
 ROOT = Path(__file__).resolve().parents[2]
-# After everything is healed, records must be taken and given again within this time.
+# After a fault is healed, produce and fetch must work again within this time.
 SERVES_SECONDS_MAX = 10
-# A cluster that takes longer has failed, but the test goes on if it serves within this time.
-PATIENCE_SECONDS = 60
-# TCP doubles the time between retransmissions: after a cut of this length, the next one is over 20 s away.
+# A slower recovery is a failure, but the test continues if the cluster recovers within this time.
+TIMEOUT_SECONDS = 60
+# TCP doubles its retransmission timeout, so after a cut of this length the next attempt is over 20 s away.
 LONG_CUT_SECONDS = 30
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description="Faults in a cluster of three nodes.")
-    parser.add_argument("--faults", type=int, help="how many (30; none with --operations)")
-    parser.add_argument("--operations", type=int, default=0, help="actions of an operator, with a fourth node (0)")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="determines them (random)")
-    parser.add_argument("--seconds", type=float, default=5, help="how long a fault lasts at most (5)")
+    parser.add_argument("--faults", type=int, help="number of faults (30; none with --operations)")
+    parser.add_argument("--operations", type=int, default=0, help="number of operator actions, with a fourth node (0)")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="seed of the schedule (random)")
+    parser.add_argument("--seconds", type=float, default=5, help="maximum duration of a fault (5)")
     parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS | OPERATIONS)}")
-    parser.add_argument("--roll-from", type=Path, help="another release: instead of faults, upgrades from it and back")
+    parser.add_argument("--roll-from", type=Path, help="instead of faults, upgrade from this binary and back")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
-    parser.add_argument("--in-flight", type=int, default=5, help="requests that a producer sends at a time (5)")
-    parser.add_argument("--loopback", action="store_true", help="without namespaces: only the faults of processes")
+    parser.add_argument("--in-flight", type=int, default=5, help="maximum in-flight requests per producer (5)")
+    parser.add_argument("--loopback", action="store_true", help="no namespaces, and therefore only process faults")
     parser.add_argument("--keep", type=Path, help="directory for the nodes' logs and data")
     options = parser.parse_args()
     if options.faults is None:
@@ -63,11 +63,11 @@ class Test:
         self.traffic = Traffic(cluster.bootstrap, cluster.scratch / "clients.log", in_flight)
         self.admin = AdminClient(CLIENT | {"bootstrap.servers": cluster.bootstrap, "log_level": 0})
         self.operator = Operator(cluster) if SPARE in cluster.machine.nodes else None
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
         self.outages: dict[str, list[float]] = defaultdict(list)
 
     def partitions(self) -> dict[int, tuple[int, int]]:
-        """The leader of each partition, and how many replicas are in sync."""
+        """Returns the leader and the ISR size of each partition."""
         try:
             found = self.admin.list_topics(TOPIC, timeout=2).topics[TOPIC].partitions
         except KafkaException:
@@ -84,38 +84,38 @@ class Test:
         words = ["topic", "create", TOPIC, "-r", len(NODES), "-p", PARTITIONS, "-c", "min.insync.replicas=2"]
         binary = self.cluster.binaries[NODES[0]][0]
         create = [str(word) for word in (binary, *words, "-b", self.cluster.bootstrap)]
-        told = subprocess.CompletedProcess[str]([], 1)
+        result = subprocess.CompletedProcess[str]([], 1)
 
         def created() -> bool:
-            nonlocal told
-            told = subprocess.run(create, check=False, capture_output=True, text=True)
-            return told.returncode == 0
+            nonlocal result
+            result = subprocess.run(create, check=False, capture_output=True, text=True)
+            return result.returncode == 0
 
-        if not until(created, PATIENCE_SECONDS):
-            raise Ended(f"the topic cannot be created: {told.stderr}")
+        if not until(created, TIMEOUT_SECONDS):
+            raise Unavailable(f"the topic cannot be created: {result.stderr}")
         if self.operator:
             self.operator.begin()
         self.traffic.start()
-        if not until(lambda: not self.traffic.missing(0), PATIENCE_SECONDS):
-            raise Ended(f"the cluster does not serve: {''.join(map(self.cluster.last_words, NODES))}")
+        if not until(lambda: not self.traffic.missing(0), TIMEOUT_SECONDS):
+            raise Unavailable(f"the cluster does not serve: {''.join(map(self.cluster.log_tail, NODES))}")
 
-    def strike(self, fault: Fault, chance: random.Random) -> Fault:
-        """One round of it; returns it with the nodes that it met."""
+    def inject(self, fault: Fault, rng: random.Random) -> Fault:
+        """Injects one round of a fault, and returns the fault with the nodes that it hit."""
         if fault.leader_of is not None:
             leader, _ = self.partitions().get(fault.leader_of, (None, 0))
-            fault = fault.aimed(leader) if leader in NODES else fault
+            fault = fault.targeting(leader) if leader in NODES else fault
         with ExitStack() as stack:
             for name, node in fault.parts:
-                stack.enter_context(KINDS[name].begin(self.cluster, node, chance))
+                stack.enter_context(KINDS[name].begin(self.cluster, node, rng))
             time.sleep(fault.seconds / fault.rounds)
         return fault
 
     def run(self, number: int, fault: Fault) -> None:
-        began, chance = time.monotonic(), random.Random(fault.seed)
+        began, rng = time.monotonic(), random.Random(fault.seed)
         for left in reversed(range(fault.rounds)):
-            fault = self.strike(fault, chance)
+            fault = self.inject(fault, rng)
             if left:
-                time.sleep(chance.random())
+                time.sleep(rng.random())
         self.await_service(number, fault, began)
 
     def operate(self, number: int, operation: Operation) -> None:
@@ -124,8 +124,8 @@ class Test:
         began = time.monotonic()
         try:
             self.operator.run(operation)
-        except Ended as ended:
-            raise Ended(f"operation {number}, {operation}: {ended}") from None
+        except Unavailable as error:
+            raise Unavailable(f"operation {number}, {operation}: {error}") from None
         self.await_service(number, operation, began)
 
     def await_service(self, number: int, fault: Fault | Operation, began: float) -> None:
@@ -135,31 +135,31 @@ class Test:
         missing: list[str] = []
         if not until(lambda: not self.traffic.missing(healed), SERVES_SECONDS_MAX):
             missing = self.traffic.missing(healed)
-        served = until(lambda: not self.traffic.missing(healed), PATIENCE_SECONDS)
+        served = until(lambda: not self.traffic.missing(healed), TIMEOUT_SECONDS)
         end = time.monotonic()
         outage = self.traffic.outage(began, end)
         self.outages[fault.kind].append(outage)
         print(f"{number:3} {fault!s:36} for {healed - began:4.1f} s: outage {outage:5.2f} s", flush=True)
         if missing:
             what = f"not served after {SERVES_SECONDS_MAX} s: {', '.join(missing)}"
-            self.fail(f"fault {number}, {fault}: {what}; all was after {end - healed:.1f} s")
+            self.fail(f"fault {number}, {fault}: {what}; recovered after {end - healed:.1f} s")
         for node in self.cluster.machine.nodes:
-            if self.cluster.note_ended(node):
+            if self.cluster.check_exited(node):
                 self.cluster.start(node)
-        for what in self.cluster.wrong + self.traffic.wrong:
+        for what in self.cluster.violations + self.traffic.violations:
             self.fail(f"fault {number}, {fault}: {what}")
-        self.cluster.wrong, self.traffic.wrong = [], []
+        self.cluster.violations, self.traffic.violations = [], []
         if not served:
-            raise Ended("the cluster does not serve any more")
+            raise Unavailable("the cluster does not serve any more")
 
     def long_cut(self) -> None:
-        """A node that was cut off for long is needed as soon as it is back, because another one dies."""
-        chance = random.Random(1)
-        with KINDS["cut"].begin(self.cluster, 1, chance):
+        """Isolates a node for a long time, and kills another just as it returns, so that it is needed at once."""
+        rng = random.Random(1)
+        with KINDS["cut"].begin(self.cluster, 1, rng):
             time.sleep(LONG_CUT_SECONDS)
-        with KINDS["kill"].begin(self.cluster, 2, chance):
+        with KINDS["kill"].begin(self.cluster, 2, rng):
             healed = time.monotonic()
-            until(lambda: min(self.traffic.last_acknowledged.values()) > healed, PATIENCE_SECONDS)
+            until(lambda: min(self.traffic.last_acknowledged.values()) > healed, TIMEOUT_SECONDS)
             seconds = time.monotonic() - healed
         what = f"cut 1 for {LONG_CUT_SECONDS} s, then kill 2: outage {seconds:.2f} s"
         if seconds > SERVES_SECONDS_MAX:
@@ -169,35 +169,35 @@ class Test:
 
     def fail(self, what: str) -> None:
         print(f"    FAILED: {what}", flush=True)
-        self.wrong.append(what)
+        self.violations.append(what)
 
     def end(self) -> None:
-        """Compares what is left everywhere."""
+        """Checks the history and compares the replicas."""
         if self.operator:
             self.operator.end()
-        if not until(self.in_sync, PATIENCE_SECONDS):
-            self.fail(f"not all replicas are in sync {PATIENCE_SECONDS} s after the last fault")
+        if not until(self.in_sync, TIMEOUT_SECONDS):
+            self.fail(f"not all replicas are in sync {TIMEOUT_SECONDS} s after the last fault")
         self.traffic.finish()
         topic = replicas.topic_id(self.admin, TOPIC)
         for node in NODES:
             self.cluster.terminate(node)
         history = self.traffic.history
-        ends = {place.partition: place.offset + 1 for place in sorted(history.final)}
+        ends = {position.partition: position.offset + 1 for position in sorted(history.final)}
         for node in NODES:
             history.replicas[node] = replicas.batches(self.cluster.data(node), topic, ends)
-        for what in self.cluster.wrong + self.traffic.wrong + check(history):
+        for what in self.cluster.violations + self.traffic.violations + check(history):
             self.fail(what)
 
     def summary(self) -> None:
         print(f"\n{'outage':20} {'faults':>6} {'p50':>7} {'p99':>7}")
         for kind, outages in sorted(self.outages.items()):
-            # One outage alone has no ranks.
+            # `quantiles` needs at least two values.
             ranks = statistics.quantiles(outages * 2, n=100, method="inclusive")
             print(f"{kind:20} {len(outages):6} {ranks[49]:5.2f} s {ranks[98]:5.2f} s")
 
 
 def run(options: argparse.Namespace, scratch: Path) -> bool:
-    """Whether the cluster kept every promise."""
+    """Returns whether the cluster kept every guarantee."""
     began = time.monotonic()
     nodes = (*NODES, SPARE) if options.operations else NODES
     machine = Loopback(scratch, nodes) if options.loopback else Hosts(scratch, nodes)
@@ -228,18 +228,18 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
             else:
                 test.run(number, step)
         test.end()
-    except Ended as ended:
-        test.fail(str(ended))
+    except Unavailable as error:
+        test.fail(str(error))
     test.summary()
     for binary in binaries:
         binary.unlink()
-    if test.wrong:
+    if test.violations:
         # The disks vanish with this process.
         for node in nodes:
             shutil.copytree(machine.data(node), scratch / f"data{node}", dirs_exist_ok=True)
-    print(f"cluster: {len(test.wrong)} failed, {len(test.traffic.history.acknowledged)} records, ", end="")
+    print(f"cluster: {len(test.violations)} failed, {len(test.traffic.history.acknowledged)} records, ", end="")
     print(f"{time.monotonic() - began:.0f} s, seed {options.seed}")
-    return not test.wrong
+    return not test.violations
 
 
 def main() -> None:
@@ -256,7 +256,7 @@ def main() -> None:
     elif options.keep is None:
         shutil.rmtree(scratch, ignore_errors=True)
     sys.stdout.flush()
-    # Threads of clients wait for a cluster that may be gone.
+    # Skip the normal exit, because client threads may be waiting for a cluster that is gone.
     os._exit(0 if good else 1)
 
 

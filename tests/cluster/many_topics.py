@@ -15,19 +15,19 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster import Cluster, Ended, until
+from cluster import Cluster, Unavailable, until
 from machine import NODES, Loopback
 from protocol import Connection
 
 ROOT = Path(__file__).resolve().parents[2]
 FAILOVER_SECONDS_MAX = 3
-# For ten times the topics.
+# The maximum growth in CPU time for ten times as many topics.
 CPU_GROWTH_MAX = 15
-PATIENCE_SECONDS = 300
+TIMEOUT_SECONDS = 300
 TOPICS_PER_REQUEST = 1000
 # The failover is over when this many of the killed broker's partitions, evenly spread, have acknowledged a record.
 SAMPLES = 20
-# A node is idle if it takes less than this share of a core over this time.
+# A node is idle if it uses less than this share of a core over this time.
 IDLE_SHARE, IDLE_SECONDS = 0.1, 0.25
 
 
@@ -36,7 +36,7 @@ class Measurement:
     topics: int
     creation_seconds: float
     failover_seconds: float
-    # Of the node that is the controller after the kill, until it is idle again. This includes its work as a broker.
+    # CPU time of the controller after the kill, until it is idle again. This includes its work as a broker.
     cpu_seconds: float
     rejoin_seconds: float
     memory_bytes: int
@@ -68,13 +68,13 @@ def await_idle(cluster: Cluster, nodes: list[int]) -> None:
         used = (cpu_seconds(cluster, node) - earlier for node, earlier in zip(nodes, before, strict=True))
         return max(used) < IDLE_SHARE * IDLE_SECONDS
 
-    if not until(is_idle, PATIENCE_SECONDS, 0):
-        raise Ended("the nodes stay busy")
+    if not until(is_idle, TIMEOUT_SECONDS, 0):
+        raise Unavailable("the nodes stay busy")
 
 
 def connect(cluster: Cluster, node: int) -> Connection:
-    if not until(lambda: " ready" in cluster.log(node), PATIENCE_SECONDS):
-        raise Ended(f"node {node} does not start: {cluster.last_words(node)}")
+    if not until(lambda: " ready" in cluster.log(node), TIMEOUT_SECONDS):
+        raise Unavailable(f"node {node} does not start: {cluster.log_tail(node)}")
     return Connection(cluster.machine.address(node, "clients"))
 
 
@@ -83,8 +83,8 @@ def await_in_sync(connection: Connection, count: int) -> None:
         topics = connection.metadata(None).topics.values()
         return sum(len(it.in_sync) == len(NODES) for it in topics) == count
 
-    if not until(is_complete, PATIENCE_SECONDS, 0.5):
-        raise Ended("not all replicas get in sync")
+    if not until(is_complete, TIMEOUT_SECONDS, 0.5):
+        raise Unavailable("not all replicas get in sync")
 
 
 def await_writes(connections: dict[int, Connection], names: list[str]) -> None:
@@ -98,8 +98,8 @@ def await_writes(connections: dict[int, Connection], names: list[str]) -> None:
                 waiting.difference_update(connection.produce(led))
         return not waiting
 
-    if not until(are_written, PATIENCE_SECONDS, 0.01):
-        raise Ended(f"topics take no records: {sorted(waiting)}")
+    if not until(are_written, TIMEOUT_SECONDS, 0.01):
+        raise Unavailable(f"topics do not accept records: {sorted(waiting)}")
 
 
 def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement:
@@ -107,12 +107,12 @@ def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement
         cluster.start(node)
     connections = {node: connect(cluster, node) for node in NODES}
     first = connections[NODES[0]]
-    until(lambda: len(first.metadata([]).brokers) == len(NODES), PATIENCE_SECONDS)
+    until(lambda: len(first.metadata([]).brokers) == len(NODES), TIMEOUT_SECONDS)
     began = time.monotonic()
     for start in range(0, count, TOPICS_PER_REQUEST):
         names = [f"topic-{number}" for number in range(start, min(start + TOPICS_PER_REQUEST, count))]
         if (errors := first.create_topics(names, len(NODES))) != {0}:
-            raise Ended(f"CreateTopics fails after {start} topics with the errors {errors}")
+            raise Unavailable(f"CreateTopics fails after {start} topics with the errors {errors}")
     creation_seconds = time.monotonic() - began
     await_in_sync(first, count)
     await_idle(cluster, list(NODES))
@@ -164,24 +164,24 @@ def run(options: argparse.Namespace, count: int) -> Measurement:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--topics", type=int, default=50_000, help="how many (50000)")
+    parser.add_argument("--topics", type=int, default=50_000, help="number of topics (50000)")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
-    parser.add_argument("--kill-controller", action="store_true", help="instead of another broker")
+    parser.add_argument("--kill-controller", action="store_true", help="kill the controller, not another broker")
     parser.add_argument("--keep", action="store_true", help="keep the nodes' data and logs")
     options = parser.parse_args()
     try:
         few, many = run(options, options.topics // 10), run(options, options.topics)
-    except Ended as ended:
-        sys.exit(f"FAILED: {ended}")
+    except Unavailable as error:
+        sys.exit(f"FAILED: {error}")
     growth = many.cpu_seconds / few.cpu_seconds
     print(f"ten times the topics cost {growth:.1f} times the controller's CPU")
-    wrong = [f"running brokers were fenced: {it.fenced}" for it in (few, many) if it.fenced]
+    violations = [f"running brokers were fenced: {it.fenced}" for it in (few, many) if it.fenced]
     if many.failover_seconds > FAILOVER_SECONDS_MAX:
-        wrong.append(f"the failover takes more than {FAILOVER_SECONDS_MAX} s")
+        violations.append(f"the failover takes more than {FAILOVER_SECONDS_MAX} s")
     if growth > CPU_GROWTH_MAX:
-        wrong.append(f"the CPU time grows more than {CPU_GROWTH_MAX} times")
-    if wrong:
-        sys.exit(f"FAILED: {'; '.join(wrong)}")
+        violations.append(f"the CPU time grows more than {CPU_GROWTH_MAX} times")
+    if violations:
+        sys.exit(f"FAILED: {'; '.join(violations)}")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""The actions of an operator, made with the command line. Which come when depends on the seed alone.
+"""Operator actions, performed with the CLI. The seed determines their sequence.
 
-Each begins and ends with a healthy cluster of four brokers, of which the first three vote.
+Each starts and ends with a healthy cluster of four brokers, of which the first three are voters.
 """
 
 import json
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from cluster import Cluster, Ended, until
+from cluster import Cluster, Unavailable, until
 from machine import NODES, SPARE
 from traffic import TOPIC
 
@@ -23,10 +23,10 @@ REPLICAS = 3
 SIDE_TOPIC = "side"
 MIN_IN_SYNC = "min.insync.replicas"
 SESSION_TIMEOUT = "broker.session.timeout.ms"
-# More than a factor of five apart, so that no heartbeat interval that follows from one suits all others.
+# These span more than a factor of five, so that no heartbeat interval derived from one of them suits all the others.
 SESSION_TIMEOUTS_MS = (1500, 2000, 8000)
 # A command must succeed, and a cluster must be healthy again, within this time.
-PATIENCE_SECONDS = 90
+TIMEOUT_SECONDS = 90
 RETRY_SECONDS = 0.2
 
 
@@ -42,7 +42,7 @@ class Operation:
 class Operator:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.chance = random.Random(0)
+        self.rng = random.Random(0)
         # The acknowledged records of the side topic.
         self.lines: list[str] = []
         self.written = 0
@@ -54,7 +54,7 @@ class Operator:
         self.create_side_topic()
 
     def run(self, operation: Operation) -> None:
-        self.chance = random.Random(operation.seed)
+        self.rng = random.Random(operation.seed)
         self.write()
         OPERATIONS[operation.kind](self)
         self.await_health()
@@ -76,21 +76,21 @@ class Operator:
     def execute(self, *words: object, text: str = "") -> subprocess.CompletedProcess[str]:
         command = [str(word) for word in (self.cluster.binaries[NODES[0]][0], *words)]
         try:
-            done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+            done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
-            raise Ended(f"`{' '.join(command[1:])}` does not end within {PATIENCE_SECONDS} s") from None
+            raise Unavailable(f"`{' '.join(command[1:])}` does not end within {TIMEOUT_SECONDS} s") from None
         if done.returncode not in (0, 1) or (done.returncode and not done.stderr.strip()):
-            raise Ended(f"`{' '.join(command[1:])}` ends with code {done.returncode}: {done.stderr}")
+            raise Unavailable(f"`{' '.join(command[1:])}` ends with code {done.returncode}: {done.stderr}")
         return done
 
     def must(self, *words: object, via: int | None = None, unless: str | None = None) -> str:
-        """Repeats a command until it succeeds. `unless` is the error that says that an earlier attempt has."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        """Retries a command until it succeeds. The error text `unless` means that an earlier attempt succeeded."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while (done := self.attempt(*words, via=via)).returncode and not (unless and unless in done.stderr):
-            if ended := [node for node in self.cluster.processes if self.cluster.note_ended(node)]:
-                raise Ended(f"nodes {ended} do not run: {self.cluster.wrong}")
+            if ended := [node for node in self.cluster.processes if self.cluster.check_exited(node)]:
+                raise Unavailable(f"nodes {ended} do not run: {self.cluster.violations}")
             if time.monotonic() > deadline:
-                raise Ended(f"`{' '.join(map(str, words))}` keeps failing: {done.stdout}{done.stderr}")
+                raise Unavailable(f"`{' '.join(map(str, words))}` keeps failing: {done.stdout}{done.stderr}")
             time.sleep(RETRY_SECONDS)
         return done.stdout
 
@@ -99,11 +99,11 @@ class Operator:
 
     def expect(self, what: str, found: object, wanted: object) -> None:
         if found != wanted:
-            self.cluster.wrong.append(f"{what}: {found}, not {wanted}")
+            self.cluster.violations.append(f"{what}: {found}, not {wanted}")
 
     def await_value(self, what: str, read: Callable[[], object], wanted: object) -> None:
-        if not until(lambda: read() == wanted, PATIENCE_SECONDS, RETRY_SECONDS):
-            raise Ended(f"{what}: {read()}, not {wanted}, after {PATIENCE_SECONDS} s")
+        if not until(lambda: read() == wanted, TIMEOUT_SECONDS, RETRY_SECONDS):
+            raise Unavailable(f"{what}: {read()}, not {wanted}, after {TIMEOUT_SECONDS} s")
 
     def await_health(self) -> None:
         self.await_value("the number of brokers", self.broker_count, len(self.cluster.processes))
@@ -119,8 +119,8 @@ class Operator:
         def is_over() -> bool:
             return " ready" in cluster.log(node)[known:] or cluster.processes[node].poll() is not None
 
-        if not until(is_over, PATIENCE_SECONDS) or cluster.processes[node].poll() is not None:
-            raise Ended(f"node {node} does not start: {cluster.last_words(node)}")
+        if not until(is_over, TIMEOUT_SECONDS) or cluster.processes[node].poll() is not None:
+            raise Unavailable(f"node {node} does not start: {cluster.log_tail(node)}")
 
     def restart(self, node: int) -> None:
         self.cluster.terminate(node)
@@ -147,20 +147,20 @@ class Operator:
         self.written += 1
         line = f"record-{self.written}"
         if (done := self.attempt("produce", SIDE_TOPIC, text=f"{line}\n")).returncode:
-            raise Ended(f"a healthy cluster refuses a record: {done.stderr}")
+            raise Unavailable(f"a healthy cluster refuses a record: {done.stderr}")
         self.lines.append(line)
 
-    def hesitate(self, seconds_max: float = 0.3) -> None:
-        """Lets the next step meet the last one at a random stage."""
-        time.sleep(self.chance.uniform(0, seconds_max))
+    def random_pause(self, seconds_max: float = 0.3) -> None:
+        """Sleeps for a random time, so that the next step overlaps the previous one at a random stage."""
+        time.sleep(self.rng.uniform(0, seconds_max))
 
     def move(self, brokers: list[int], *flags: str) -> None:
         self.must("topic", "reassign", TOPIC, "--brokers", ",".join(map(str, brokers)), *flags)
 
     def other_brokers(self) -> tuple[list[int], list[int]]:
-        """The brokers of the first partition, and a choice that differs from them."""
+        """Returns the replicas of the first partition, and a different set of brokers."""
         home = self.replicas(TOPIC)[0]
-        leaving = self.chance.choice(home)
+        leaving = self.rng.choice(home)
         return home, [node for node in BROKERS if node != leaving]
 
     def settle_on(self, brokers: list[int]) -> None:
@@ -180,7 +180,7 @@ def reassign(operator: Operator) -> None:
 
 def away_and_back(operator: Operator) -> None:
     home, away = operator.other_brokers()
-    operator.move(away, *operator.chance.choice(([], ["--no-wait"])))
+    operator.move(away, *operator.rng.choice(([], ["--no-wait"])))
     operator.settle_on(home)
 
 
@@ -193,14 +193,14 @@ def reassign_twice(operator: Operator) -> None:
 
 def cancel(operator: Operator) -> None:
     operator.move(operator.other_brokers()[1], "--no-wait")
-    operator.hesitate(0.05)
+    operator.random_pause(0.05)
     operator.must("topic", "reassign", TOPIC, "--cancel")
 
 
 def drain(operator: Operator) -> None:
-    node = operator.chance.choice(BROKERS)
+    node = operator.rng.choice(BROKERS)
     operator.must("cluster", "drain", node, "--no-wait")
-    if operator.chance.randrange(3):
+    if operator.rng.randrange(3):
         operator.must("cluster", "drain", node)
         operator.await_value(f"replicas on {node}", lambda: any(node in it for it in operator.replicas(TOPIC)), False)
     operator.must("cluster", "drain", node, "--undo")
@@ -210,7 +210,7 @@ def drain(operator: Operator) -> None:
 def remove_and_add(operator: Operator) -> None:
     """Removes the spare broker, and adds it again with its data or with an empty disk."""
     operator.remove_spare()
-    if operator.chance.randrange(2):
+    if operator.rng.randrange(2):
         shutil.rmtree(operator.cluster.data(SPARE))
     operator.start(SPARE)
     operator.await_health()
@@ -218,12 +218,12 @@ def remove_and_add(operator: Operator) -> None:
 
 
 def move_vote(operator: Operator) -> None:
-    node = operator.chance.choice(NODES)
+    node = operator.rng.choice(NODES)
     for gains, loses in ((SPARE, node), (node, SPARE)):
         operator.must("cluster", "quorum", "--add", gains, unless="votes already")
         operator.must("cluster", "quorum", "--remove", loses, unless="does not vote")
         operator.await_value("the voters", operator.voters, [it for it in BROKERS if it != loses])
-        operator.hesitate()
+        operator.random_pause()
 
 
 def add_partitions(operator: Operator) -> None:
@@ -239,7 +239,7 @@ def recreate(operator: Operator) -> None:
     operator.create_side_topic()
     operator.await_health()
     if (first := min(it["leader_epoch"] for it in operator.partitions(SIDE_TOPIC))) <= last:
-        operator.cluster.wrong.append(f"{SIDE_TOPIC} had leader epoch {last}, and was created again with {first}")
+        operator.cluster.violations.append(f"{SIDE_TOPIC} had leader epoch {last}, and was created again with {first}")
     operator.write()
 
 
@@ -250,7 +250,7 @@ def configure(operator: Operator) -> None:
         get = ("config", "get", "--topic", SIDE_TOPIC, MIN_IN_SYNC)
         return {operator.must(*get, via=node).splitlines()[-1].split()[1] for node in BROKERS}
 
-    scope = operator.chance.choice((["--brokers"], ["--topic", SIDE_TOPIC]))
+    scope = operator.rng.choice((["--brokers"], ["--topic", SIDE_TOPIC]))
     operator.must("config", "set", *scope, f"{MIN_IN_SYNC}=3")
     operator.await_value(MIN_IN_SYNC, shown, {"3"})
     operator.write()
@@ -261,16 +261,16 @@ def configure(operator: Operator) -> None:
 def change_timeouts(operator: Operator) -> None:
     cluster = operator.cluster
     present = cluster.settings[SPARE].get(SESSION_TIMEOUT, 2000)
-    timeout = operator.chance.choice([it for it in SESSION_TIMEOUTS_MS if it != present])
+    timeout = operator.rng.choice([it for it in SESSION_TIMEOUTS_MS if it != present])
     before = list(map(cluster.times_fenced, BROKERS))
-    for node in operator.chance.sample(BROKERS, len(BROKERS)):
+    for node in operator.rng.sample(BROKERS, len(BROKERS)):
         cluster.settings[node][SESSION_TIMEOUT] = timeout
         operator.restart(node)
     operator.expect("times that each running node was fenced", list(map(cluster.times_fenced, BROKERS)), before)
 
 
 def replace_disk(operator: Operator) -> None:
-    node = operator.chance.choice(BROKERS)
+    node = operator.rng.choice(BROKERS)
     operator.cluster.kill(node)
     shutil.rmtree(operator.cluster.data(node))
     operator.start(node)
@@ -278,24 +278,24 @@ def replace_disk(operator: Operator) -> None:
 
 def restore_disk(operator: Operator) -> None:
     """Starts a node on a snapshot that was taken while it ran, and that lacks acknowledged records."""
-    cluster, node = operator.cluster, operator.chance.choice(BROKERS)
+    cluster, node = operator.cluster, operator.rng.choice(BROKERS)
     data, copy = cluster.data(node), cluster.scratch / "snapshot"
     cluster.send(node, signal.SIGSTOP)
     # A write that was submitted before the stop can still create or remove a file.
-    until(lambda: not subprocess.run(["cp", "-aT", "--sparse=always", data, copy]).returncode, PATIENCE_SECONDS)
+    until(lambda: not subprocess.run(["cp", "-aT", "--sparse=always", data, copy]).returncode, TIMEOUT_SECONDS)
     cluster.send(node, signal.SIGCONT)
     operator.await_health()
     operator.write()
-    operator.hesitate(1)
-    operator.chance.choice((cluster.kill, cluster.terminate))(node)
+    operator.random_pause(1)
+    operator.rng.choice((cluster.kill, cluster.terminate))(node)
     shutil.rmtree(data)
     subprocess.run(["mv", copy, data], check=True)
     operator.start(node)
 
 
 def change_address(operator: Operator) -> None:
-    """Moves the listener for other nodes. These learn a voter's new address at their next restart."""
-    node = operator.chance.choice(BROKERS)
+    """Moves the cluster listener. The other nodes learn a voter's new address at their next restart."""
+    node = operator.rng.choice(BROKERS)
     operator.cluster.machine.move(node, "nodes")
     operator.restart(node)
     for other in BROKERS:
@@ -311,7 +311,7 @@ def recover_quorum(operator: Operator) -> None:
         cluster.kill(node)
     done = operator.execute("recover-quorum", "--config", cluster.file(survivor, "toml"), "--accept-data-loss")
     if done.returncode:
-        raise Ended(f"recover-quorum fails: {done.stderr}")
+        raise Unavailable(f"recover-quorum fails: {done.stderr}")
     for node in (survivor, *others):
         operator.start(node)
 
@@ -336,9 +336,9 @@ OPERATIONS: dict[str, Callable[[Operator], None]] = {
 
 
 def draw(seed: int, count: int, names: list[str]) -> list[Operation]:
-    """All kinds in turn, in an order that the seed determines."""
-    chance = random.Random(seed)
+    """Cycles through all kinds, in an order that the seed determines."""
+    rng = random.Random(seed)
     operations: list[Operation] = []
     while names and len(operations) < count:
-        operations += [Operation(name, chance.randrange(1 << 32)) for name in chance.sample(names, len(names))]
+        operations += [Operation(name, rng.randrange(1 << 32)) for name in rng.sample(names, len(names))]
     return operations[:count]

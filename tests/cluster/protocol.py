@@ -98,7 +98,7 @@ def array(items: Iterable[bytes]) -> bytes:
 
 
 def batch() -> bytes:
-    """A record batch with one record that has neither a key nor a value."""
+    """Returns a batch with one record that has neither a key nor a value."""
     now = int(time.time() * 1000)
     body = struct.pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + bytes([12, 0, 0, 0, 1, 1, 0])
     crc = 0xFFFFFFFF

@@ -1,4 +1,4 @@
-"""The batches in the log files of a stopped node, as docs/formats/segment.md describes them."""
+"""Reads the batches in a stopped node's segments (docs/formats/segment.md)."""
 
 import struct
 from pathlib import Path
@@ -6,21 +6,21 @@ from pathlib import Path
 from confluent_kafka import TopicCollection
 from confluent_kafka.admin import AdminClient
 
-from history import Place
+from history import Position
 
 HEADER_BYTES, LENGTH_FROM = 61, 12
 
 
 def topic_id(admin: AdminClient, topic: str) -> str:
-    """As the names of directories have it."""
+    """Returns the topic ID as it appears in directory names."""
     (described,) = admin.describe_topics(TopicCollection([topic]), request_timeout=10).values()
     identity = described.result().topic_id
     halves = (identity.get_most_significant_bits(), identity.get_least_significant_bits())
     return "".join(f"{half & (1 << 64) - 1:016x}" for half in halves)
 
 
-def batches(data: Path, topic: str, ends: dict[int, int]) -> dict[Place, bytes]:
-    """All batches below the given end of each partition."""
+def batches(data: Path, topic: str, ends: dict[int, int]) -> dict[Position, bytes]:
+    """Returns all batches below the given end offset of each partition."""
     found = {}
     for log in (data / "logs").glob(f"{topic}-*"):
         partition = int(log.name.split("-")[1])
@@ -33,7 +33,7 @@ def batches(data: Path, topic: str, ends: dict[int, int]) -> dict[Place, bytes]:
                     # Unused space, or the next segment.
                     break
                 (delta,) = struct.unpack_from(">i", content, position + 23)
-                found[Place(partition, base)] = content[position : position + LENGTH_FROM + length]
+                found[Position(partition, base)] = content[position : position + LENGTH_FROM + length]
                 position += LENGTH_FROM + length
                 offset = base + delta + 1
     return found

@@ -1,4 +1,4 @@
-"""A link that delays every packet and loses some: a TUN device whose packets come back later. Not every kernel has netem."""
+"""A TUN device that delays every packet and drops some. It replaces netem, which not every kernel has."""
 
 import fcntl
 import os
@@ -11,7 +11,7 @@ from collections import deque
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 1, 0x1000
 PACKET_BYTES_MAX = 65536
-# As a real link's buffer: beyond it, packets are lost.
+# The size of the link's buffer. Further packets are dropped.
 PACKETS_MAX = 5000
 
 
@@ -28,8 +28,8 @@ class SlowLink:
     def _carry(self) -> None:
         waiting: deque[tuple[float, bytes]] = deque()
         while not self.ended:
-            patience = max(0.0, waiting[0][0] - time.monotonic()) if waiting else 0.1
-            if select.select([self.device], [], [], min(patience, 0.1))[0]:
+            timeout = max(0.0, waiting[0][0] - time.monotonic()) if waiting else 0.1
+            if select.select([self.device], [], [], min(timeout, 0.1))[0]:
                 self._take(waiting)
             while waiting and waiting[0][0] <= time.monotonic():
                 self._give(waiting.popleft()[1])

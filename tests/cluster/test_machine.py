@@ -1,4 +1,4 @@
-"""The faults of network and disk do what they are for. `run` starts this in namespaces."""
+"""Tests that the network and disk faults take effect. `run` starts this in private namespaces."""
 
 import os
 import socket
@@ -32,11 +32,11 @@ class Machine(unittest.TestCase):
         self.client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.addCleanup(self.client.close)
         self.client.connect(("10.77.1.2", 7))
-        while not self.answers(1, 0.05):
+        while not self.round_trips(1, 0.05):
             pass
 
-    def answers(self, count: int, seconds: float) -> list[float]:
-        """How long each answer to so many packets took; lost ones have none."""
+    def round_trips(self, count: int, seconds: float) -> list[float]:
+        """Sends `count` packets, and returns the round-trip times of those that come back."""
         self.client.settimeout(seconds)
         took = []
         for number in range(count):
@@ -47,22 +47,22 @@ class Machine(unittest.TestCase):
                     pass
                 took.append(time.monotonic() - began)
             except OSError:
-                # None came in time, or the server has not started.
+                # The reply timed out, or the server has not started yet.
                 time.sleep(0.01)
         return took
 
     def test_every_fault(self) -> None:
         for pair in ((0, 1), (1, 0)):
             self.hosts.cut([pair])
-            self.assertEqual([], self.answers(2, 0.1), "a cut link carries nothing")
+            self.assertEqual([], self.round_trips(2, 0.1), "a cut link carries nothing")
             self.hosts.join([pair])
-            self.assertEqual(2, len(self.answers(2, 1)), "a joined link carries all")
+            self.assertEqual(2, len(self.round_trips(2, 1)), "a joined link carries all")
         self.hosts.slow_down(1, 0.02, 0.2, 1)
-        took = self.answers(30, 0.2)
-        self.assertTrue(10 <= len(took) < 30, f"{len(took)} of 30 answers over a link that loses a fifth each way")
+        took = self.round_trips(30, 0.2)
+        self.assertTrue(10 <= len(took) < 30, f"{len(took)} of 30 replies over a link that loses a fifth each way")
         self.assertGreaterEqual(min(took), 0.04)
         self.hosts.speed_up(1)
-        self.assertLess(min(self.answers(5, 1)), 0.02)
+        self.assertLess(min(self.round_trips(5, 1)), 0.02)
 
         disk = self.hosts.data(1)
         for name in ("synced", "not synced"):

@@ -1,4 +1,4 @@
-"""Producers and readers that run through all faults, and what they saw."""
+"""The producers and consumers that run throughout the test and record the history."""
 
 import itertools
 import logging
@@ -12,22 +12,22 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from history import Commit, History, Place, Record
+from history import Commit, History, Position, Record
 
 TOPIC, PARTITIONS = "faults", 3
 PRODUCERS = 3
-# Of each producer. The partitions take turns.
+# The rate per producer, spread round-robin over the partitions.
 RECORDS_PER_SECOND = 30
-# The bytes of most values, and of every tenth: segments are filled within seconds.
+# The sizes of normal values and of every tenth value, chosen so that segments fill within seconds.
 VALUE_BYTES, VALUE_BYTES_LARGE = 500, 40_000
-# How far the second reader goes back.
+# The number of offsets by which the second reader rewinds.
 REWIND_OFFSETS = 1000
-# Enough that most nodes coordinate one.
+# Enough groups that most nodes coordinate one.
 GROUPS = ("one", "two", "three", "four")
 COMMIT_SECONDS = 0.25
-# One more topic each time; the oldest of so many is deleted.
+# A topic is created at this interval, and the oldest is deleted to keep this many.
 TOPIC_SECONDS, TOPICS = 0.5, 4
-# A client notices within seconds that a node is silent, so that an outage is the cluster's, not the client's.
+# Clients detect an unresponsive node within seconds, so that outages measure the cluster and not the client.
 CLIENT = {
     "socket.timeout.ms": 3000,
     "socket.connection.setup.timeout.ms": 1000,
@@ -38,22 +38,22 @@ CLIENT = {
 
 
 class CommitLog(logging.Logger):
-    """Counts the commits that a client sent and got no response to. It repeats them, and tells only its log."""
+    """Counts the commits that got no response. The client retries them, which is visible only in its log."""
 
     def __init__(self, parent: logging.Logger) -> None:
         super().__init__("commits")
         self.parent = parent
-        self.unanswered = 0
+        self.pending = 0
 
     def filter(self, record: logging.LogRecord) -> bool:
         line = record.getMessage()
-        self.unanswered += ("Sent OffsetCommitRequest" in line) - ("Received OffsetCommitResponse" in line)
+        self.pending += ("Sent OffsetCommitRequest" in line) - ("Received OffsetCommitResponse" in line)
         return record.levelno > logging.DEBUG
 
 
 class Traffic:
     def __init__(self, bootstrap: str, log: Path, in_flight: int) -> None:
-        # The producers' log tells why one gave up a sequence of records and began another.
+        # The log shows why a producer abandoned one sequence of records and started another.
         self.logger = logging.getLogger("clients")
         self.logger.propagate = False
         self.logger.setLevel(logging.DEBUG)
@@ -63,15 +63,15 @@ class Traffic:
         self.in_flight = in_flight
         self.history = History()
         self.sent_at: dict[Record, float] = {}
-        # When each partition acknowledged something.
+        # The times of each partition's acknowledgements.
         self.acknowledged_at: dict[int, list[float]] = defaultdict(list)
-        # When that was sent which each partition has acknowledged or given to the reader last.
+        # The send time of the newest record that each partition has acknowledged, or returned to the reader.
         self.last_acknowledged = dict.fromkeys(range(PARTITIONS), 0.0)
         self.last_read = dict.fromkeys(range(PARTITIONS), 0.0)
         self.last_committed = dict.fromkeys(GROUPS, 0.0)
         self.last_changed = 0.0
-        # What clients were told that they must never be told.
-        self.wrong: list[str] = []
+        # Errors that clients must never see.
+        self.violations: list[str] = []
         self.producing, self.reading = True, True
         self.producers = [
             threading.Thread(target=self._produce, args=(number,), daemon=True) for number in range(PRODUCERS)
@@ -86,7 +86,7 @@ class Traffic:
             thread.start()
 
     def missing(self, since: float) -> list[str]:
-        """What has not yet served anything that was sent after that time."""
+        """Returns the operations that have not succeeded for any request sent after `since`."""
         served: dict[str, dict[Any, float]] = {
             "records to": self.last_acknowledged,
             "records from": self.last_read,
@@ -96,7 +96,7 @@ class Traffic:
         return [f"{what} {where}" for what, times in served.items() for where, at in times.items() if at <= since]
 
     def outage(self, begin: float, end: float) -> float:
-        """The longest time in which a partition acknowledged nothing."""
+        """Returns the longest interval in which some partition acknowledged nothing."""
         longest = 0.0
         for times in list(self.acknowledged_at.values()):
             within = [begin, *(at for at in times if begin < at < end), end]
@@ -117,32 +117,33 @@ class Traffic:
                 while (left := due - time.monotonic()) > 0:
                     producer.poll(left)
             except KafkaException as error:
-                # The broker has lost track of the producer, which no fault may cause.
-                self.wrong.append(f"producer {identity} ends: {error}")
+                # The broker has lost the producer's state, which no fault may cause.
+                self.violations.append(f"producer {identity} ends: {error}")
                 producer, identity, sent = self._producer(), identity + PRODUCERS, 0
         try:
             if left := producer.flush(30):
-                self.wrong.append(f"producer {identity}: {left} records without an answer 30 s after the last fault")
+                self.violations.append(f"producer {identity}: {left} records unacknowledged 30 s after the last fault")
         except KafkaException as error:
-            self.wrong.append(f"producer {identity} ends: {error}")
+            self.violations.append(f"producer {identity} ends: {error}")
 
     def _producer(self) -> Producer:
-        # No record is given up: a producer that gives up one starts anew, and what it sent before is checked less.
+        # Records must not time out: the producer would start a new sequence, which weakens the checks on earlier
+        # records.
         more = {"message.timeout.ms": 300_000, "max.in.flight.requests.per.connection": self.in_flight}
         return Producer(self.common | {"acks": "all", "enable.idempotence": True, "linger.ms": 5} | more)
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        place, record = parsed(message)
+        position, record = parsed(message)
         if error:
-            self.wrong.append(f"{record} was refused: {error}")
+            self.violations.append(f"{record} was refused: {error}")
             return
         now = time.monotonic()
-        self.history.acknowledged[record] = place
+        self.history.acknowledged[record] = position
         self.acknowledged_at[record.partition].append(now)
         self.last_acknowledged[record.partition] = max(self.last_acknowledged[record.partition], self.sent_at[record])
 
     def rewind(self) -> None:
-        """The second reader reads the newest records again."""
+        """Makes the second reader reread the newest records."""
         self.rewinds += 1
 
     def _read(self, name: str) -> None:
@@ -158,52 +159,52 @@ class Traffic:
             for message in consumer.consume(500, 0.1):
                 if error := message.error():
                     if error.code() == KafkaError._AUTO_OFFSET_RESET:
-                        self.wrong.append(f"reader {name} was at {following}: {error}")
+                        self.violations.append(f"reader {name} was at {following}: {error}")
                         run += 1
                         assign(consumer, following)
                     continue
-                place, record = parsed(message)
-                self.history.read[f"{name}, run {run}"].append((place, record))
-                following[place.partition] = place.offset + 1
+                position, record = parsed(message)
+                self.history.read[f"{name}, run {run}"].append((position, record))
+                following[position.partition] = position.offset + 1
                 if name == "steady":
                     sent = self.sent_at.get(record, 0.0)
-                    self.last_read[place.partition] = max(self.last_read[place.partition], sent)
+                    self.last_read[position.partition] = max(self.last_read[position.partition], sent)
         consumer.close()
 
     def _commit(self, group: str) -> None:
         config = self.common | {"group.id": group, "enable.auto.commit": False}
         log = CommitLog(self.logger)
         consumer = Consumer(config | {"logger": log, "debug": "protocol"})
-        # One that only asks may still know a coordinator that was replaced.
-        witness = Consumer(config)
+        # A consumer that only fetches offsets may still talk to a former coordinator.
+        observer = Consumer(config)
         steps = self.history.commits[group]
         for offset in itertools.count(1):
-            began, log.unanswered = time.monotonic(), 0
+            began, log.pending = time.monotonic(), 0
             try:
                 consumer.commit(offsets=[TopicPartition(TOPIC, 0, offset)], asynchronous=False)
                 consumer.poll(0)
-                if log.unanswered > 0:
-                    # The client has sent it again. The first one may still be on its way, and arrive after others.
+                if log.pending > 0:
+                    # The client retried. The first request may still be in flight and arrive after later commits.
                     self.logger.info("group %s, commit %s: sent again", group, offset)
-                    steps.append((Commit.UNANSWERED, offset))
+                    steps.append((Commit.UNKNOWN, offset))
                 steps.append((Commit.ACKNOWLEDGED, offset))
                 self.last_committed[group] = began
             except KafkaException as error:
                 self.logger.info("group %s, commit %s: %s", group, offset, error)
-                steps.append((Commit.UNANSWERED, offset))
-            for asking in (consumer, witness):
+                steps.append((Commit.UNKNOWN, offset))
+            for client in (consumer, observer):
                 with suppress(KafkaException):
-                    (answer,) = asking.committed([TopicPartition(TOPIC, 0)], timeout=1)
-                    if not answer.error:
-                        steps.append((Commit.ASKED, answer.offset))
+                    (fetched,) = client.committed([TopicPartition(TOPIC, 0)], timeout=1)
+                    if not fetched.error:
+                        steps.append((Commit.FETCHED, fetched.offset))
             if not self.reading:
                 break
-            # Only this writes what the client logs.
+            # The client only emits its log lines during a poll.
             consumer.poll(0)
-            witness.poll(0)
+            observer.poll(0)
             time.sleep(COMMIT_SECONDS)
         consumer.close()
-        witness.close()
+        observer.close()
 
     def _administer(self) -> None:
         admin = AdminClient(self.common)
@@ -220,13 +221,13 @@ class Traffic:
                     topics[name] = False
                 self.last_changed = began
             except KafkaException:
-                # It can have happened all the same.
+                # The change may still have been applied.
                 pass
             time.sleep(TOPIC_SECONDS)
         self.history.final_topics = set(admin.list_topics(timeout=10).topics)
 
     def finish(self) -> None:
-        """Ends the producers, reads every partition to its end, and then ends the readers."""
+        """Stops the producers, reads every partition to its end, and then stops the readers."""
         self.producing = False
         for thread in self.producers:
             thread.join()
@@ -241,11 +242,11 @@ def value(record: Record) -> bytes:
     return text.encode().ljust(VALUE_BYTES if record.number % 10 else VALUE_BYTES_LARGE, b".")
 
 
-def parsed(message: Message) -> tuple[Place, Record]:
+def parsed(message: Message) -> tuple[Position, Record]:
     partition, offset = message.partition(), message.offset()
     record = Record(*map(int, (message.value() or b"").split()[:3]))
-    # A record that was refused has no offset, nor has one that the broker had already.
-    return Place(record.partition if partition is None else partition, -1 if offset is None else offset), record
+    # Rejected records and duplicates have no offset.
+    return Position(record.partition if partition is None else partition, -1 if offset is None else offset), record
 
 
 def reader(common: dict[str, Any]) -> Consumer:
@@ -258,22 +259,22 @@ def assign(consumer: Consumer, following: dict[int, int]) -> None:
     consumer.assign([TopicPartition(TOPIC, number, following.get(number, 0)) for number in range(PARTITIONS)])
 
 
-def everything(common: dict[str, Any]) -> dict[Place, Record]:
-    """All records below the high watermarks."""
+def everything(common: dict[str, Any]) -> dict[Position, Record]:
+    """Returns all records below the high watermarks."""
     consumer = reader(common)
     ends = {
         number: consumer.get_watermark_offsets(TopicPartition(TOPIC, number), timeout=10)[1]
         for number in range(PARTITIONS)
     }
     assign(consumer, {})
-    found: dict[Place, Record] = {}
+    found: dict[Position, Record] = {}
     reached = dict.fromkeys(range(PARTITIONS), 0)
     deadline = time.monotonic() + 60
     while any(reached[number] < ends[number] for number in ends) and time.monotonic() < deadline:
         for message in consumer.consume(1000, 0.5):
             if not message.error():
-                place, record = parsed(message)
-                found[place] = record
-                reached[place.partition] = place.offset + 1
+                position, record = parsed(message)
+                found[position] = record
+                reached[position.partition] = position.offset + 1
     consumer.close()
     return found

@@ -1,6 +1,6 @@
-"""Dashboard and alerts beside a real Prometheus that reads three nodes under load.
+"""Tests the dashboard and the alerts against a real Prometheus that scrapes three nodes under load.
 
-Every panel has data, no alert fires; then a node is killed, and the alerts that are meant for it do.
+Every panel must have data and no alert may fire. Then a node is killed, and the matching alerts must fire.
 
 usage: check.py RIVERRUN
 """
@@ -20,7 +20,7 @@ from pathlib import Path
 
 MONITORING = Path(__file__).parents[2] / "packaging/monitoring"
 VARIABLES = {"$__rate_interval": "15s", "$job": "riverrun", "$node": ".*"}
-PATIENCE = 90
+TIMEOUT_SECONDS = 90
 
 
 def free_port():
@@ -29,11 +29,11 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def wait_for(what, condition, patience=PATIENCE):
-    """Waits until there is nothing left to wait for."""
-    give_up = time.monotonic() + patience
+def wait_for(what, condition, seconds=TIMEOUT_SECONDS):
+    """Waits until `condition` returns a false value. A true value describes what is still missing."""
+    deadline = time.monotonic() + seconds
     while left := condition():
-        assert time.monotonic() < give_up, f"{what}: {left}"
+        assert time.monotonic() < deadline, f"{what}: {left}"
         time.sleep(0.5)
 
 
@@ -57,17 +57,17 @@ class Prometheus:
             ]
         )
 
-    def ask(self, path, **values):
+    def get(self, path, **values):
         query = urllib.parse.urlencode(values)
-        with urllib.request.urlopen(f"http://{self.address}/api/v1/{path}?{query}", timeout=10) as answer:
-            return json.load(answer)["data"]
+        with urllib.request.urlopen(f"http://{self.address}/api/v1/{path}?{query}", timeout=10) as response:
+            return json.load(response)["data"]
 
     def has_data(self, expression):
-        return len(self.ask("query", query=expression)["result"]) > 0
+        return len(self.get("query", query=expression)["result"]) > 0
 
     def alerts(self):
-        """Those that are true, whether they have waited long enough or not."""
-        return {alert["labels"]["alertname"] for alert in self.ask("alerts")["alerts"]}
+        """Returns the names of all pending and firing alerts."""
+        return {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}
 
 
 def panels():
@@ -113,12 +113,12 @@ def main():
             processes += [lines, load, reader]
             prometheus = Prometheus(folder, targets)
             processes.append(prometheus.process)
-            wait_for("Prometheus answers", lambda: not is_there(prometheus))
+            wait_for("Prometheus responds", lambda: not is_up(prometheus))
             wait_for(
                 "panels without data",
                 lambda: [panel for panel in panels() if not prometheus.has_data(panel[1])],
             )
-            # The reader may be behind, and the disk of this machine nearly full.
+            # The consumer may lag, and this machine's disk may be nearly full.
             expected = {"RiverrunGroupBehind", "RiverrunDiskFillsUp"}
             wait_for("alerts of a healthy cluster", lambda: prometheus.alerts() - expected)
 
@@ -129,10 +129,10 @@ def main():
             for process in reversed(processes):
                 process.terminate()
                 process.wait()
-    print(f"{len(list(panels()))} queries have data, and the alerts tell of a killed node")
+    print(f"{len(list(panels()))} queries have data, and the alerts detect a killed node")
 
 
-def is_there(prometheus):
+def is_up(prometheus):
     try:
         return prometheus.has_data("up")
     except OSError:

@@ -1,4 +1,4 @@
-"""Connect in distributed mode: a program that has all its state in compacted topics."""
+"""Checks Connect in distributed mode, which keeps all of its state in compacted topics."""
 
 import subprocess
 
@@ -7,14 +7,14 @@ from harness.bench import same
 from rest import Rest, free_port
 
 CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
-# A tombstone goes with the next compaction: a connector that came back after it would be seen.
+# The next compaction removes a tombstone, which would expose a deleted connector that comes back.
 CONFIGS = compacted.CONFIGS | {"delete.retention.ms": 1}
 COMPACTIONS = 20
 CONNECTORS = "/connectors?expand=info"
 
 
 class Worker(Rest):
-    """One run of Connect with the properties of the file `properties`, which say that it listens on `port`."""
+    """One Connect process. The file `properties` must configure it to listen on `port`."""
 
     def __init__(self, kafka, properties, port):
         super().__init__(port)
@@ -27,18 +27,18 @@ class Worker(Rest):
         self.running.stop()
 
     def do(self, method, path, body=None):
-        """Asks until the worker serves: not while it starts, and not while it joins its group."""
-        answers = []
+        """Retries a request while the worker is starting or joining its group."""
+        responses = []
 
-        def answered():
+        def has_responded():
             try:
-                answers.append(self.ask(method, path, body, allowed=[404, 409, 500, 503]))
+                responses.append(self.call(method, path, body, allowed=[404, 409, 500, 503]))
             except OSError:
                 return False
-            return answers[-1] is not None
+            return responses[-1] is not None
 
-        self.running.until(answered, f"{method} {path}")
-        return answers[-1]
+        self.running.until(has_responded, f"{method} {path}")
+        return responses[-1]
 
 
 def distributed(kafka):
@@ -56,7 +56,7 @@ def distributed(kafka):
     connector, copied = {"connector.class": "FileStreamSource", "topic": topic}, []
 
     def copy(worker):
-        """Some more lines go from the file to the topic."""
+        """Copies more lines from the file to the topic."""
         lines = kafka.text[len(copied) :][:20]
         with open(source, "a") as file:
             file.writelines(f"{line}\n" for line in lines)
@@ -71,7 +71,8 @@ def distributed(kafka):
         worker.do("PUT", "/connectors/kept/pause")
         worker.do("PUT", "/connectors/kept/resume")
         for number in range(COMPACTIONS):
-            # One record more, whose key has two others: only a compaction makes up for it.
+            # This adds a record whose key already has two, so the count only returns to its old value after a
+            # compaction.
             count = compacted.stored(kafka.bootstrap, state["config"])
             worker.do("PUT", f"/connectors/kept/{('pause', 'resume')[number % 2]}")
             compacted.wait(kafka.bootstrap, state["config"], count)
@@ -83,5 +84,5 @@ def distributed(kafka):
         same([before], [worker.do("GET", CONNECTORS)], "connectors")
         copy(worker)
     read = ["kcat", "-q", "-C", "-b", kafka.bootstrap, "-t", topic, "-e"]
-    told = subprocess.run(read, capture_output=True, text=True, check=True, timeout=30).stdout
-    same(copied, told.splitlines(), "through Connect")
+    output = subprocess.run(read, capture_output=True, text=True, check=True, timeout=30).stdout
+    same(copied, output.splitlines(), "through Connect")

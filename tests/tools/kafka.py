@@ -1,4 +1,4 @@
-"""Runs a tool of Apache Kafka by its name, as its shell script would, and judges what it prints."""
+"""Runs an Apache Kafka tool by name, as its shell script would, and checks its output."""
 
 import contextlib
 import itertools
@@ -42,9 +42,9 @@ TOOLS = {
     "connect-standalone": "org.apache.kafka.connect.cli.ConnectStandalone",
     "streams-smoke-test": "org.apache.kafka.streams.tests.StreamsSmokeTest",
 }
-# Those that take no --bootstrap-server.
+# The tools that do not take --bootstrap-server.
 OWN_BOOTSTRAP = {"connect-distributed", "connect-standalone", "streams-smoke-test"}
-# Standard output is the tool's own. Log4j's shutdown hook would silence a tool while it stops.
+# Logs go to standard error, to keep standard output clean. Log4j's shutdown hook would silence a stopping tool.
 LOG_CONFIGURATION = """
 <Configuration shutdownHook="disable"><Appenders>
 <Console name="E" target="SYSTEM_ERR"><PatternLayout pattern="%p %m (%c)%n"/></Console>
@@ -54,13 +54,13 @@ LOG_CONFIGURATION = """
 SUBCOMMAND_FIRST = {"kafka-cluster"}
 SECONDS = 90
 STOP_SECONDS = 40
-# Whatever the broker does, Connect allows its REST server 60 s to stop, and its herder 60 s more.
+# Regardless of the broker, Connect allows its REST server 60 s to stop, and its herder another 60 s.
 CONNECT_STOP_SECONDS = 160
 
 
 @dataclass(frozen=True)
-class Told:
-    """What a tool printed, and its exit code."""
+class Output:
+    """A tool's output and exit code."""
 
     command: str
     code: int
@@ -71,22 +71,22 @@ class Told:
         printed = "".join(f"\n      | {line}" for line in (self.out + self.err).splitlines()[-25:])
         raise Failed(f"{self.command}\n      {what}; exit code {self.code}, printed{printed}")
 
-    def says(self, *patterns, code=0):
-        """Each pattern is found in what was printed, from line start to line end where it says so."""
+    def expect_output(self, *patterns, code=0):
+        """Checks the exit code, and that each pattern occurs in the output. `^` and `$` match at every line."""
         if self.code != code:
             self.fail(f"exit code is not {code}")
         for pattern in patterns:
             if not re.search(pattern, self.out + self.err, re.M):
-                self.fail(f"does not say {pattern!r}")
+                self.fail(f"does not print {pattern!r}")
         return self
 
-    def never(self, pattern):
+    def expect_no_output(self, pattern):
         if re.search(pattern, self.out + self.err, re.M):
-            self.fail(f"says {pattern!r}")
+            self.fail(f"prints {pattern!r}")
         return self
 
     def lines(self, wanted):
-        """Standard output is these lines, in any order."""
+        """Checks that standard output consists of these lines, in any order."""
         if sorted(self.out.splitlines()) != sorted(wanted):
             self.fail(f"standard output is not {wanted}")
         return self
@@ -110,8 +110,8 @@ class Kafka:
     def command(self, tool, arguments):
         words = [str(argument) for argument in arguments]
         if tool not in OWN_BOOTSTRAP:
-            place = 1 if tool in SUBCOMMAND_FIRST else 0
-            words[place:place] = ["--bootstrap-server", self.bootstrap]
+            index = 1 if tool in SUBCOMMAND_FIRST else 0
+            words[index:index] = ["--bootstrap-server", self.bootstrap]
         libraries = self.test_libraries if tool == "streams-smoke-test" else self.libraries
         return [*self.java, f"-Dlog4j2.configurationFile={self.log}", "-cp", libraries, TOOLS[tool], *words]
 
@@ -129,10 +129,10 @@ class Kafka:
             )
         except subprocess.TimeoutExpired as expired:
             raise Failed(f"{line}\n      not done within {seconds} s: {expired.stdout!r} {expired.stderr!r}") from None
-        return Told(line, ran.returncode, ran.stdout, ran.stderr)
+        return Output(line, ran.returncode, ran.stdout, ran.stderr)
 
     def start(self, tool, *arguments):
-        """A tool that runs until it is told to end; its output goes to a file."""
+        """Starts a tool in the background, with its output in a file."""
         log = self.scratch / f"{self.name(tool)}.log"
         with open(log, "wb") as file:
             process = subprocess.Popen(
@@ -150,7 +150,7 @@ class Kafka:
         return name
 
     def filled(self, partitions=1, count=100):
-        """A topic with `count` lines in its partition 0."""
+        """Creates a topic with `count` lines in partition 0."""
         topic = self.topic(partitions)
         given = "".join(f"{line}\n" for line in self.text[:count])
         subprocess.run(
@@ -159,7 +159,7 @@ class Kafka:
         return topic
 
     def file(self, content):
-        """The path of a new file: JSON of a list or dict, properties of pairs, or the text itself."""
+        """Writes a new file and returns its path. A dict becomes JSON, and a list of pairs becomes properties."""
         path = self.scratch / self.name("file")
         if isinstance(content, dict):
             content = json.dumps(content)
@@ -169,8 +169,8 @@ class Kafka:
         return path
 
     def broker_id(self):
-        told = self("kafka-cluster", "list-endpoints").says(r"^ID\s+HOST\s+PORT")
-        return int(told.out.splitlines()[1].split()[0])
+        output = self("kafka-cluster", "list-endpoints").expect_output(r"^ID\s+HOST\s+PORT")
+        return int(output.out.splitlines()[1].split()[0])
 
 
 @dataclass(frozen=True)
@@ -182,17 +182,17 @@ class Running:
     def text(self):
         return self.log.read_text(errors="replace")
 
-    def until(self, true, what):
-        """Waits until `true()`; fails when the tool ends before."""
+    def until(self, condition, what):
+        """Waits until `condition()`. Fails on a timeout, or if the tool exits first."""
         deadline = time.monotonic() + SECONDS
-        while not true():
+        while not condition():
             ended = self.process.poll()
             if ended is not None or time.monotonic() > deadline:
                 raise Failed(f"{self.tool}, exit code {ended}: {what}: not within {SECONDS} s\n{self.text()[-2000:]}")
             time.sleep(0.05)
 
     def stop(self):
-        """SIGTERM, then the exit. Where that takes long, the tool's threads show what it waits for."""
+        """Sends SIGTERM and waits for the exit. If that takes long, prints a thread dump."""
         self.process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             return self.process.wait(STOP_SECONDS)

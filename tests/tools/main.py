@@ -1,4 +1,4 @@
-"""Every tool once, two at a time; tells, and writes the table of docs/compatibility.md."""
+"""Runs the checks in parallel, prints the results, and updates the table in docs/compatibility.md."""
 
 import argparse
 import functools
@@ -24,7 +24,7 @@ from kafka import Kafka
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# The long ones first. What runs: one or more tools, named as their shell scripts are.
+# The checks, named after the tools' shell scripts. The slow ones come first.
 CHECKS = {
     "Streams smoke test, at-least-once": programs.streams,
     "kafka-consumer-groups, kafka-groups": consumer_groups.consumer_groups,
@@ -52,26 +52,26 @@ CHECKS = {
     "kafka-transactions": admin.transactions,
 }
 CLUSTER_CHECKS = {"a partition moved, and its leader elected": admin.move_and_elect}
-# Two minutes of it.
+# A subset that takes two minutes.
 QUICK = ("consumer-groups", "console", "verifiable", "Connect", "kafka-topics", "get-offsets", "broker-api-versions")
 
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/tools/run", description="Kafka's own tools against a broker.")
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--bootstrap", help="HOST:PORT of a broker that runs; else the built riverrun is started")
-    parser.add_argument("--nodes", type=int, default=1, help="how many nodes the started riverrun has (1)")
+    parser.add_argument("--bootstrap", help="HOST:PORT of a running broker (default: start the built riverrun)")
+    parser.add_argument("--nodes", type=int, default=1, help="number of riverrun nodes to start (1)")
     parser.add_argument("--only", help="parts of names, separated by commas")
-    parser.add_argument("--quick", action="store_true", help="two minutes of it")
-    parser.add_argument("--registry", help="only a schema registry: the command that starts Karapace, less its file")
-    parser.add_argument("--compactions", type=int, default=100, help="how many the registry's topic outlives (100)")
-    parser.add_argument("--jobs", type=int, default=2, help="how many at a time (2)")
+    parser.add_argument("--quick", action="store_true", help="run a two-minute subset")
+    parser.add_argument("--registry", help="test only Karapace, started by this command plus a config file")
+    parser.add_argument("--compactions", type=int, default=100, help="compactions of the registry's topic (100)")
+    parser.add_argument("--jobs", type=int, default=2, help="number of checks to run in parallel (2)")
     return parser.parse_args()
 
 
 def run(kafka, checks, jobs):
-    """The outcome of each check: "yes" or "FAILED: what was seen"."""
-    outcomes, telling = {}, threading.Lock()
+    """Returns the outcome of each check, which is either "yes" or "FAILED: " with details."""
+    outcomes, print_lock = {}, threading.Lock()
 
     def one(name, check):
         began = time.monotonic()
@@ -82,7 +82,7 @@ def run(kafka, checks, jobs):
             outcome = f"FAILED: {failed}"
         except Exception:
             outcome = f"FAILED: {traceback.format_exc()}"
-        with telling:
+        with print_lock:
             outcomes[name] = outcome
             print(f"  {name:55} {time.monotonic() - began:5.1f} s  {outcome}", file=sys.stderr, flush=True)
 

@@ -1,9 +1,9 @@
-"""Whole programs on top of the clients: Connect and Streams."""
+"""Checks of applications built on the clients: Connect and Streams."""
 
 from harness import wire
 from harness.bench import same
 
-# The topics of the smoke test that it does not create itself, and their partitions, as in Kafka's system tests.
+# The topics that the smoke test does not create itself, and their partition count, as in Kafka's system tests.
 SMOKE_TOPICS = (
     *("data", "echo", "min", "min-suppressed", "min-raw", "max", "sum", "dif", "cnt", "avg", "tagg"),
     *("sws-raw", "sws-suppressed", "fk"),
@@ -12,7 +12,7 @@ SMOKE_PARTITIONS = 5
 
 
 def connect(kafka):
-    """Connect standalone: lines go from one file through a topic to another, also after Connect was started again."""
+    """Connect standalone copies lines from one file through a topic to another, also after a restart."""
     topic = kafka.topic()
     source, sink, offsets = (kafka.scratch / kafka.name(name) for name in ("source", "sink", "connect-offsets"))
     source.write_text("")
@@ -50,7 +50,7 @@ def connect(kafka):
 def streams(kafka):
     """Streams' smoke test with at-least-once: its driver writes for 90 s and then verifies every aggregate."""
     left = f"({'|'.join(SMOKE_TOPICS)}|SmokeTest-.*)"
-    kafka("kafka-topics", "--delete", "--if-exists", "--topic", left).says()
+    kafka("kafka-topics", "--delete", "--if-exists", "--topic", left).expect_output()
     for topic in SMOKE_TOPICS:
         wire.create_topic(kafka.bootstrap, topic, SMOKE_PARTITIONS)
     properties = kafka.file(
@@ -62,7 +62,9 @@ def streams(kafka):
     )
     app = kafka.start("streams-smoke-test", properties, "process")
     try:
-        told = kafka("streams-smoke-test", properties, "run", seconds=300)
-        told.says(r"^ALL-RECORDS-DELIVERED$", r"^SUCCESS$").never("PROCESSED-LESS-THAN-GENERATED|^FAILURE")
+        output = kafka("streams-smoke-test", properties, "run", seconds=300)
+        output.expect_output(r"^ALL-RECORDS-DELIVERED$", r"^SUCCESS$").expect_no_output(
+            "PROCESSED-LESS-THAN-GENERATED|^FAILURE"
+        )
     finally:
         app.stop()

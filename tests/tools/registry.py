@@ -1,4 +1,4 @@
-"""A schema registry, Karapace, that has nothing but its topic: what it knows outlives compactions and a restart."""
+"""Checks that the state of Karapace, a schema registry, survives compactions of its topic and a restart."""
 
 import itertools
 import json
@@ -10,13 +10,13 @@ from harness.bench import same
 from kafka import Running
 from rest import Rest, free_port
 
-# A tombstone goes with the next compaction: a schema that came back after it would be seen.
+# The next compaction removes a tombstone, which would expose a deleted schema that comes back.
 CONFIGS = compacted.CONFIGS | {"delete.retention.ms": 1}
 SUBJECTS = 10
 
 
 class Registry(Rest):
-    """One run of Karapace; `command` starts it when the path of a configuration file is added."""
+    """One Karapace process. The path of a configuration file is appended to `command`."""
 
     def __init__(self, kafka, command, topic):
         port = free_port()
@@ -42,66 +42,67 @@ class Registry(Rest):
 
     def serves(self):
         try:
-            state = self.ask("GET", "/_health")
+            state = self.call("GET", "/_health")
         except OSError:
             return False
         # Until it is the primary, it refuses writes.
         return state["schema_registry_ready"] and state["schema_registry_is_primary"]
 
     def state(self):
-        """All that it tells of schemas, versions, IDs and compatibility."""
-        state = {"/config": self.ask("GET", "/config")}
+        """Returns all schemas, versions, IDs and compatibility levels."""
+        state = {"/config": self.call("GET", "/config")}
         for deleted in ("", "?deleted=true"):
-            state[f"/subjects{deleted}"] = sorted(self.ask("GET", f"/subjects{deleted}"))
+            state[f"/subjects{deleted}"] = sorted(self.call("GET", f"/subjects{deleted}"))
             for subject in state[f"/subjects{deleted}"]:
-                state[f"/config/{subject}"] = self.ask("GET", f"/config/{subject}", allowed=[404])
-                for version in self.ask("GET", f"/subjects/{subject}/versions{deleted}"):
+                state[f"/config/{subject}"] = self.call("GET", f"/config/{subject}", allowed=[404])
+                for version in self.call("GET", f"/subjects/{subject}/versions{deleted}"):
                     path = f"/subjects/{subject}/versions/{version}{deleted}"
-                    state[path] = self.ask("GET", path)
+                    state[path] = self.call("GET", path)
                     path = f"/schemas/ids/{state[path]['id']}"
-                    state[path] = self.ask("GET", path)
+                    state[path] = self.call("GET", path)
         # Karapace lists versions in the order of their last records.
         return sorted(state.items())
 
 
 def change(registry, number):
-    """The next change. Each subject gets versions and a compatibility, and some lose versions or all of them."""
+    """Applies change `number`. Each subject gets versions and a compatibility level, and some are deleted."""
     lap, index = divmod(number, SUBJECTS)
     subject = f"/subjects/subject-{index}"
     match lap:
         case 2:
             level = ("NONE", "FULL", "BACKWARD_TRANSITIVE")[index % 3]
-            registry.ask("PUT", f"/config/subject-{index}", {"compatibility": level})
+            registry.call("PUT", f"/config/subject-{index}", {"compatibility": level})
         case 4:
-            registry.ask("DELETE", f"{subject}/versions/1")
+            registry.call("DELETE", f"{subject}/versions/1")
         case 5 if index % 2:
-            registry.ask("DELETE", f"{subject}/versions/1?permanent=true")
+            registry.call("DELETE", f"{subject}/versions/1?permanent=true")
         case 7 if index % 4 == 0:
             # Karapace forgets the compatibility of a deleted subject, but leaves it in the topic.
-            registry.ask("DELETE", f"/config/subject-{index}")
-            registry.ask("DELETE", subject)
+            registry.call("DELETE", f"/config/subject-{index}")
+            registry.call("DELETE", subject)
         case 8 if index % 8 == 0:
-            registry.ask("DELETE", f"{subject}?permanent=true")
+            registry.call("DELETE", f"{subject}?permanent=true")
         case _:
-            fields = [{"name": f"field_{place}", "type": "long", "default": index} for place in range(lap + 1)]
+            fields = [{"name": f"field_{position}", "type": "long", "default": index} for position in range(lap + 1)]
             schema = {"type": "record", "name": f"Subject{index}", "fields": fields}
-            registry.ask("POST", f"{subject}/versions", {"schema": json.dumps(schema)})
+            registry.call("POST", f"{subject}/versions", {"schema": json.dumps(schema)})
 
 
 def schemas(kafka, command, compactions):
-    # Not `_schemas` itself: the broker may be one that has a registry.
+    # Use a unique name, because the broker may already have a real `_schemas` topic.
     topic = kafka.name("_schemas")
     wire.create_topic(kafka.bootstrap, topic, 1, CONFIGS)
     levels = itertools.cycle(("FULL", "BACKWARD"))
     with Registry(kafka, command, topic) as registry:
         for level in itertools.islice(levels, 2):
-            registry.ask("PUT", "/config", {"compatibility": level})
+            registry.call("PUT", "/config", {"compatibility": level})
         for number in range(compactions):
             change(registry, number)
-            # One record more, whose key has two others: only a compaction makes up for it.
+            # This adds a record whose key already has two, so the count only returns to its old value after a
+            # compaction.
             count = compacted.stored(kafka.bootstrap, topic)
-            registry.ask("PUT", "/config", {"compatibility": next(levels)})
+            registry.call("PUT", "/config", {"compatibility": next(levels)})
             compacted.wait(kafka.bootstrap, topic, count)
         before = registry.state()
     with Registry(kafka, command, topic) as registry:
-        same(before, registry.state(), "what the registry says")
+        same(before, registry.state(), "the registry's state")

@@ -1,4 +1,4 @@
-"""aiokafka behind the contract of ../contract/README.md."""
+"""The aiokafka driver. See ../contract/README.md."""
 
 import asyncio
 import sys
@@ -8,11 +8,11 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListen
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 
-from contract import Share, data, serve, text
+from contract import Assignment, data, serve, text
 
 ASSIGNORS = {"range": RangePartitionAssignor, "roundrobin": RoundRobinPartitionAssignor}
 
-# A member's heartbeats run while `poll` waits, and `serve` polls a member all the time.
+# Heartbeats are only sent while the event loop runs, which is enough because `serve` polls a member continuously.
 run = asyncio.new_event_loop().run_until_complete
 
 
@@ -49,21 +49,21 @@ class Client:
         await asyncio.wait_for(asyncio.gather(*sent), 30)
         await producer.stop()
 
-    async def _reader(self, place):
+    async def _reader(self, topic_partition):
         consumer = AIOKafkaConsumer(bootstrap_servers=self.bootstrap, enable_auto_commit=False)
         await consumer.start()
-        consumer.assign([place])
+        consumer.assign([topic_partition])
         return consumer
 
     def fetch(self, **request):
         return run(self._fetch(**request))
 
     async def _fetch(self, topic, partition, reads):
-        place = TopicPartition(topic, partition)
-        consumer = await self._reader(place)
+        topic_partition = TopicPartition(topic, partition)
+        consumer = await self._reader(topic_partition)
         lists = []
         for offset, count in reads:
-            consumer.seek(place, offset)
+            consumer.seek(topic_partition, offset)
             records = []
             while len(records) < count:
                 message = await asyncio.wait_for(consumer.getone(), 10)
@@ -85,9 +85,12 @@ class Client:
         return run(self._times(**request))
 
     async def _times(self, topic, partition, timestamps):
-        place = TopicPartition(topic, partition)
-        consumer = await self._reader(place)
-        offsets = [(await consumer.offsets_for_times({place: timestamp}))[place].offset for timestamp in timestamps]
+        topic_partition = TopicPartition(topic, partition)
+        consumer = await self._reader(topic_partition)
+        offsets = [
+            (await consumer.offsets_for_times({topic_partition: timestamp}))[topic_partition].offset
+            for timestamp in timestamps
+        ]
         await consumer.stop()
         return {"offsets": offsets}
 
@@ -134,7 +137,7 @@ class Client:
 class Member(ConsumerRebalanceListener):
     def __init__(self, bootstrap, group, topic, assignor, instance, session_ms):
         self.topic = topic
-        self.share = Share()
+        self.assignment = Assignment()
         run(self._start(bootstrap, group, assignor, instance, session_ms))
 
     async def _start(self, bootstrap, group, assignor, instance, session_ms):
@@ -154,23 +157,23 @@ class Member(ConsumerRebalanceListener):
         await self.consumer.start()
 
     def on_partitions_assigned(self, assigned):
-        self.share.gain(p.partition for p in assigned)
+        self.assignment.gain(p.partition for p in assigned)
 
     def on_partitions_revoked(self, revoked):
-        self.share.lose([p.partition for p in revoked])
+        self.assignment.lose([p.partition for p in revoked])
 
     def poll(self):
         polled = run(self.consumer.getmany(timeout_ms=50))
-        self.share.hand_on([(m.partition, m.offset, text(m.value)) for batch in polled.values() for m in batch])
+        self.assignment.deliver([(m.partition, m.offset, text(m.value)) for batch in polled.values() for m in batch])
 
     def commit(self, offsets):
-        offsets = self.share.positions.items() if offsets is None else offsets
-        places = {TopicPartition(self.topic, partition): offset for partition, offset in offsets}
-        if places:
-            run(self.consumer.commit(places))
+        offsets = self.assignment.positions.items() if offsets is None else offsets
+        commits = {TopicPartition(self.topic, partition): offset for partition, offset in offsets}
+        if commits:
+            run(self.consumer.commit(commits))
 
     def leave(self):
-        self.share.lose(list(self.share.owned))
+        self.assignment.lose(list(self.assignment.owned))
         run(self.consumer.stop())
 
 

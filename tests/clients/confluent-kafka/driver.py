@@ -1,11 +1,11 @@
-"""confluent-kafka (librdkafka) behind the contract of ../contract/README.md."""
+"""The confluent-kafka (librdkafka) driver. See ../contract/README.md."""
 
 import sys
 
 import confluent_kafka
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from contract import Share, data, serve, text
+from contract import Assignment, data, serve, text
 
 
 class Client:
@@ -42,11 +42,11 @@ class Client:
         consumer = self._reader()
         lists = []
         for offset, count in reads:
-            place = TopicPartition(topic, partition, offset)
+            topic_partition = TopicPartition(topic, partition, offset)
             if lists:
-                consumer.seek(place)
+                consumer.seek(topic_partition)
             else:
-                consumer.assign([place])
+                consumer.assign([topic_partition])
             records = []
             while len(records) < count:
                 message = consumer.poll(10)
@@ -110,7 +110,7 @@ class Member:
     def __init__(self, common, group, topic, assignor, instance, session_ms):
         static = {"group.instance.id": instance} if instance else {}
         self.topic = topic
-        self.share = Share()
+        self.assignment = Assignment()
         self.consumer = Consumer(
             common
             | static
@@ -126,9 +126,9 @@ class Member:
         )
         self.consumer.subscribe(
             [topic],
-            on_assign=lambda _, gained: self.share.gain(p.partition for p in gained),
-            on_revoke=lambda _, lost: self.share.lose([p.partition for p in lost]),
-            on_lost=lambda _, lost: self.share.lose([p.partition for p in lost]),
+            on_assign=lambda _, gained: self.assignment.gain(p.partition for p in gained),
+            on_revoke=lambda _, lost: self.assignment.lose([p.partition for p in lost]),
+            on_lost=lambda _, lost: self.assignment.lose([p.partition for p in lost]),
         )
 
     def poll(self):
@@ -136,17 +136,17 @@ class Member:
         for message in messages:
             if message.error():
                 raise RuntimeError(message.error())
-        self.share.hand_on([(m.partition(), m.offset(), text(m.value())) for m in messages])
+        self.assignment.deliver([(m.partition(), m.offset(), text(m.value())) for m in messages])
 
     def commit(self, offsets):
-        offsets = self.share.positions.items() if offsets is None else offsets
-        places = [TopicPartition(self.topic, partition, offset) for partition, offset in offsets]
-        if places:
-            self.consumer.commit(offsets=places, asynchronous=False)
+        offsets = self.assignment.positions.items() if offsets is None else offsets
+        commits = [TopicPartition(self.topic, partition, offset) for partition, offset in offsets]
+        if commits:
+            self.consumer.commit(offsets=commits, asynchronous=False)
 
     def leave(self):
         self.consumer.close()
-        self.share.lose(list(self.share.owned))
+        self.assignment.lose(list(self.assignment.owned))
 
 
 serve(Client(sys.argv[1]))

@@ -1,5 +1,4 @@
-// Package contract is the Go drivers' side of the contract: requests in, replies and events out.
-// README.md beside this file describes it.
+// Package contract implements the driver protocol for the Go drivers. See README.md in this folder.
 package contract
 
 import (
@@ -13,7 +12,7 @@ import (
 	"time"
 )
 
-// Record is a record as the harness sees it; a nil key or value is null.
+// Record is the harness's representation of a record. A nil key or value is null.
 type Record struct {
 	Partition int32       `json:"partition"`
 	Offset    int64       `json:"offset"`
@@ -23,7 +22,7 @@ type Record struct {
 	Timestamp int64       `json:"timestamp"`
 }
 
-// Request holds the fields of all requests; Do says which of them mean something.
+// Request holds the fields of all request types. Do determines which of them are used.
 type Request struct {
 	Do         string     `json:"do"`
 	Topic      string     `json:"topic"`
@@ -45,7 +44,7 @@ type Request struct {
 	Value           string `json:"value"`
 }
 
-// Client does with a client library what the harness asks for.
+// Client executes the harness's requests with one client library.
 type Client interface {
 	Produce(Request) error
 	Fetch(Request) ([][]Record, error)
@@ -56,13 +55,13 @@ type Client interface {
 	Join(Request) (Member, error)
 }
 
-// Member is a membership in a group. Commit takes pairs of a partition and an offset; nil means all that was handed on.
+// Member is a group member. Commit takes pairs of partition and offset, or nil for everything delivered so far.
 type Member interface {
 	Commit(offsets [][2]int64) error
 	Leave() error
 }
 
-// Serve answers requests until the input ends.
+// Serve handles requests until standard input is closed.
 func Serve(client Client, module string) {
 	var member Member
 	input := bufio.NewScanner(os.Stdin)
@@ -128,7 +127,7 @@ func version(module string) string {
 	return "unknown"
 }
 
-// Text gives a key or value as the harness wants it.
+// Text converts a key or value to the harness's representation.
 func Text(data []byte) *string {
 	if data == nil {
 		return nil
@@ -145,88 +144,88 @@ func Data(text *string) []byte {
 	return append([]byte{}, *text...)
 }
 
-// Failed tells the harness that the member cannot go on.
+// Failed reports a fatal error of the member to the harness.
 func Failed(err error) {
 	emit(map[string]any{"event": "failed", "error": err.Error()})
 }
 
-// Share is what a member owns, and how far it has handed records on in each of those partitions.
-type Share struct {
+// Assignment tracks a member's partitions and its position in each.
+type Assignment struct {
 	lock      sync.Mutex
 	owned     map[int32]bool
 	positions map[int32]int64
 }
 
-// NewShare gives the share of a member that owns nothing yet.
-func NewShare() *Share {
-	return &Share{owned: map[int32]bool{}, positions: map[int32]int64{}}
+// NewAssignment returns an empty assignment.
+func NewAssignment() *Assignment {
+	return &Assignment{owned: map[int32]bool{}, positions: map[int32]int64{}}
 }
 
-// Gain adds partitions and tells the harness.
-func (share *Share) Gain(partitions []int32, generation int32) {
-	share.lock.Lock()
-	defer share.lock.Unlock()
+// Gain adds partitions and reports the new assignment.
+func (assignment *Assignment) Gain(partitions []int32, generation int32) {
+	assignment.lock.Lock()
+	defer assignment.lock.Unlock()
 	for _, partition := range partitions {
-		share.owned[partition] = true
+		assignment.owned[partition] = true
 	}
-	share.tell(generation)
+	assignment.report(generation)
 }
 
-// Lose takes partitions away and tells the harness.
-func (share *Share) Lose(partitions []int32, generation int32) {
-	share.lock.Lock()
-	defer share.lock.Unlock()
+// Lose removes partitions and reports the new assignment.
+func (assignment *Assignment) Lose(partitions []int32, generation int32) {
+	assignment.lock.Lock()
+	defer assignment.lock.Unlock()
 	for _, partition := range partitions {
-		delete(share.owned, partition)
-		delete(share.positions, partition)
+		delete(assignment.owned, partition)
+		delete(assignment.positions, partition)
 	}
-	share.tell(generation)
+	assignment.report(generation)
 }
 
-// Owned lists the partitions, in order.
-func (share *Share) Owned() []int32 {
-	share.lock.Lock()
-	defer share.lock.Unlock()
-	return share.list()
+// Owned returns the partitions in ascending order.
+func (assignment *Assignment) Owned() []int32 {
+	assignment.lock.Lock()
+	defer assignment.lock.Unlock()
+	return assignment.list()
 }
 
-func (share *Share) list() []int32 {
+func (assignment *Assignment) list() []int32 {
 	partitions := []int32{}
-	for partition := range share.owned {
+	for partition := range assignment.owned {
 		partitions = append(partitions, partition)
 	}
 	slices.Sort(partitions)
 	return partitions
 }
 
-func (share *Share) tell(generation int32) {
+func (assignment *Assignment) report(generation int32) {
 	emit(map[string]any{
-		"event": "owned", "partitions": share.list(), "generation": generation, "at": time.Now().UnixMicro(),
+		"event": "owned", "partitions": assignment.list(), "generation": generation, "at": time.Now().UnixMicro(),
 	})
 }
 
-// HandOn tells the harness of a record of an owned partition.
-func (share *Share) HandOn(partition int32, offset int64, value []byte) {
-	share.lock.Lock()
-	defer share.lock.Unlock()
-	if share.owned[partition] {
-		share.positions[partition] = offset + 1
+// Deliver reports a record to the harness if its partition is still owned.
+func (assignment *Assignment) Deliver(partition int32, offset int64, value []byte) {
+	assignment.lock.Lock()
+	defer assignment.lock.Unlock()
+	if assignment.owned[partition] {
+		assignment.positions[partition] = offset + 1
 		emit(map[string]any{"event": "records", "records": [][3]any{{partition, offset, string(value)}}})
 	}
 }
 
-// Positions gives what to commit: `offsets`, or the end of what was handed on.
-func (share *Share) Positions(offsets [][2]int64) map[int32]int64 {
-	share.lock.Lock()
-	defer share.lock.Unlock()
-	places := map[int32]int64{}
+// Positions returns the offsets to commit: the given ones, or the current positions if offsets is nil.
+func (assignment *Assignment) Positions(offsets [][2]int64) map[int32]int64 {
+	assignment.lock.Lock()
+	defer assignment.lock.Unlock()
+	commits := map[int32]int64{}
 	if offsets == nil {
-		for partition, offset := range share.positions {
-			places[partition] = offset
+		for partition, offset := range assignment.positions {
+			commits[partition] = offset
 		}
 	}
 	for _, pair := range offsets {
-		places[int32(pair[0])] = pair[1]
+		commits[int32(pair[0])] = pair[1]
 	}
-	return places
+	return commits
 }

@@ -1,4 +1,4 @@
-"""The Python drivers' side of the contract of README.md beside this file: requests in, replies and events out."""
+"""The driver protocol for the Python drivers. See README.md in this folder."""
 
 import json
 import os
@@ -9,7 +9,7 @@ import time
 
 
 def emit(message):
-    """One write: threads do not cut each other's lines."""
+    """Uses a single write, so that lines from different threads do not interleave."""
     os.write(1, (json.dumps(message) + "\n").encode())
 
 
@@ -21,8 +21,8 @@ def data(value):
     return None if value is None else value.encode()
 
 
-class Share:
-    """What a member owns, and how far it has handed records on in each of those partitions."""
+class Assignment:
+    """A member's partitions and its position in each."""
 
     def __init__(self):
         self.owned = set()
@@ -30,20 +30,20 @@ class Share:
 
     def gain(self, partitions, generation=None):
         self.owned |= set(partitions)
-        self._tell(generation)
+        self._report(generation)
 
     def lose(self, partitions, generation=None):
         self.owned -= set(partitions)
         for partition in partitions:
             self.positions.pop(partition, None)
-        self._tell(generation)
+        self._report(generation)
 
-    def _tell(self, generation):
+    def _report(self, generation):
         at = time.time_ns() // 1000
         emit({"event": "owned", "partitions": sorted(self.owned), "generation": generation, "at": at})
 
-    def hand_on(self, records):
-        """Takes triples of a partition, an offset and a value."""
+    def deliver(self, records):
+        """Reports the records of owned partitions. Each is a tuple of partition, offset and value."""
         records = [record for record in records if record[0] in self.owned]
         for partition, offset, _ in records:
             self.positions[partition] = offset + 1
@@ -52,10 +52,10 @@ class Share:
 
 
 def serve(client):
-    """Answers requests until the input ends, and polls the member, if there is one, between them.
+    """Handles requests until standard input is closed, and polls the group member between requests.
 
-    `client` has a method for each request but `commit` and `leave`; `join` returns a member, which has
-    `poll`, `commit(offsets)` (None: all that was handed on) and `leave`.
+    `client` has a method for each request except `commit` and `leave`. Its `join` returns a member with the methods
+    `poll`, `leave` and `commit(offsets)`, where None means everything delivered so far.
     """
     requests = queue.Queue()
     threading.Thread(target=_read, args=(requests,), daemon=True).start()

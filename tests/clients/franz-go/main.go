@@ -1,4 +1,4 @@
-// franz-go behind the contract of ../contract/README.md.
+// The franz-go driver. See ../contract/README.md.
 package main
 
 import (
@@ -32,7 +32,7 @@ var assignors = map[string]kgo.GroupBalancer{
 
 type client struct{ bootstrap string }
 
-func soon() (context.Context, context.CancelFunc) {
+func withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), 30*time.Second)
 }
 
@@ -69,13 +69,13 @@ func (c client) Produce(request contract.Request) error {
 			records[i].Timestamp = time.UnixMilli(given.Timestamp)
 		}
 	}
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	return producer.ProduceSync(ctx, records...).FirstErr()
 }
 
 func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
-	place := func(offset int64) map[string]map[int32]kgo.EpochOffset {
+	position := func(offset int64) map[string]map[int32]kgo.EpochOffset {
 		return map[string]map[int32]kgo.EpochOffset{
 			request.Topic: {request.Partition: {Epoch: -1, Offset: offset}},
 		}
@@ -90,7 +90,7 @@ func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
 	defer consumer.Close()
 	lists := [][]contract.Record{}
 	for _, read := range request.Reads {
-		consumer.SetOffsets(place(read[0]))
+		consumer.SetOffsets(position(read[0]))
 		records := []contract.Record{}
 		for int64(len(records)) < read[1] {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -99,14 +99,14 @@ func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
 			if err := fetches.Err(); err != nil {
 				return nil, fmt.Errorf("after %d of %d records: %w", len(records), read[1], err)
 			}
-			fetches.EachRecord(func(record *kgo.Record) { records = append(records, told(record)) })
+			fetches.EachRecord(func(record *kgo.Record) { records = append(records, toRecord(record)) })
 		}
 		lists = append(lists, records)
 	}
 	return lists, nil
 }
 
-func told(record *kgo.Record) contract.Record {
+func toRecord(record *kgo.Record) contract.Record {
 	headers := [][2]string{}
 	for _, header := range record.Headers {
 		headers = append(headers, [2]string{header.Key, string(header.Value)})
@@ -127,7 +127,7 @@ func (c client) Times(request contract.Request) ([]int64, error) {
 		return nil, err
 	}
 	defer admin.Close()
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	offsets := []int64{}
 	for _, timestamp := range request.Timestamps {
@@ -147,7 +147,7 @@ func (c client) Topics() ([]string, error) {
 		return nil, err
 	}
 	defer admin.Close()
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	listed, err := kadm.NewClient(admin).ListTopicsWithInternal(ctx)
 	return listed.Names(), err
@@ -165,7 +165,7 @@ func (c client) Match(request contract.Request) ([][2]string, error) {
 		return nil, err
 	}
 	defer consumer.Close()
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	records := [][2]string{}
 	for len(records) < request.Count {
@@ -189,7 +189,7 @@ func (c client) Transact(request contract.Request) error {
 	if err := producer.BeginTransaction(); err != nil {
 		return err
 	}
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	record := &kgo.Record{Topic: request.Topic, Value: []byte(request.Value)}
 	if err := producer.ProduceSync(ctx, record).FirstErr(); err != nil {
@@ -199,17 +199,17 @@ func (c client) Transact(request contract.Request) error {
 }
 
 type member struct {
-	consumer *kgo.Client
-	topic    string
-	share    *contract.Share
-	stop     context.CancelFunc
-	stopped  chan struct{}
+	consumer   *kgo.Client
+	topic      string
+	assignment *contract.Assignment
+	stop       context.CancelFunc
+	stopped    chan struct{}
 }
 
 func (c client) Join(request contract.Request) (contract.Member, error) {
-	m := &member{topic: request.Topic, share: contract.NewShare(), stopped: make(chan struct{})}
+	m := &member{topic: request.Topic, assignment: contract.NewAssignment(), stopped: make(chan struct{})}
 	lose := func(_ context.Context, consumer *kgo.Client, lost map[string][]int32) {
-		m.share.Lose(lost[m.topic], generation(consumer))
+		m.assignment.Lose(lost[m.topic], generation(consumer))
 	}
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(request.Group),
@@ -224,7 +224,7 @@ func (c client) Join(request contract.Request) (contract.Member, error) {
 		kgo.MetadataMaxAge(time.Second),
 		kgo.MetadataMinAge(250 * time.Millisecond),
 		kgo.OnPartitionsAssigned(func(_ context.Context, consumer *kgo.Client, gained map[string][]int32) {
-			m.share.Gain(gained[m.topic], generation(consumer))
+			m.assignment.Gain(gained[m.topic], generation(consumer))
 		}),
 		kgo.OnPartitionsRevoked(lose),
 		kgo.OnPartitionsLost(lose),
@@ -257,23 +257,23 @@ func (m *member) read(ctx context.Context) {
 				contract.Failed(err)
 			}
 		})
-		fetches.EachRecord(func(record *kgo.Record) { m.share.HandOn(record.Partition, record.Offset, record.Value) })
+		fetches.EachRecord(func(record *kgo.Record) { m.assignment.Deliver(record.Partition, record.Offset, record.Value) })
 		m.consumer.AllowRebalance()
 	}
 }
 
 func (m *member) Commit(offsets [][2]int64) error {
-	places := map[int32]kgo.EpochOffset{}
-	for partition, offset := range m.share.Positions(offsets) {
-		places[partition] = kgo.EpochOffset{Epoch: -1, Offset: offset}
+	commits := map[int32]kgo.EpochOffset{}
+	for partition, offset := range m.assignment.Positions(offsets) {
+		commits[partition] = kgo.EpochOffset{Epoch: -1, Offset: offset}
 	}
-	if len(places) == 0 {
+	if len(commits) == 0 {
 		return nil
 	}
-	ctx, cancel := soon()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	var failure error
-	m.consumer.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{m.topic: places},
+	m.consumer.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{m.topic: commits},
 		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
 			failure = err
 			if err != nil {
@@ -292,7 +292,7 @@ func (m *member) Leave() error {
 	m.stop()
 	<-m.stopped
 	m.consumer.CloseAllowingRebalance()
-	m.share.Lose(m.share.Owned(), -1)
+	m.assignment.Lose(m.assignment.Owned(), -1)
 	return nil
 }
 

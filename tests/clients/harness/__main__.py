@@ -1,4 +1,4 @@
-"""The matrix of clients and cases: picks, runs two clients at a time, tells, and writes the page."""
+"""Runs the selected clients and cases in parallel, prints the results, and updates docs/compatibility.md."""
 
 import argparse
 import itertools
@@ -19,7 +19,7 @@ from .driver import Failed
 
 ROOT = Path(__file__).resolve().parents[3]
 
-# Name in the table, and what runs; the order is that of the table's columns.
+# The cases by name, in the order of the table's columns.
 CASES = {
     "codecs": records.codecs,
     "shapes": records.shapes,
@@ -53,14 +53,14 @@ YES = "yes"
 
 
 class Matrix:
-    """The results: (client or pair, case) to "yes", "n/a: reason" or "FAILED: what was seen"."""
+    """Maps (client or pair, case) to "yes", "n/a: reason" or "FAILED: details"."""
 
     def __init__(self, options, broker, scratch):
         self.options, self.broker, self.scratch = options, broker, scratch
         self.lines = text_lines(ROOT)
         self.results, self.versions = {}, {}
         self.run_id = f"{time.time_ns() // 1_000_000:x}"
-        self.telling = threading.Lock()
+        self.print_lock = threading.Lock()
 
     def bench(self, *clients):
         return Bench(clients, self.broker.bootstrap, self.lines, self.scratch, self.run_id)
@@ -74,14 +74,14 @@ class Matrix:
             outcome = f"FAILED: {failed}"
         except Exception:
             outcome = f"FAILED: {traceback.format_exc()}"
-        with self.telling:
+        with self.print_lock:
             self.results[name, case] = outcome
             print(f"  {name:30} {case:12} {time.monotonic() - began:5.1f} s  {outcome}", file=sys.stderr, flush=True)
 
     def run_client(self, client, cases):
         bench = self.bench(client)
         try:
-            self.versions[client.name] = bench.ask("version")["version"]
+            self.versions[client.name] = bench.call("version")["version"]
             for case in cases:
                 if case in client.absent:
                     self.results[client.name, case] = f"n/a: {client.absent[case]}"
@@ -108,10 +108,10 @@ class Matrix:
                 job.result()
 
     def failures(self):
-        return {place: outcome for place, outcome in self.results.items() if outcome.startswith("FAILED")}
+        return {key: outcome for key, outcome in self.results.items() if outcome.startswith("FAILED")}
 
     def text(self):
-        """Both tables and the reasons, as the page has them."""
+        """Returns the tables and their footnotes as Markdown."""
         notes = {}
 
         def cell(client, case):
@@ -124,8 +124,8 @@ class Matrix:
         clients = list(self.versions)
         cases = [case for case in CASES if any((client, case) in self.results for client in clients)]
         rows = [[c, self.versions[c], *(cell(c, case) for case in cases)] for c in sorted(clients)]
-        told = [[case, CASES[case].__doc__] for case in cases]
-        text = page.table(["case", "what each client does"], told)
+        descriptions = [[case, CASES[case].__doc__] for case in cases]
+        text = page.table(["case", "what each client does"], descriptions)
         text += "\n\n" + page.table(["client", "version", *cases], rows)
         text += "".join(f"\n\n({number}) {reason}." for reason, number in notes.items())
         pairs = [[name, case, outcome.split(":")[0]] for (name, case), outcome in self.results.items() if " + " in name]
@@ -138,13 +138,13 @@ class Matrix:
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description="Kafka clients against a broker.")
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--bootstrap", help="HOST:PORT of a broker that runs; else the built riverrun is started")
-    parser.add_argument("--nodes", type=int, default=1, help="how many nodes the started riverrun has (1)")
+    parser.add_argument("--bootstrap", help="HOST:PORT of a running broker (default: start the built riverrun)")
+    parser.add_argument("--nodes", type=int, default=1, help="number of riverrun nodes to start (1)")
     parser.add_argument("--only", help="names of clients, separated by commas")
     parser.add_argument("--cases", help=f"of {', '.join(CASES)}, pairs; or the sets {', '.join(SETS)}")
-    parser.add_argument("--quick", action="store_true", help="the set `quick` and two pairs: two minutes")
+    parser.add_argument("--quick", action="store_true", help="run the set `quick` and two pairs (two minutes)")
     parser.add_argument("--json", action="store_true", help="results on standard output as JSON instead of tables")
-    parser.add_argument("--jobs", type=int, default=2, help="how many clients at a time (2)")
+    parser.add_argument("--jobs", type=int, default=2, help="number of clients to run in parallel (2)")
     return parser.parse_args()
 
 

@@ -1,4 +1,4 @@
-"""What every case works with: the broker, the drivers of one or two clients, fresh topics and real text."""
+"""The fixture for every case: the broker, the drivers of one or two clients, fresh topics and sample text."""
 
 import itertools
 import threading
@@ -11,12 +11,12 @@ TEXTS = ("LICENSE-APACHE", "LICENSE-MIT", "README.md", "ARCHITECTURE.md")
 
 def same(sent, got, what):
     """Fails with the first difference between what was sent and what was read."""
-    for place, (one, other) in enumerate(itertools.zip_longest(sent, got)):
-        expect(one == other, f"{what}: number {place} was sent as {one!r} and read as {other!r}")
+    for index, (one, other) in enumerate(itertools.zip_longest(sent, got)):
+        expect(one == other, f"{what}: number {index} was sent as {one!r} and read as {other!r}")
 
 
 def text_lines(root):
-    """The repository's own texts as lines: none empty, no tab (kcat separates by it)."""
+    """Returns lines of the repository's own texts, except empty ones and those with tabs (kcat's key separator)."""
     lines = [line for name in TEXTS for line in (root / name).read_text().splitlines()]
     return [line for line in lines if line and "\t" not in line]
 
@@ -43,14 +43,14 @@ class Bench:
         wire.create_topic(self.bootstrap, name, partitions, configs)
         return name
 
-    def ask(self, do, **fields):
-        return self.drivers[self.client.name].ask(do, **fields)
+    def call(self, do, **fields):
+        return self.drivers[self.client.name].call(do, **fields)
 
     def produce(self, topic, records, codec="none", idempotent=False):
-        self.ask("produce", topic=topic, codec=codec, idempotent=idempotent, records=records)
+        self.call("produce", topic=topic, codec=codec, idempotent=idempotent, records=records)
 
     def fetch(self, topic, *reads):
-        return self.ask("fetch", topic=topic, partition=0, reads=reads)["reads"]
+        return self.call("fetch", topic=topic, partition=0, reads=reads)["reads"]
 
     def batches(self, topic):
         return wire.batches(self.bootstrap, topic, 0)

@@ -1,4 +1,4 @@
-"""The broker under test: the built binary on a free port, a cluster of it, or a broker that runs already."""
+"""The broker under test: a node or cluster of the built binary, or a broker that is already running."""
 
 import os
 import re
@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 
-# Compaction looks for work so often that no case waits for it.
+# Run the log cleaner often, so that no case has to wait for it.
 SETTINGS = ("--set", "log.cleaner.backoff.ms=100")
 
 
@@ -26,20 +26,20 @@ class Broker:
             stderr=open(log, "wb"),
             text=True,
         )
-        # The greeting ends with the address; a broker that ends, or is made to, ends the reading.
-        patience = threading.Timer(60, self.process.kill)
-        patience.start()
-        told = None
+        # The startup banner ends with the address. The loop also ends if the broker exits or the timer kills it.
+        timer = threading.Timer(60, self.process.kill)
+        timer.start()
+        found = None
         for line in self.process.stdout:
-            if told := re.search(r"listening on ([^\s,]+)", line):
+            if found := re.search(r"listening on ([^\s,]+)", line):
                 break
-        patience.cancel()
-        if told is None:
+        timer.cancel()
+        if found is None:
             raise SystemExit(f"the broker does not listen:\n{log.read_text()}")
-        self.bootstrap = told[1]
+        self.bootstrap = found[1]
 
     def stop(self):
-        """Ends the broker in order; returns its exit code."""
+        """Shuts the broker down and returns its exit code."""
         if self.process is None:
             return 0
         self.process.send_signal(signal.SIGTERM)

@@ -1,4 +1,4 @@
-"""The clients, how each driver is started, and the one list of what a client lacks."""
+"""The clients, the commands that start their drivers, and the features that each lacks."""
 
 import os
 from dataclasses import dataclass, field
@@ -14,9 +14,9 @@ class Client:
     assignor: str = "range"
     environment: dict = field(default_factory=dict)
     commits_itself: bool = False
-    # How late its driver may learn what is owned: of a program, it reads so in a pipe.
+    # The maximum delay of the driver's assignment events. The kcat driver reads them from a pipe.
     late_microseconds: int = 0
-    # Case to reason: shown as "n/a" in the table.
+    # Maps each unsupported case to the reason. The table shows these as "n/a".
     absent: dict = field(default_factory=dict)
 
 
@@ -66,7 +66,7 @@ def all_clients(tools):
     ]
 
 
-# Two clients in one group, and the assignor that both know by the same name.
+# Pairs of clients that share a group, with an assignor that has the same name in both.
 PAIRS = (
     ("confluent-kafka", "java", "range"),
     ("kafka-python", "franz-go", "range"),

@@ -1,4 +1,4 @@
-"""Compacted topics: what compaction must leave of the records that were written, and when it has done so."""
+"""Helpers for compacted topics: the expected records, and waiting for compaction."""
 
 import time
 
@@ -6,13 +6,13 @@ from . import wire
 from .bench import same
 from .driver import expect
 
-# Any later batch starts a new segment: only the last one is out of the reach of compaction.
+# Every later batch rolls a new segment, so only the last batch is exempt from compaction.
 CONFIGS = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
 SECONDS = 60
 
 
 def left(sent):
-    """The last record of each key, with its offset; `sent` begins at offset 0."""
+    """Returns the last record of each key with its offset. `sent` starts at offset 0."""
     last = {one["key"]: offset for offset, one in enumerate(sent)}
     return [one | {"offset": offset} for offset, one in enumerate(sent) if last[one["key"]] == offset]
 
@@ -27,7 +27,7 @@ def stored(bootstrap, topic):
 
 
 def wait(bootstrap, topic, count):
-    """Returns when no more than `count` records are stored: what they are is for the clients to say."""
+    """Waits until at most `count` records are stored. The clients under test check which ones."""
     deadline = time.monotonic() + SECONDS
     while (found := stored(bootstrap, topic)) > count:
         expect(time.monotonic() < deadline, f"{found} records are left after {SECONDS} s, not {count}")

@@ -1,4 +1,4 @@
-"""A driver's process, seen from the harness: requests, replies, and events of the member that it hosts."""
+"""The harness's side of a driver process: requests, replies and group member events."""
 
 import json
 import os
@@ -10,16 +10,16 @@ import time
 
 
 class Failed(Exception):
-    """A case saw something else than it must."""
+    """A case observed an unexpected result."""
 
 
-def expect(true, what):
-    if not true:
+def expect(condition, what):
+    if not condition:
         raise Failed(what)
 
 
 class Driver:
-    """One process of a client's driver. Its events go to `listener`, a function, while there is one."""
+    """One driver process. Its events are passed to the function `listener`, if that is set."""
 
     def __init__(self, client, bootstrap, log):
         self.client = client
@@ -46,7 +46,7 @@ class Driver:
                 self.listener(message)
         self.replies.put({"error": "the driver's process ended"})
 
-    def ask(self, do, **fields):
+    def call(self, do, **fields):
         self.send(do, **fields)
         return self.receive(do)
 
@@ -55,25 +55,25 @@ class Driver:
             self.process.stdin.write(json.dumps({"do": do, **fields}) + "\n")
             self.process.stdin.flush()
         except BrokenPipeError:
-            raise Failed(f"{self.client.name}'s driver is gone{self.last_words()}") from None
+            raise Failed(f"{self.client.name}'s driver is gone{self.log_tail()}") from None
 
     def receive(self, do, seconds=40):
-        """The reply to the oldest request without one, which was to `do`."""
+        """Returns the reply to the oldest pending request. `do` names that request in errors."""
         try:
             reply = self.replies.get(timeout=seconds)
         except queue.Empty:
-            raise Failed(f"{self.client.name} did not {do} within {seconds} s{self.last_words()}") from None
+            raise Failed(f"{self.client.name} did not {do} within {seconds} s{self.log_tail()}") from None
         if "error" in reply:
-            raise Failed(f"{self.client.name}, asked to {do}: {reply['error']}{self.last_words()}")
+            raise Failed(f"{self.client.name}, request {do}: {reply['error']}{self.log_tail()}")
         return reply["reply"]
 
-    def last_words(self):
+    def log_tail(self):
         with open(self.log, errors="replace") as log:
             lines = log.read().splitlines()[-8:]
         return "".join(f"\n      | {line}" for line in lines)
 
     def kill(self):
-        """kill -9 of the driver and of what it started. Returns when, in Unix microseconds."""
+        """Kills the driver's process group, and returns the time in Unix microseconds."""
         try:
             os.killpg(self.process.pid, signal.SIGKILL)
         except ProcessLookupError:
@@ -82,7 +82,7 @@ class Driver:
         return time.time_ns() // 1000
 
     def stop(self):
-        """Ends a driver that hosts no member."""
+        """Stops a driver that has no group member."""
         self.process.stdin.close()
         try:
             self.process.wait(10)
@@ -91,7 +91,7 @@ class Driver:
 
 
 class Drivers:
-    """The idle drivers of one client: a process is used again after its member left."""
+    """A pool of drivers for one client. A process is reused after its member has left."""
 
     def __init__(self, client, bootstrap, scratch):
         self.client, self.bootstrap, self.scratch = client, bootstrap, scratch
@@ -105,14 +105,14 @@ class Drivers:
         self.all.append(driver)
         return driver
 
-    def give(self, driver):
+    def release(self, driver):
         self.idle.append(driver)
 
-    def ask(self, do, **fields):
-        """Asks an idle driver."""
+    def call(self, do, **fields):
+        """Sends a request to an idle driver."""
         driver = self.take()
-        reply = driver.ask(do, **fields)
-        self.give(driver)
+        reply = driver.call(do, **fields)
+        self.release(driver)
         return reply
 
     def stop(self):

@@ -1,4 +1,4 @@
-"""The cases of groups. One class knows what a group promises; each case is a life of a group."""
+"""The consumer group cases. `Group` checks the guarantees, and each case is one scenario."""
 
 import collections
 import threading
@@ -9,17 +9,17 @@ from .bench import record
 from .driver import Failed, expect
 
 PARTITIONS = 6
-SESSION_MS = 6_000  # the least that a broker allows by default
-STATIC_SESSION_MS = 20_000  # nobody waits for it: a static member is back before it ends
+SESSION_MS = 6_000  # the broker's default minimum
+STATIC_SESSION_MS = 20_000  # never expires, because a static member returns in time
 SETTLE_SECONDS = 30
 
 
 class Member:
-    """One membership of one driver: from its `join` to its `leave` or its death."""
+    """A driver's membership in a group, from `join` until it leaves or is killed."""
 
     def __init__(self, driver, changed, instance):
         self.driver, self.changed = driver, changed
-        # A static member that comes back is the same member to the group, in the same generation.
+        # A static member keeps its identity and its generation when it returns.
         self.identity = instance or id(self)
         self.late_microseconds = driver.client.late_microseconds
         self.owned, self.history, self.failure = frozenset(), [], None
@@ -38,7 +38,7 @@ class Member:
             self.changed.notify_all()
 
     def end(self, at):
-        """Nothing is owned any more."""
+        """Records that the member owns no partitions from time `at` on."""
         with self.changed:
             self.driver.listener = None
             if self.owned:
@@ -50,7 +50,7 @@ class Member:
 
 
 class Group:
-    """A group of a topic's consumers, and all that it was given and handed on."""
+    """A consumer group on one topic, with all records that were produced and consumed."""
 
     def __init__(self, bench, assignor=None, session_ms=SESSION_MS):
         self.bench, self.session_ms = bench, session_ms
@@ -60,11 +60,11 @@ class Group:
         self.members, self.past = [], []
         self.sent = collections.defaultdict(list)
 
-    def until(self, true, what, seconds=SETTLE_SECONDS):
-        """Waits until `true()`; fails with what the members own and had when the time is up."""
+    def until(self, condition, what, seconds=SETTLE_SECONDS):
+        """Waits until `condition()`. On a timeout, fails with the members' assignments and logs."""
         with self.changed:
-            if not self.changed.wait_for(lambda: self.failures() or true(), seconds):
-                words = "".join(member.driver.last_words() for member in self.members)
+            if not self.changed.wait_for(lambda: self.failures() or condition(), seconds):
+                words = "".join(member.driver.log_tail() for member in self.members)
                 raise Failed(f"{what}: not within {seconds} s; {self.state()}{words}")
         expect(not self.failures(), f"{what}: {self.failures()}")
 
@@ -77,7 +77,7 @@ class Group:
     def join(self, client=None, instance=None):
         driver = self.bench.drivers[client or self.bench.client.name].take()
         member = Member(driver, self.changed, instance)
-        driver.ask(
+        driver.call(
             "join",
             group=self.name,
             topic=self.topic,
@@ -101,7 +101,7 @@ class Group:
         self.past.append(member)
 
     def close(self):
-        """All leave at once."""
+        """Makes all members leave at once."""
         for member in self.members:
             member.driver.send("leave")
         while self.members:
@@ -111,18 +111,20 @@ class Group:
         self._part(member)
         member.driver.receive("leave")
         member.end(time.time_ns() // 1000)
-        self.bench.drivers[member.driver.client.name].give(member.driver)
+        self.bench.drivers[member.driver.client.name].release(member.driver)
 
-    def settle(self, seconds=SETTLE_SECONDS):
-        """Every partition has one owner, and every member owns some."""
-        self.until(self.settled, f"{len(self.members)} members share {PARTITIONS} partitions", seconds)
+    def await_stable(self, seconds=SETTLE_SECONDS):
+        """Waits until every partition has one owner and every member owns at least one."""
+        self.until(self.is_stable, f"{len(self.members)} members share {PARTITIONS} partitions", seconds)
 
-    def settled(self):
-        shares = [member.owned for member in self.members]
-        return all(shares) and sorted(p for share in shares for p in share) == list(range(PARTITIONS))
+    def is_stable(self):
+        assignments = [member.owned for member in self.members]
+        return all(assignments) and sorted(p for assignment in assignments for p in assignment) == list(
+            range(PARTITIONS)
+        )
 
     def send(self, each=4):
-        """Writes some lines to every partition. Returns their places and values."""
+        """Produces lines to every partition, and returns them as tuples of partition, offset and value."""
         records = [record(line, partition=p) for p in range(PARTITIONS) for line in self.bench.lines(each)]
         self.bench.produce(self.topic, records, idempotent=True)
         new = set()
@@ -133,7 +135,7 @@ class Group:
         return new
 
     def receive(self, new, what="records arrive"):
-        """Waits until the members of now have handed on all of `new`."""
+        """Waits until the current members have consumed all of `new`."""
         with self.changed:
             before = self.seen()
         try:
@@ -152,7 +154,7 @@ class Group:
             member.driver.receive("commit")
 
     def wave(self):
-        """Writes, waits until it is handed on, commits."""
+        """Produces records, waits until they are consumed, and commits."""
         self.receive(self.send())
         self.commit()
 
@@ -167,11 +169,11 @@ def join_leave(bench, most=5):
     group = Group(bench)
     for _ in range(most):
         group.join()
-        group.settle()
+        group.await_stable()
         group.wave()
     while len(group.members) > 2:
         group.leave(group.members[0])
-        group.settle()
+        group.await_stable()
         group.wave()
     group.close()
     group.check()
@@ -182,7 +184,7 @@ def crash(bench):
     group = Group(bench)
     for _ in range(3):
         group.join()
-    group.settle()
+    group.await_stable()
     group.wave()
     uncommitted = group.send()
     group.receive(uncommitted)
@@ -191,7 +193,7 @@ def crash(bench):
     killed = time.monotonic()
     group.crash(victim)
     meanwhile = group.send()
-    group.settle(seconds=SESSION_MS / 1000 + 10)
+    group.await_stable(seconds=SESSION_MS / 1000 + 10)
     waited = time.monotonic() - killed
     expect(waited >= SESSION_MS / 1000 - 2, f"the dead member's partitions moved after {waited:.1f} s already")
     group.receive(meanwhile, "what was written while the member was dead arrives")
@@ -205,22 +207,22 @@ def static(bench):
     """A static member restarts, cleanly and after kill -9, without a rebalance."""
     group = Group(bench, session_ms=STATIC_SESSION_MS)
     first = group.join(instance="first")
-    group.settle()
+    group.await_stable()
     second = group.join(instance="second")
-    group.settle()
+    group.await_stable()
     group.wave()
     for go in (group.leave, group.crash):
-        share, events = second.owned, len(first.history)
+        assignment, events = second.owned, len(first.history)
         go(second)
         while_away = group.send()
         second = group.join(instance="second")
-        group.until(lambda: second.owned == share, f"the static member owns {sorted(share)} again")
-        group.receive({one for one in while_away if one[0] in share}, "what the static member missed arrives")
+        group.until(lambda: second.owned == assignment, f"the static member owns {sorted(assignment)} again")
+        group.receive({one for one in while_away if one[0] in assignment}, "what the static member missed arrives")
         group.receive(while_away)
         group.commit()
         group.wave()
         new = [sorted(owned) for _, owned, _ in first.history[events:]]
-        expect(not new, f"the other member was rebalanced although nobody came or went for the group: {new}")
+        expect(not new, f"the other member was rebalanced although the membership did not change: {new}")
     group.close()
     group.check(once=not bench.client.commits_itself)
 
@@ -229,12 +231,12 @@ def cooperative(bench):
     """Cooperative rebalancing: when a member joins or leaves, the others lose only the partitions that move."""
     group = Group(bench, assignor="cooperative-sticky")
     group.join()
-    group.settle()
+    group.await_stable()
     group.wave()
     for change in (group.join, group.join, lambda: group.leave(group.members[-1])):
         before = [(member, member.owned, len(member.history)) for member in group.members]
         change()
-        group.settle()
+        group.await_stable()
         group.wave()
         for member, old, events in before:
             if member in group.members:
@@ -251,12 +253,12 @@ def resume(bench):
     for _ in range(3):
         group.join()
         group.join()
-        group.settle()
+        group.await_stable()
         group.wave()
         group.close()
         meanwhile = group.send()
         group.join()
-        group.settle()
+        group.await_stable()
         group.receive(meanwhile)
         group.commit()
         group.close()
@@ -267,38 +269,38 @@ def rewind(bench):
     """The next member starts at an offset that was committed in the middle of each partition."""
     group = Group(bench)
     reader = group.join()
-    group.settle()
+    group.await_stable()
     group.receive(group.send(each=10))
     middle = [(partition, 2 + partition) for partition in range(PARTITIONS)]
     group.commit(middle)
     group.leave(reader)
     again = group.join()
-    group.settle()
-    due = {(p, o, v) for p, from_ in middle for o, v in enumerate(group.sent[p]) if o >= from_}
-    group.receive(due)
-    expect(set(again.records) == due, f"read besides: {sorted(set(again.records) - due)[:3]}")
+    group.await_stable()
+    expected = {(p, o, v) for p, from_ in middle for o, v in enumerate(group.sent[p]) if o >= from_}
+    group.receive(expected)
+    expect(set(again.records) == expected, f"read besides: {sorted(set(again.records) - expected)[:3]}")
     group.close()
     group.check(once=False)
 
 
 def together(bench, other, assignor):
-    """Two different clients in one group: each leads once, each goes once, one by kill -9."""
+    """Two different clients share a group. Each leads once, and each leaves once, one of them by kill -9."""
     one = bench.client.name
     group = Group(bench, assignor)
     first = group.join(one)
-    group.settle()
+    group.await_stable()
     group.wave()
     group.join(other)
-    group.settle()
+    group.await_stable()
     group.wave()
     group.leave(first)
-    group.settle()
+    group.await_stable()
     group.wave()
     group.join(one)
-    group.settle()
+    group.await_stable()
     group.wave()
     group.crash(next(member for member in group.members if member.driver.client.name == other))
-    group.settle(seconds=SESSION_MS / 1000 + 10)
+    group.await_stable(seconds=SESSION_MS / 1000 + 10)
     group.wave()
     group.close()
     group.check()

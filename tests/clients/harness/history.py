@@ -1,46 +1,48 @@
-"""What a group promises, checked on what its members saw. `test_history.py` shows each check the fault that it is for.
+"""Checks a group's guarantees against its members' observations. `test_history.py` tests each check.
 
-A member here has `records`, triples of a partition, an offset and a value; `history`, triples of a time in microseconds,
-the partitions owned from then on, and the generation or None; `identity`, the same for a static member that came back;
-and `late_microseconds`, how late it may have told.
+A member has these attributes:
+- `records`: tuples of partition, offset and value.
+- `history`: tuples of a time in microseconds, the partitions owned from then on, and the generation or None.
+- `identity`: stays the same when a static member returns.
+- `late_microseconds`: the maximum delay of its assignment events.
 """
 
 import collections
 
 from .driver import expect
 
-CLOCK_MICROSECONDS = 2_000  # how exactly a driver knows the time
+CLOCK_MICROSECONDS = 2_000  # the precision of a driver's clock
 
 
 def check_records(sent, members, once):
-    """Nothing foreign, nothing lost, and, if `once`, nothing twice."""
-    handed_on = collections.Counter(one for member in members for one in member.records)
-    foreign, lost = sorted(set(handed_on) - sent), sorted(sent - set(handed_on))
-    expect(not foreign, f"handed on but never written like this: {foreign[:3]}")
-    expect(not lost, f"written but never handed on: {lost[:3]}")
-    twice = sorted(one for one, count in handed_on.items() if count > 1)
-    expect(not (once and twice), f"{len(twice)} records handed on more than once: {twice[:3]}")
+    """Checks that no record was invented or lost and, if `once` is set, that none was duplicated."""
+    consumed = collections.Counter(one for member in members for one in member.records)
+    foreign, lost = sorted(set(consumed) - sent), sorted(sent - set(consumed))
+    expect(not foreign, f"consumed but never written like this: {foreign[:3]}")
+    expect(not lost, f"written but never consumed: {lost[:3]}")
+    twice = sorted(one for one, count in consumed.items() if count > 1)
+    expect(not (once and twice), f"{len(twice)} records consumed more than once: {twice[:3]}")
 
 
 def check_owners(members):
-    """No partition has two owners at one time, nor two in one generation."""
-    tenures, owners = collections.defaultdict(list), {}
+    """Checks that no partition has two owners at the same time or in the same generation."""
+    intervals, owners = collections.defaultdict(list), {}
     for member in members:
-        for partition, start, end in tenures_of(member):
-            tenures[partition].append((start, end, member))
+        for partition, start, end in ownership_intervals(member):
+            intervals[partition].append((start, end, member))
         for _, owned, generation in member.history:
             for partition in owned if generation is not None else ():
                 owner = owners.setdefault((generation, partition), member)
                 both = f"generation {generation}: partition {partition} belongs to {owner} and to {member}"
                 expect(owner.identity == member.identity, both)
-    for partition, spans in tenures.items():
+    for partition, spans in intervals.items():
         spans.sort(key=lambda span: span[:2])
         for (_, end, one), (start, _, other) in zip(spans, spans[1:]):
             expect(end <= start, f"partition {partition} was owned twice for {end - start} us: by {one} and by {other}")
 
 
-def tenures_of(member):
-    """From when to when a member surely owned each partition; to infinity what it still owns."""
+def ownership_intervals(member):
+    """Yields the intervals in which a member certainly owned each partition. Open ones end at infinity."""
     slack, since = CLOCK_MICROSECONDS + member.late_microseconds, {}
     for at, owned, _ in member.history:
         for partition in owned - since.keys():

@@ -1,4 +1,4 @@
-"""The tables of docs/compatibility.md: made by the runs, between their marks."""
+"""Writes the generated tables into docs/compatibility.md."""
 
 import re
 
@@ -9,7 +9,7 @@ def table(header, rows):
 
 
 def write(page, mark, text):
-    """Puts `text` between the two marks `<!-- mark -->` of the page."""
+    """Replaces the text between the two `<!-- mark -->` comments of the page."""
     pattern = re.compile(rf"(<!-- {mark} -->\n).*?(\n?<!-- {mark} -->)", re.S)
     old = page.read_text()
     new, count = pattern.subn(lambda marks: f"{marks[1]}{text}\n{marks[2].lstrip()}", old)

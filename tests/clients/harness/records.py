@@ -1,4 +1,4 @@
-"""The cases without a group: what is written is read back, by the same client."""
+"""The cases without a group. Each client reads back the records that it wrote."""
 
 import itertools
 import time
@@ -22,9 +22,9 @@ def codecs(bench):
         bench.produce(topic, [record(line) for line in sent], codec=codec)
         (got,) = bench.fetch(topic, (0, len(sent)))
         same(sent, values(got), codec)
-        # A client may store a batch plain that its codec would not make smaller.
+        # A client may leave a batch uncompressed if the codec would not shrink it.
         used = {batch.codec for batch in bench.batches(topic)}
-        expect(codec in used and used <= {codec, "none"}, f"asked for {codec}, the stored batches have {used}")
+        expect(codec in used and used <= {codec, "none"}, f"requested {codec}, but the stored batches have {used}")
 
 
 def shapes(bench):
@@ -62,7 +62,7 @@ def idempotence(bench):
 def timestamps(bench):
     """The producer's timestamps are kept."""
     topic = bench.topic()
-    sent = [record(line, timestamp=FIRST_TIMESTAMP + 1000 * place) for place, line in enumerate(bench.lines(50))]
+    sent = [record(line, timestamp=FIRST_TIMESTAMP + 1000 * index) for index, line in enumerate(bench.lines(50))]
     bench.produce(topic, sent)
     (got,) = bench.fetch(topic, (0, len(sent)))
     same([one["timestamp"] for one in sent], [one["timestamp"] for one in got], "timestamp")
@@ -75,15 +75,15 @@ def times(bench):
     bench.produce(
         topic,
         [
-            record(line, **({"timestamp": FIRST_TIMESTAMP + 1000 * place} if given else {}))
-            for place, line in enumerate(lines)
+            record(line, **({"timestamp": FIRST_TIMESTAMP + 1000 * index} if given else {}))
+            for index, line in enumerate(lines)
         ],
     )
     (got,) = bench.fetch(topic, (0, len(lines)))
     stored = [one["timestamp"] for one in got]
-    asked = [stored[0] - 500, stored[0], stored[17] - 1, stored[17], stored[49]]
-    due = [next(offset for offset, one in enumerate(stored) if one >= timestamp) for timestamp in asked]
-    same(due, bench.ask("times", topic=topic, partition=0, timestamps=asked)["offsets"], "offset for a time")
+    queries = [stored[0] - 500, stored[0], stored[17] - 1, stored[17], stored[49]]
+    expected = [next(offset for offset, one in enumerate(stored) if one >= timestamp) for timestamp in queries]
+    same(expected, bench.call("times", topic=topic, partition=0, timestamps=queries)["offsets"], "offset for a time")
 
 
 def seek(bench):
@@ -99,14 +99,14 @@ def seek(bench):
 
 def compaction(bench):
     """Read a compacted topic: the last record of each key, tombstones included, at its offset, and nothing else."""
-    topic, keys, sent = bench.topic(configs=compacted.CONFIGS), [f"key {place}" for place in range(50)], []
+    topic, keys, sent = bench.topic(configs=compacted.CONFIGS), [f"key {index}" for index in range(50)], []
 
     def produce(records, codec="none"):
         bench.produce(topic, records, codec=codec)
         sent.extend(records)
 
     produce([record(None, key=key) for key in keys[::10]])
-    # Each part loses other records: the first one all.
+    # Compaction removes a different range from each batch, and all of the first.
     for first, codec in zip((0, 0, 10, 20, 30), wire.CODECS):
         produce([record(line, key=key) for key, line in zip(keys[first:] * 2, bench.lines(100))], codec)
     produce([record(None, key=key) for key in keys[5::10]])
@@ -114,8 +114,8 @@ def compaction(bench):
     left = compacted.left(sent)
     compacted.wait(bench.bootstrap, topic, len(left))
     gap = next(one["offset"] + 1 for one, other in itertools.pairwise(left) if other["offset"] > one["offset"] + 1)
-    behind = [one for one in left if one["offset"] > gap]
-    for wanted, got in zip((left, behind), bench.fetch(topic, (0, len(left)), (gap, len(behind))), strict=True):
+    after_gap = [one for one in left if one["offset"] > gap]
+    for wanted, got in zip((left, after_gap), bench.fetch(topic, (0, len(left)), (gap, len(after_gap))), strict=True):
         compacted.check(wanted, got)
 
 
@@ -125,12 +125,12 @@ def transaction(bench):
     served = wire.serves(bench.bootstrap, wire.ADD_PARTITIONS_TO_TXN)
     began = time.monotonic()
     try:
-        bench.ask("transact", topic=topic, transactional_id=bench.name("transactional"), value=line)
+        bench.call("transact", topic=topic, transactional_id=bench.name("transactional"), value=line)
     except Failed as refused:
         seconds = time.monotonic() - began
         expect(not served, refused)
         expect(seconds < REFUSED_SECONDS, f"refused after {seconds:.1f} s: {refused}")
-        expect("transactional" in str(refused).lower(), f"not a word of transactions: {refused}")
+        expect("transactional" in str(refused).lower(), f"the error does not mention transactions: {refused}")
         return
-    expect(served, "a transaction was committed where there are none")
+    expect(served, "a transaction was committed although the broker does not support them")
     same([line], values(bench.fetch(topic, (0, 1))[0]), "value")

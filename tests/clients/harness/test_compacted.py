@@ -1,4 +1,4 @@
-"""What `compacted.py` expects of a compacted topic, and each fault that it must see."""
+"""Tests that `compacted.py` accepts a correct topic and detects each kind of fault."""
 
 import unittest
 
@@ -22,17 +22,17 @@ class Compacted(unittest.TestCase):
         self.assertEqual([(2, "a", "3"), (3, "c", "4"), (4, "b", None)], left)
         compacted.check(self.left, self.left)
 
-    def test_a_lost_record_is_seen(self):
-        for place in range(len(self.left)):
-            self.refused(self.left[:place] + self.left[place + 1 :])
+    def test_a_lost_record_is_detected(self):
+        for index in range(len(self.left)):
+            self.refused(self.left[:index] + self.left[index + 1 :])
 
-    def test_an_old_record_is_seen(self):
+    def test_an_old_record_is_detected(self):
         self.refused([SENT[0] | {"offset": 0}, *self.left])
 
-    def test_a_record_twice_is_seen(self):
+    def test_a_record_twice_is_detected(self):
         self.refused([*self.left, self.left[-1]])
 
-    def test_a_changed_offset_is_seen(self):
+    def test_a_changed_offset_is_detected(self):
         self.refused([*self.left[:-1], self.left[-1] | {"offset": 5}])
 
 

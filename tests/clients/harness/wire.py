@@ -1,4 +1,4 @@
-"""The few requests that the harness makes itself, so that no client under test judges itself."""
+"""The requests that the harness sends itself, so that no client verifies its own results."""
 
 import socket
 import struct
@@ -12,7 +12,7 @@ NOT_LEADER = 6
 
 @dataclass(frozen=True)
 class Batch:
-    """What the header of a stored record batch says."""
+    """The header fields of a stored record batch."""
 
     base_offset: int
     count: int
@@ -39,7 +39,7 @@ def text(value):
 
 
 def call(bootstrap, key, version, body):
-    """One request on its own connection, header version 1; the answer after its correlation id."""
+    """Sends one request with a version 1 header on a new connection, and returns the response body."""
     host, port = bootstrap.rsplit(":", 1)
     with socket.create_connection((host, int(port)), timeout=10) as connection:
         frame = struct.pack(">hhi", key, version, 1) + text("harness") + body
@@ -50,24 +50,24 @@ def call(bootstrap, key, version, body):
 
 
 def serves(bootstrap, key):
-    """Whether the broker says that it serves an API."""
-    answer = call(bootstrap, API_VERSIONS, 0, b"")
-    _, count = answer.take("hi")
-    return key in [answer.take("hhh")[0] for _ in range(count)]
+    """Returns whether the broker advertises an API."""
+    response = call(bootstrap, API_VERSIONS, 0, b"")
+    _, count = response.take("hi")
+    return key in [response.take("hhh")[0] for _ in range(count)]
 
 
 def create_topic(bootstrap, name, partitions, configs=None):
     pairs = [text(key) + text(str(value)) for key, value in (configs or {}).items()]
     body = struct.pack(">i", 1) + text(name) + struct.pack(">ihii", partitions, -1, 0, len(pairs))
     body += b"".join(pairs) + struct.pack(">ib", 10_000, 0)
-    answer = call(bootstrap, CREATE_TOPICS, 4, body)
-    _, _ = answer.take("ii")
-    answer.text()
-    error = answer.take("h")
+    response = call(bootstrap, CREATE_TOPICS, 4, body)
+    _, _ = response.take("ii")
+    response.text()
+    error = response.take("h")
     if error:
         raise RuntimeError(f"CreateTopics {name}: error {error}")
     deadline = time.monotonic() + 10
-    # Every broker knows it, so that no client sees it come and go.
+    # Wait until every broker knows the topic, so that clients see consistent metadata.
     while errors := [
         error
         for partition in range(partitions)
@@ -80,47 +80,47 @@ def create_topic(bootstrap, name, partitions, configs=None):
 
 
 def brokers(bootstrap, topic):
-    """The addresses of the brokers, and by partition which of them leads it."""
-    answer = call(bootstrap, METADATA, 1, struct.pack(">i", 1) + text(topic))
+    """Returns the broker addresses by node ID, and the leader of each partition."""
+    response = call(bootstrap, METADATA, 1, struct.pack(">i", 1) + text(topic))
     addresses = {}
-    for _ in range(answer.take("i")):
-        node = answer.take("i")
-        addresses[node] = f"{answer.text().decode()}:{answer.take('i')}"
-        answer.text()
-    answer.take("iih")
-    answer.text()
+    for _ in range(response.take("i")):
+        node = response.take("i")
+        addresses[node] = f"{response.text().decode()}:{response.take('i')}"
+        response.text()
+    response.take("iih")
+    response.text()
     leaders = {}
-    for _ in range(answer.take("bi")[1]):
-        _, index, node = answer.take("hii")
+    for _ in range(response.take("bi")[1]):
+        _, index, node = response.take("hii")
         for _ in ("replicas", "in sync"):
-            answer.take(f"{answer.take('i')}i")
+            response.take(f"{response.take('i')}i")
         leaders[index] = node
     return addresses, leaders
 
 
 def fetch(bootstrap, topic, partition, offset):
-    """The error, the end and the bytes of one fetch, from whichever broker leads the partition."""
-    told = fetch_from(bootstrap, topic, partition, offset)
-    if told[0] == NOT_LEADER:
+    """Fetches from the partition's leader, and returns the error code, the high watermark and the records."""
+    result = fetch_from(bootstrap, topic, partition, offset)
+    if result[0] == NOT_LEADER:
         addresses, leaders = brokers(bootstrap, topic)
         return fetch_from(addresses.get(leaders.get(partition), bootstrap), topic, partition, offset)
-    return told
+    return result
 
 
 def fetch_from(bootstrap, topic, partition, offset):
     limits = struct.pack(">iiiib", -1, 0, 0, 16 << 20, 0)
-    place = struct.pack(">i", 1) + text(topic) + struct.pack(">iiqi", 1, partition, offset, 16 << 20)
-    answer = call(bootstrap, FETCH, 4, limits + place)
-    answer.take("ii")
-    answer.text()
-    _, _, error, end, _ = answer.take("iihqq")
-    for _ in range(max(0, answer.take("i"))):
-        answer.take("qq")
-    return error, end, answer.take(f"{max(0, answer.take('i'))}s")
+    topics = struct.pack(">i", 1) + text(topic) + struct.pack(">iiqi", 1, partition, offset, 16 << 20)
+    response = call(bootstrap, FETCH, 4, limits + topics)
+    response.take("ii")
+    response.text()
+    _, _, error, end, _ = response.take("iihqq")
+    for _ in range(max(0, response.take("i"))):
+        response.take("qq")
+    return error, end, response.take(f"{max(0, response.take('i'))}s")
 
 
 def batches(bootstrap, topic, partition):
-    """The headers of all batches of a partition that is smaller than 16 MiB."""
+    """Returns the headers of all batches in a partition, which must be smaller than 16 MiB."""
     found, offset = [], 0
     while True:
         error, end, data = fetch(bootstrap, topic, partition, offset)

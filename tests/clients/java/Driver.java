@@ -1,4 +1,4 @@
-// The Java client behind the contract of ../contract/README.md.
+// The driver for the Java client. See ../contract/README.md.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -65,7 +65,7 @@ public final class Driver {
             } else if (request.equals(END)) {
                 return;
             } else {
-                driver.answer(JSON.readTree(request));
+                driver.handle(JSON.readTree(request));
             }
         }
     }
@@ -89,7 +89,7 @@ public final class Driver {
         }
     }
 
-    private void answer(JsonNode request) {
+    private void handle(JsonNode request) {
         try {
             emit(Map.of("reply", dispatch(request)));
         } catch (Exception error) {
@@ -168,12 +168,12 @@ public final class Driver {
     }
 
     private Map<String, ?> fetch(JsonNode request) {
-        TopicPartition place = new TopicPartition(request.get("topic").asText(), request.get("partition").asInt());
+        TopicPartition target = new TopicPartition(request.get("topic").asText(), request.get("partition").asInt());
         List<Object> lists = new ArrayList<>();
         try (var consumer = reader()) {
-            consumer.assign(List.of(place));
+            consumer.assign(List.of(target));
             for (JsonNode read : request.get("reads")) {
-                consumer.seek(place, read.get(0).asLong());
+                consumer.seek(target, read.get(0).asLong());
                 int count = read.get(1).asInt();
                 List<Object> records = new ArrayList<>();
                 while (records.size() < count) {
@@ -181,7 +181,7 @@ public final class Driver {
                     if (polled.isEmpty()) {
                         throw new IllegalStateException(records.size() + " of " + count + " records after 10 s");
                     }
-                    polled.forEach(record -> records.add(told(record)));
+                    polled.forEach(record -> records.add(toMap(record)));
                 }
                 lists.add(records.subList(0, count));
             }
@@ -189,27 +189,27 @@ public final class Driver {
         return Map.of("reads", lists);
     }
 
-    private static Map<String, Object> told(ConsumerRecord<String, String> record) {
+    private static Map<String, Object> toMap(ConsumerRecord<String, String> record) {
         List<List<String>> headers = new ArrayList<>();
         for (Header header : record.headers()) {
             headers.add(List.of(header.key(), new String(header.value(), StandardCharsets.UTF_8)));
         }
-        Map<String, Object> told = new HashMap<>();
-        told.put("partition", record.partition());
-        told.put("offset", record.offset());
-        told.put("key", record.key());
-        told.put("value", record.value());
-        told.put("headers", headers);
-        told.put("timestamp", record.timestamp());
-        return told;
+        Map<String, Object> fields = new HashMap<>();
+        fields.put("partition", record.partition());
+        fields.put("offset", record.offset());
+        fields.put("key", record.key());
+        fields.put("value", record.value());
+        fields.put("headers", headers);
+        fields.put("timestamp", record.timestamp());
+        return fields;
     }
 
     private Map<String, ?> times(JsonNode request) {
-        TopicPartition place = new TopicPartition(request.get("topic").asText(), request.get("partition").asInt());
+        TopicPartition target = new TopicPartition(request.get("topic").asText(), request.get("partition").asInt());
         List<Long> offsets = new ArrayList<>();
         try (var consumer = reader()) {
             for (JsonNode timestamp : request.get("timestamps")) {
-                offsets.add(consumer.offsetsForTimes(Map.of(place, timestamp.asLong())).get(place).offset());
+                offsets.add(consumer.offsetsForTimes(Map.of(target, timestamp.asLong())).get(target).offset());
             }
         }
         return Map.of("offsets", offsets);
@@ -274,16 +274,16 @@ public final class Driver {
         @Override
         public void onPartitionsAssigned(Collection<TopicPartition> gained) {
             gained.forEach(partition -> owned.add(partition.partition()));
-            tell();
+            report();
         }
 
         @Override
         public void onPartitionsRevoked(Collection<TopicPartition> lost) {
             lost.forEach(partition -> owned.remove(partition.partition()));
-            tell();
+            report();
         }
 
-        private void tell() {
+        private void report() {
             Map<String, Object> event = new HashMap<>();
             event.put("event", "owned");
             event.put("partitions", owned);
@@ -308,12 +308,12 @@ public final class Driver {
                 consumer.commitSync();
                 return;
             }
-            Map<TopicPartition, OffsetAndMetadata> places = new HashMap<>();
+            Map<TopicPartition, OffsetAndMetadata> commits = new HashMap<>();
             for (JsonNode pair : offsets) {
-                TopicPartition place = new TopicPartition(topic, pair.get(0).asInt());
-                places.put(place, new OffsetAndMetadata(pair.get(1).asLong()));
+                TopicPartition target = new TopicPartition(topic, pair.get(0).asInt());
+                commits.put(target, new OffsetAndMetadata(pair.get(1).asLong()));
             }
-            consumer.commitSync(places);
+            consumer.commitSync(commits);
         }
 
         void leave() {

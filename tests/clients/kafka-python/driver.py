@@ -1,4 +1,4 @@
-"""kafka-python behind the contract of ../contract/README.md."""
+"""The kafka-python driver. See ../contract/README.md."""
 
 import sys
 
@@ -8,7 +8,7 @@ from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssi
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 
-from contract import Share, data, serve, text
+from contract import Assignment, data, serve, text
 
 ASSIGNORS = {
     "range": RangePartitionAssignor,
@@ -53,11 +53,11 @@ class Client:
 
     def fetch(self, topic, partition, reads):
         consumer = self._reader()
-        place = TopicPartition(topic, partition)
-        consumer.assign([place])
+        topic_partition = TopicPartition(topic, partition)
+        consumer.assign([topic_partition])
         lists = []
         for offset, count in reads:
-            consumer.seek(place, offset)
+            consumer.seek(topic_partition, offset)
             records = []
             while len(records) < count:
                 message = next(consumer)
@@ -77,8 +77,10 @@ class Client:
 
     def times(self, topic, partition, timestamps):
         consumer = self._reader()
-        place = TopicPartition(topic, partition)
-        offsets = [consumer.offsets_for_times({place: timestamp})[place].offset for timestamp in timestamps]
+        topic_partition = TopicPartition(topic, partition)
+        offsets = [
+            consumer.offsets_for_times({topic_partition: timestamp})[topic_partition].offset for timestamp in timestamps
+        ]
         consumer.close()
         return {"offsets": offsets}
 
@@ -116,7 +118,7 @@ class Client:
 class Member(ConsumerRebalanceListener):
     def __init__(self, bootstrap, group, topic, assignor, instance, session_ms):
         self.topic = topic
-        self.share = Share()
+        self.assignment = Assignment()
         self.consumer = KafkaConsumer(
             bootstrap_servers=bootstrap,
             group_id=group,
@@ -135,24 +137,24 @@ class Member(ConsumerRebalanceListener):
         return self.consumer.group_metadata().generation_id
 
     def on_partitions_assigned(self, assigned):
-        self.share.gain((p.partition for p in assigned), self._generation())
+        self.assignment.gain((p.partition for p in assigned), self._generation())
 
     def on_partitions_revoked(self, revoked):
-        self.share.lose([p.partition for p in revoked], self._generation())
+        self.assignment.lose([p.partition for p in revoked], self._generation())
 
     def poll(self):
-        # A join that is not done when the poll's time is up is at times never finished (3.0.12): the time is long.
+        # Use a long timeout: in 3.0.12, a join that outlasts the poll sometimes never completes.
         polled = self.consumer.poll(timeout_ms=1000)
-        self.share.hand_on([(m.partition, m.offset, text(m.value)) for batch in polled.values() for m in batch])
+        self.assignment.deliver([(m.partition, m.offset, text(m.value)) for batch in polled.values() for m in batch])
 
     def commit(self, offsets):
-        offsets = self.share.positions.items() if offsets is None else offsets
+        offsets = self.assignment.positions.items() if offsets is None else offsets
         self.consumer.commit(
             {TopicPartition(self.topic, partition): OffsetAndMetadata(offset, "", -1) for partition, offset in offsets}
         )
 
     def leave(self):
-        self.share.lose(list(self.share.owned))
+        self.assignment.lose(list(self.assignment.owned))
         self.consumer.close(autocommit=False)
 
 

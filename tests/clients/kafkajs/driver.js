@@ -1,4 +1,4 @@
-// kafkajs behind the contract of ../contract/README.md.
+// The kafkajs driver. See ../contract/README.md.
 
 'use strict'
 
@@ -24,8 +24,8 @@ function text(buffer) {
   return buffer === null ? null : buffer.toString()
 }
 
-/** kafkajs brings gzip alone; the others are plugged in as its manual says. */
-function plugCodecs(zstd) {
+/** kafkajs only ships gzip, so register the other codecs as its manual describes. */
+function registerCodecs(zstd) {
   CompressionCodecs[CompressionTypes.Snappy] = snappy
   CompressionCodecs[CompressionTypes.LZ4] = () => ({
     compress: async encoder => lz4.compressFrame(encoder.buffer),
@@ -33,12 +33,12 @@ function plugCodecs(zstd) {
   })
   CompressionCodecs[CompressionTypes.ZSTD] = () => ({
     compress: async encoder => Buffer.from(new zstd.Simple().compress(encoder.buffer)),
-    // The other one cannot read a frame that does not say its size, and Kafka's compaction writes such.
+    // `Simple` cannot read a frame without a content size, and Kafka's compaction writes such frames.
     decompress: async buffer => Buffer.from(new zstd.Streaming().decompress(buffer)),
   })
 }
 
-/** Its headers are a map from a name to one value or to a list of them. */
+/** kafkajs represents headers as a map from a name to a value or a list of values. */
 function toMap(pairs) {
   const map = {}
   for (const [name, value] of pairs) map[name] = name in map ? [].concat(map[name], value) : value
@@ -73,7 +73,7 @@ class Driver {
     await producer.disconnect()
   }
 
-  /** A consumer of kafkajs is always one of a group: this one's group has no other member and commits nothing. */
+  /** A kafkajs consumer always needs a group, so use a private one and commit nothing. */
   async fetch({ topic, partition, reads }) {
     const groupId = `${topic}-reader-${process.pid}-${this.groups++}`
     const consumer = this.kafka.consumer({ groupId, maxWaitTimeInMs: 100 })
@@ -117,8 +117,8 @@ class Driver {
     await admin.connect()
     const offsets = []
     for (const timestamp of timestamps) {
-      const places = await admin.fetchTopicOffsetsByTimestamp(topic, timestamp)
-      offsets.push(Number(places.find(place => place.partition === partition).offset))
+      const entries = await admin.fetchTopicOffsetsByTimestamp(topic, timestamp)
+      offsets.push(Number(entries.find(entry => entry.partition === partition).offset))
     }
     await admin.disconnect()
     return { offsets }
@@ -215,13 +215,13 @@ class Member {
   }
 
   async commit(offsets) {
-    const places = offsets || [...this.positions]
+    const entries = offsets || [...this.positions]
     await this.consumer.commitOffsets(
-      places.map(([partition, offset]) => ({ topic: this.topic, partition, offset: String(offset) }))
+      entries.map(([partition, offset]) => ({ topic: this.topic, partition, offset: String(offset) }))
     )
   }
 
-  /** `stop` leaves the group already, so that what is owned is given up before it. */
+  /** `stop` already leaves the group, so report the empty assignment first. */
   async leave() {
     this.own([])
     await this.consumer.stop()
@@ -230,7 +230,7 @@ class Member {
 }
 
 async function main(zstd) {
-  plugCodecs(zstd)
+  registerCodecs(zstd)
   const driver = new Driver(process.argv[2])
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const request = JSON.parse(line)

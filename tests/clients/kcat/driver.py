@@ -1,4 +1,4 @@
-"""kcat behind the contract of ../contract/README.md: one run of the program for each thing that is asked of it."""
+"""The kcat driver, which runs kcat once per operation. See ../contract/README.md."""
 
 import json
 import re
@@ -7,7 +7,7 @@ import sys
 import threading
 from itertools import groupby
 
-from contract import Share, emit, serve
+from contract import Assignment, emit, serve
 
 REBALANCED = re.compile(r"^% Group \S+ rebalanced\b.*?: (?:incremental )?(assign|revoke)")
 
@@ -20,15 +20,15 @@ def kcat(*arguments, given=None):
 
 
 def record(line):
-    told = json.loads(line)
-    flat = told.get("headers", [])
+    output = json.loads(line)
+    flat = output.get("headers", [])
     return {
-        "partition": told["partition"],
-        "offset": told["offset"],
-        "key": told["key"],
-        "value": told["payload"],
+        "partition": output["partition"],
+        "offset": output["offset"],
+        "key": output["key"],
+        "value": output["payload"],
         "headers": list(zip(flat[::2], flat[1::2])),
-        "timestamp": told["ts"],
+        "timestamp": output["ts"],
     }
 
 
@@ -37,14 +37,14 @@ class Client:
         self.bootstrap = bootstrap
 
     def version(self):
-        told = subprocess.run(["kcat", "-V"], capture_output=True, text=True, check=True).stdout
+        output = subprocess.run(["kcat", "-V"], capture_output=True, text=True, check=True).stdout
         return {
-            "version": re.sub(r".*Version ([\d.]+) .*librdkafka ([\d.]+).*", r"\1 (librdkafka \2)", told, flags=re.S)
+            "version": re.sub(r".*Version ([\d.]+) .*librdkafka ([\d.]+).*", r"\1 (librdkafka \2)", output, flags=re.S)
         }
 
     def produce(self, topic, codec, idempotent, records):
         def shape(record):
-            """One run of kcat sends records of one partition with the same headers, all or none of them null."""
+            """Records sent by one kcat run must agree in partition, headers, and null keys and values."""
             return (record["partition"], record["key"] is None, record["value"] is None, record["headers"])
 
         for (partition, keyless, valueless, headers), alike in groupby(records, key=shape):
@@ -59,23 +59,25 @@ class Client:
     def fetch(self, topic, partition, reads):
         lists = []
         for offset, count in reads:
-            place = ["-t", topic, "-p", str(partition), "-o", str(offset), "-c", str(count)]
-            lines = kcat("-q", "-C", "-b", self.bootstrap, *place, "-e", "-J").splitlines()
+            selection = ["-t", topic, "-p", str(partition), "-o", str(offset), "-c", str(count)]
+            lines = kcat("-q", "-C", "-b", self.bootstrap, *selection, "-e", "-J").splitlines()
             lists.append([record(line) for line in lines])
         return {"reads": lists}
 
     def times(self, topic, partition, timestamps):
-        told = [kcat("-Q", "-b", self.bootstrap, "-t", f"{topic}:{partition}:{timestamp}") for timestamp in timestamps]
-        return {"offsets": [int(line.split()[-1]) for line in told]}
+        output = [
+            kcat("-Q", "-b", self.bootstrap, "-t", f"{topic}:{partition}:{timestamp}") for timestamp in timestamps
+        ]
+        return {"offsets": [int(line.split()[-1]) for line in output]}
 
     def topics(self):
-        told = json.loads(kcat("-L", "-J", "-b", self.bootstrap))
-        return {"topics": [topic["topic"] for topic in told["topics"]]}
+        output = json.loads(kcat("-L", "-J", "-b", self.bootstrap))
+        return {"topics": [topic["topic"] for topic in output["topics"]]}
 
     def match(self, group, pattern, count):
         limits = ["-X", "auto.offset.reset=earliest", "-c", str(count)]
         lines = kcat("-q", "-J", "-b", self.bootstrap, *limits, "-G", group, pattern).splitlines()
-        return {"records": [(told["topic"], told["payload"]) for told in map(json.loads, lines)]}
+        return {"records": [(output["topic"], output["payload"]) for output in map(json.loads, lines)]}
 
     def transact(self, topic, transactional_id, value):
         kcat("-P", "-b", self.bootstrap, "-t", topic, "-X", f"transactional.id={transactional_id}", given=value + "\n")
@@ -85,10 +87,10 @@ class Client:
 
 
 class Member:
-    """A running `kcat -G`. It commits by itself, every 100 ms and when it gives partitions up."""
+    """A running `kcat -G`. It commits automatically, every 100 ms and when partitions are revoked."""
 
     def __init__(self, bootstrap, group, topic, assignor, instance, session_ms):
-        self.share = Share()
+        self.assignment = Assignment()
         properties = {
             "partition.assignment.strategy": assignor,
             "session.timeout.ms": session_ms,
@@ -112,17 +114,17 @@ class Member:
     def _rebalances(self):
         for line in self.process.stderr:
             sys.stderr.write(line)
-            if told := REBALANCED.match(line):
+            if output := REBALANCED.match(line):
                 partitions = [int(index) for index in re.findall(r"\[(\d+)\]", line)]
-                if told[1] == "assign":
-                    self.share.gain(partitions)
+                if output[1] == "assign":
+                    self.assignment.gain(partitions)
                 else:
-                    self.share.lose(partitions)
+                    self.assignment.lose(partitions)
 
     def _records(self):
         for line in self.process.stdout:
             got = record(line)
-            # Not by way of the share: the line that tells of the partition may still wait in the other pipe.
+            # Bypass the assignment, because the rebalance line may still be unread in the other pipe.
             emit({"event": "records", "records": [(got["partition"], got["offset"], got["value"])]})
 
     def poll(self):
@@ -134,14 +136,14 @@ class Member:
 
     def commit(self, offsets):
         if offsets is not None:
-            raise NotImplementedError("kcat commits no offset that it is told")
+            raise NotImplementedError("kcat cannot commit explicit offsets")
 
     def leave(self):
         self.process.terminate()
         self.process.wait(30)
         for reader in self.readers:
             reader.join()
-        self.share.lose(list(self.share.owned))
+        self.assignment.lose(list(self.assignment.owned))
 
 
 serve(Client(sys.argv[1]))

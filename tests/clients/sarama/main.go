@@ -1,4 +1,4 @@
-// sarama behind the contract of ../contract/README.md.
+// The sarama driver. See ../contract/README.md.
 package main
 
 import (
@@ -70,7 +70,7 @@ func (c client) Produce(request contract.Request) error {
 	return errors.Join(producer.SendMessages(messages), producer.Close())
 }
 
-// Fetch opens the partition anew for each read: sarama seeks in no other way without a group.
+// Fetch reopens the partition for each read, because sarama cannot otherwise seek without a group.
 func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
 	consumer, err := sarama.NewConsumer(c.brokers, config())
 	if err != nil {
@@ -87,7 +87,7 @@ func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
 		for int64(len(records)) < read[1] {
 			select {
 			case message := <-partition.Messages():
-				records = append(records, told(message))
+				records = append(records, toRecord(message))
 			case <-time.After(10 * time.Second):
 				return nil, fmt.Errorf("%d of %d records after 10 s", len(records), read[1])
 			}
@@ -100,7 +100,7 @@ func (c client) Fetch(request contract.Request) ([][]contract.Record, error) {
 	return lists, nil
 }
 
-func told(message *sarama.ConsumerMessage) contract.Record {
+func toRecord(message *sarama.ConsumerMessage) contract.Record {
 	headers := [][2]string{}
 	for _, header := range message.Headers {
 		headers = append(headers, [2]string{string(header.Key), string(header.Value)})
@@ -142,7 +142,7 @@ func (c client) Topics() ([]string, error) {
 }
 
 func (c client) Match(contract.Request) ([][2]string, error) {
-	return nil, errors.New("sarama subscribes to names alone")
+	return nil, errors.New("sarama cannot subscribe to a pattern")
 }
 
 func (c client) Transact(request contract.Request) error {
@@ -168,11 +168,11 @@ func (c client) Transact(request contract.Request) error {
 }
 
 type member struct {
-	group   sarama.ConsumerGroup
-	topic   string
-	share   *contract.Share
-	stop    context.CancelFunc
-	stopped sync.WaitGroup
+	group      sarama.ConsumerGroup
+	topic      string
+	assignment *contract.Assignment
+	stop       context.CancelFunc
+	stopped    sync.WaitGroup
 
 	lock    sync.Mutex
 	session sarama.ConsumerGroupSession
@@ -195,7 +195,7 @@ func (c client) Join(request contract.Request) (contract.Member, error) {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	m := &member{group: group, topic: request.Topic, share: contract.NewShare(), stop: stop}
+	m := &member{group: group, topic: request.Topic, assignment: contract.NewAssignment(), stop: stop}
 	m.stopped.Go(func() {
 		for ctx.Err() == nil {
 			if err := group.Consume(ctx, []string{m.topic}, m); err != nil && ctx.Err() == nil {
@@ -225,15 +225,15 @@ func (m *member) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	partition := []int32{claim.Partition()}
-	m.share.Gain(partition, session.GenerationID())
-	defer func() { m.share.Lose(partition, session.GenerationID()) }()
+	m.assignment.Gain(partition, session.GenerationID())
+	defer func() { m.assignment.Lose(partition, session.GenerationID()) }()
 	for {
 		select {
 		case message, open := <-claim.Messages():
 			if !open {
 				return nil
 			}
-			m.share.HandOn(message.Partition, message.Offset, message.Value)
+			m.assignment.Deliver(message.Partition, message.Offset, message.Value)
 		case <-session.Context().Done():
 			return nil
 		}
@@ -243,7 +243,7 @@ func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 func (m *member) Commit(offsets [][2]int64) error {
 	m.lock.Lock()
 	defer m.lock.Unlock()
-	for partition, offset := range m.share.Positions(offsets) {
+	for partition, offset := range m.assignment.Positions(offsets) {
 		m.session.MarkOffset(m.topic, partition, offset, "")
 	}
 	m.session.Commit()

@@ -6,7 +6,7 @@
 //
 // For every message and version that `schema.txt` lists there are two bodies: "full", in which every
 // field holds a value of its own, and "bare", in which whatever may be null is null, arrays are
-// empty and tagged fields are at their defaults. One line a body: message, version, which, hex.
+// empty and tagged fields are at their defaults. One line per body: message, version, which, hex.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -71,7 +71,7 @@ public class Frames {
         }
         counter = 0;
         ObjectNode values = fill(definition.get("fields"), structures, version, full);
-        // What stands inside other messages is of the type "data" and has no such suffix.
+        // Messages embedded in others have the type "data" and no such suffix.
         String suffix = definition.get("type").asText().equals("data") ? "" : "Data";
         Class<?> converter = Class.forName("org.apache.kafka.common.message." + name + suffix + "JsonConverter");
         Message message = (Message) converter.getMethod("read", JsonNode.class, short.class)
