@@ -48,7 +48,7 @@ pub(crate) enum Error {
     UnsupportedApi { key: ApiKey },
     /// The broker responded with an error code.
     #[error("{key} failed: {}", code_name(*.code))]
-    ErrorResponse { key: ApiKey, code: i16 },
+    Rejected { key: ApiKey, code: i16 },
     /// A topic did not become available in time.
     #[error("topic {topic} is not available: {}", code_name(*.code))]
     NotReady {
@@ -160,7 +160,7 @@ impl Error {
     pub(crate) fn check(key: ApiKey, code: i16) -> Result<(), Self> {
         match code {
             0 => Ok(()),
-            code => Err(Self::ErrorResponse { key, code }),
+            code => Err(Self::Rejected { key, code }),
         }
     }
 

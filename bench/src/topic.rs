@@ -114,7 +114,7 @@ impl Topic {
         loop {
             match self.offset_ranges(connection) {
                 Ok(_) => return Ok(()),
-                Err(Error::ErrorResponse { code, .. }) => back_off(&self.name, code, deadline)?,
+                Err(Error::Rejected { code, .. }) => back_off(&self.name, code, deadline)?,
                 Err(error) => return Err(error),
             }
         }

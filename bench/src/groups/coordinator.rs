@@ -36,9 +36,7 @@ pub(crate) fn wait_until_ready(
     let deadline = clock::now().after(READY_TIMEOUT);
     loop {
         match probe(connection, groups) {
-            Err(Error::ErrorResponse { code, .. })
-                if is_retriable(code) && clock::now() < deadline =>
-            {
+            Err(Error::Rejected { code, .. }) if is_retriable(code) && clock::now() < deadline => {
                 clock::sleep(READY_POLL_INTERVAL);
             }
             outcome => return outcome,

@@ -550,7 +550,7 @@ mod tests {
         let result = group.handle_response(0, join_response(81, -1, 0, &[]));
         assert!(matches!(
             result,
-            Err(Error::ErrorResponse {
+            Err(Error::Rejected {
                 key: ApiKey::JoinGroup,
                 code: 81
             })

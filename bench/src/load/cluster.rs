@@ -167,7 +167,7 @@ pub(crate) fn ensure(
         } else {
             match topology.ends(&topics) {
                 Ok(_) => return Ok((topics, topology)),
-                Err(Error::ErrorResponse { code, .. }) => code,
+                Err(Error::Rejected { code, .. }) => code,
                 Err(error) => return Err(error),
             }
         };
@@ -201,7 +201,7 @@ fn describe(
 /// Returns whether a retry, possibly on another broker, can succeed.
 pub(crate) fn is_retriable(error: &Error) -> bool {
     match error {
-        Error::ErrorResponse { code, .. } => {
+        Error::Rejected { code, .. } => {
             ErrorCode::from_wire(*code).is_some_and(ErrorCode::is_retriable)
         }
         Error::Connect { .. } | Error::Connection(_) | Error::Disconnected => true,

@@ -119,7 +119,7 @@ impl LoopMode {
 
 #[derive(Debug)]
 struct Flow {
-    flow_schedule: FlowSchedule,
+    pacing: FlowSchedule,
     next_batch: u64,
     link: Option<usize>,
     /// Batches that are waiting for the flow to get a connection.
@@ -185,9 +185,9 @@ impl Dispatcher {
             waiting_count: 0,
             slips: Slips::new(),
         };
-        for (flow, flow_schedule) in flow_schedules.into_iter().enumerate() {
+        for (flow, pacing) in flow_schedules.into_iter().enumerate() {
             dispatcher.flows.push(Flow {
-                flow_schedule,
+                pacing,
                 next_batch: 0,
                 link: None,
                 unrouted: Vec::new(),
@@ -290,7 +290,7 @@ impl Dispatcher {
     ) {
         if !item.is_delayed_by_broker
             && let LoopMode::Open(batching) = &self.mode
-            && let Some(due) = batching.send_at(self.flows[item.flow].flow_schedule, item.batch)
+            && let Some(due) = batching.send_at(self.flows[item.flow].pacing, item.batch)
             && due >= self.measured_from
         {
             self.slips.record(due, now);
@@ -346,7 +346,7 @@ impl Dispatcher {
 
     /// Returns the schedule index of a batch's first record.
     pub(crate) fn first_index(&self, item: PendingBatch) -> u64 {
-        self.flows[item.flow].flow_schedule.first_index(item.batch)
+        self.flows[item.flow].pacing.first_index(item.batch)
     }
 
     /// Returns whether every batch has been sent and acknowledged.
@@ -414,14 +414,14 @@ impl Dispatcher {
     /// Takes a flow's next batch and schedules the one after it.
     fn take_next_batch(&mut self, flow: usize) -> PendingBatch {
         let Flow {
-            flow_schedule,
+            pacing,
             next_batch: batch,
             ..
         } = self.flows[flow];
         self.flows[flow].next_batch += 1;
         self.schedule(flow);
         let records = match &mut self.mode {
-            LoopMode::Open(batching) => batching.records(flow_schedule, batch),
+            LoopMode::Open(batching) => batching.records(pacing, batch),
             LoopMode::Closed(closed) => {
                 let records = closed.batch_records.min(closed.records_left);
                 closed.records_left -= records;
@@ -441,7 +441,7 @@ impl Dispatcher {
             return;
         };
         let it = &self.flows[flow];
-        if let Some(at) = batching.send_at(it.flow_schedule, it.next_batch) {
+        if let Some(at) = batching.send_at(it.pacing, it.next_batch) {
             self.due.push(Reverse((at, flow)));
         }
     }

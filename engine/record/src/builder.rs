@@ -110,8 +110,8 @@ impl BatchBuilder {
         let offset_delta = self.record_count;
         let length =
             record_length(record, timestamp_delta, offset_delta).ok_or(BuildError::Full)?;
-        // The record's length prefix takes at most five bytes. `uncompressed_size` includes the 12 header
-        // bytes that the batch length does not count, which leaves room for it.
+        // The record's length prefix takes at most five bytes. `uncompressed_size` includes the 12
+        // header bytes that the batch length does not count, which leaves room for it.
         let fits = i32::try_from(self.uncompressed_size())
             .ok()
             .and_then(|size| size.checked_add(length))

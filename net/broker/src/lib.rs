@@ -1,7 +1,9 @@
-//! The broker: request handlers, the drivers of the state machines in `replication/`, and the node that runs them.
+//! The broker: request handlers, the drivers of the state machines in `replication/`, and the node
+//! that runs them.
 //!
-//! Each feature folder has its handlers, its driver, its error codes and its metrics. A module imports only from
-//! modules in lower rows of the layer table in ARCHITECTURE.md, which `cargo tidy` checks.
+//! Each feature folder has its handlers, its driver, its error codes and its metrics. A module
+//! imports only from modules in lower rows of the layer table in ARCHITECTURE.md, which
+//! `cargo tidy` checks.
 
 mod admin;
 mod api;

@@ -18,16 +18,19 @@ types::mutants! {
         /// A member of a multi-node quorum that is started standalone waits forever.
         LoneMemberWaits,
 
-        /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving log.
+        /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving
+        /// log.
         RecoveryKeepsImage,
-        /// A running node applies recovered metadata, and deletes the logs that are missing from it.
+        /// A running node applies recovered metadata, and deletes the logs that are missing from
+        /// it.
         RecoveryAppliedWhileRunning,
         /// A broker aborts when it looks up its own address after it was removed.
         OwnRegistrationExpected,
 
         /// A forwarded request that gets no response is executed again without its options.
         ForwardFallsBack,
-        /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is shown.
+        /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is
+        /// shown.
         MinIsrShownNotEnforced,
     }
 }

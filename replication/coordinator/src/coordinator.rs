@@ -444,7 +444,7 @@ impl Coordinator {
             }
             Task::Request(request_id, request) => {
                 self.in_scope(now, group, actions, |scope| {
-                    scope.request(request_id, request)
+                    scope.request(request_id, request);
                 });
             }
             // The timer was reset while this task was queued, so it fires later.
@@ -455,7 +455,7 @@ impl Coordinator {
             }),
             Task::TopicsDeleted(deleted) => {
                 self.in_scope(now, group, actions, |scope| {
-                    scope.delete_topic_offsets(&deleted)
+                    scope.delete_topic_offsets(&deleted);
                 });
             }
         }

@@ -37,9 +37,11 @@ types::mutants! {
         NewerLeaderIgnored,
         /// A loss that could not be reported is forgotten at the next start.
         LossForgotten,
-        /// A replica that is removed and added again is credited with the progress of its predecessor.
+        /// A replica that is removed and added again is credited with the progress of its
+        /// predecessor.
         ProgressOutlivesReplica,
-        /// An electable follower with an empty log starts again at the lower log start of its leader.
+        /// An electable follower with an empty log starts again at the lower log start of its
+        /// leader.
         ElectableFollowerEmptied,
         /// A follower checks for missed tombstones only with the first response of a leader epoch.
         MissedTombstoneIgnored,

@@ -30,8 +30,9 @@ pub(crate) struct RemoteReplica {
     /// alive.
     pub(crate) reported: Option<Reported>,
     pub(crate) lag: Lag,
-    /// The high watermark waits until this time for a follower that keeps up but is not in the ISR yet. Under
-    /// steady load it would otherwise stay one round trip behind the high watermark, and never join.
+    /// The high watermark waits until this time for a follower that keeps up but is not in the ISR
+    /// yet. Under steady load it would otherwise stay one round trip behind the high watermark, and
+    /// never join.
     pub(crate) awaited_until: Option<Monotonic>,
 }
 

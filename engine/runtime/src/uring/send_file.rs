@@ -277,7 +277,7 @@ pub(super) const READS_AHEAD_MAX: usize = 2;
 /// An in-flight direct read of a range that is not in the page cache.
 ///
 /// These reads are small and few, because a commit round's write queues behind them in the disk.
-/// See docs/decisions/0016-where-a-shard-sleeps.md for measurements.
+/// See docs/decisions/0001-fetch-path.md.
 struct ColdRead {
     until: u64,
     len: usize,

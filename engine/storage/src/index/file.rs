@@ -64,7 +64,8 @@ pub(crate) struct IndexFile<'a> {
 }
 
 impl IndexFile<'_> {
-    /// Returns the key, the number of entries and the last entry of a closed segment that ends at `end`.
+    /// Returns the key, the number of entries and the last entry of a closed segment that ends at
+    /// `end`.
     pub(crate) async fn summary(&self, end: (Offset, u64)) -> Result<(IndexKey, u64, Entry), Miss> {
         let cached = self.cache.summary(self.incarnation, self.segment);
         let summary = match cached {

@@ -129,8 +129,9 @@ impl Log {
                 self.remove_below(segment, first).await
             }
             Either::Right(()) => {
-                // The journal needs a checkpoint, and the checkpoint needs the space of these files. After a
-                // crash before the entry is synced, the next start reports them as missing.
+                // The journal needs a checkpoint, and the checkpoint needs the space of these
+                // files. After a crash before the entry is synced, the next start reports them as
+                // missing.
                 self.remove_below(segment, first).await?;
                 Ok(committed.await?)
             }

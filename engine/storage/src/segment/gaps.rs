@@ -78,7 +78,8 @@ pub(crate) async fn list_closed(
             None => end_of_batches(&file.file, (base, next, length), end)
                 .await?
                 .filter(|found| {
-                    // In a log with gaps, a truncation or a repair can leave a segment that ends early.
+                    // In a log with gaps, a truncation or a repair can leave a segment that ends
+                    // early.
                     let is_exact = !end.has_gaps
                         || (end.truncations == 0 && end.replicated_watermark.is_none());
                     is_exact

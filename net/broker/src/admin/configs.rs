@@ -1,4 +1,5 @@
-//! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources (74).
+//! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources
+//! (74).
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

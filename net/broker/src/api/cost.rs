@@ -20,7 +20,8 @@ const ENCODING_GAIN: usize = 8;
 /// The memory to describe one partition or topic of the cluster.
 const ENTRY_SIZE: usize = 256;
 
-/// The estimate for a response with the state of groups or producers, whose size is not known in advance.
+/// The estimate for a response with the state of groups or producers, whose size is not known in
+/// advance.
 const STATE_SIZE: usize = 192 << 10;
 
 /// Waits until there is memory to serve a request.

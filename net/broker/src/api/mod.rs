@@ -1,4 +1,5 @@
-//! Code that all handlers share: the request context, encoding, limits, quotas, and access to partitions.
+//! Code that all handlers share: the request context, encoding, limits, quotas, and access to
+//! partitions.
 
 pub(crate) mod affinity;
 mod bounds;

@@ -1,4 +1,5 @@
-//! Resolves the partitions that a request names, and executes operations on the shards that own them.
+//! Resolves the partitions that a request names, and executes operations on the shards that own
+//! them.
 
 use std::rc::Rc;
 

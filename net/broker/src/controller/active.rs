@@ -158,7 +158,8 @@ impl ActiveController {
         self.execute_internal(&alter).await;
     }
 
-    /// Adds the replicas that the offsets topic lacks because the cluster was smaller when it was created.
+    /// Adds the replicas that the offsets topic lacks because the cluster was smaller when it was
+    /// created.
     async fn replicate_offsets(&self) {
         let request = {
             let image = self.controller.image();

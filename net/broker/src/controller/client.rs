@@ -47,7 +47,8 @@ pub(crate) async fn quorum_status(mesh: &ShardMesh) -> Option<Status> {
     pending.await.await.ok()?
 }
 
-/// Runs `work` with the broker's lifecycle. Returns `None` if the broker is not registered in a cluster, or is stopping.
+/// Runs `work` with the broker's lifecycle. Returns `None` if the broker is not registered in a
+/// cluster, or is stopping.
 pub(crate) async fn with_lifecycle<F>(
     mesh: &ShardMesh,
     work: impl FnOnce(Rc<BrokerLifecycle>) -> F + Send + 'static,

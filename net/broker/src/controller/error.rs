@@ -1,5 +1,5 @@
-//! Errors of the controller, and their Kafka error codes. The matches are exhaustive, so a new failure needs an
-//! explicit code.
+//! Errors of the controller, and their Kafka error codes. The matches are exhaustive, so a new
+//! failure needs an explicit code.
 
 use controller::{ConfigRefusal, DecideError};
 use types::ErrorCode;

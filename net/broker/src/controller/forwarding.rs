@@ -1,7 +1,8 @@
-//! Forwards the requests that only the controller can execute, whichever node a client sends them to.
+//! Forwards the requests that only the controller can execute, whichever node a client sends them
+//! to.
 //!
-//! If no controller responds in time, the local handler builds the response. Its deadline has passed too, so it
-//! executes nothing, and reports a timeout for each item of the request.
+//! If no controller responds in time, the local handler builds the response. Its deadline has
+//! passed too, so it executes nothing, and reports a timeout for each item of the request.
 
 use std::time::Duration;
 

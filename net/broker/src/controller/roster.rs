@@ -77,7 +77,8 @@ impl Roster {
         changes.find(|it| !it.is_empty()).unwrap_or_default()
     }
 
-    /// Removing a voter that is down never costs the majority. If the node returns, it joins like a new one.
+    /// Removing a voter that is down never costs the majority. If the node returns, it joins like a
+    /// new one.
     fn removals(
         &mut self,
         status: &Status,

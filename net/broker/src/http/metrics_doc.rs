@@ -42,6 +42,9 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `shard` | the shard number, starting at 0 (there is one shard per core) |
 | `directory` | the path of the data directory |
 | `api` | the Kafka API, such as `Produce` |
+| `error` | the Kafka error code in the response |
+| `pool` | the [memory pool](limits.md#memory) |
+| `state` | the state of the broker or group |
 | `quota` | the quota type, such as `producer_byte_rate` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
 | `reason` | the reason why a connection was closed, from the next table |
@@ -50,7 +53,7 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 |---|---|
 | `idle` | the client sent no request for `connections.idle.ms` |
 | `io` | an I/O error occurred, such as a connection reset |
-| `half_closed` | the client shut down its side, and the remaining responses were not ready in time |
+| `half_closed` | the client shut down its side, and the remaining responses were not ready in time or other requests were waiting for memory |
 | `slow_writer`, `slow_reader` | the client stalled in the middle of a request, or stopped reading responses |
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
 | `unknown_key`, `unknown_version` | the client used an API or version that riverrun does not support |

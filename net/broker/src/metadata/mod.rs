@@ -1,4 +1,5 @@
-//! Metadata, ApiVersions and the other APIs that describe the cluster, served from the image of this shard.
+//! Metadata, ApiVersions and the other APIs that describe the cluster, served from the image of
+//! this shard.
 
 mod cluster;
 mod partitions;

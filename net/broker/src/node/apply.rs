@@ -1,4 +1,5 @@
-//! Applies committed metadata to a shard. It visits only the topics and partitions that the records change.
+//! Applies committed metadata to a shard. It visits only the topics and partitions that the records
+//! change.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,7 +18,8 @@ use crate::partition::Partition;
 use crate::replication::{Replicas, announce_offline};
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
 
-/// Applies metadata to one shard: first to its image, then to its partitions, replicas and group coordinators.
+/// Applies metadata to one shard: first to its image, then to its partitions, replicas and group
+/// coordinators.
 pub(super) struct Applier<'a> {
     shard: &'a Shard,
     image: Rc<RefCell<Image>>,

@@ -40,7 +40,8 @@ impl Handlers {
         Self { shard, services }
     }
 
-    /// This future is part of its connection's task. Handlers are boxed so that an idle connection stays small.
+    /// This future is part of its connection's task. Handlers are boxed so that an idle connection
+    /// stays small.
     async fn serve(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         match request.key {
             ApiKey::Fetch => {
@@ -72,8 +73,8 @@ impl Handlers {
         result.unwrap_or_else(Reply::Close)
     }
 
-    /// Executes a request that another node has forwarded, and never forwards it again. Returns `None` for Fetch,
-    /// which nodes do not forward.
+    /// Executes a request that another node has forwarded, and never forwards it again. Returns
+    /// `None` for Fetch, which nodes do not forward.
     pub(super) async fn execute_forwarded(
         &self,
         session: &Rc<Session>,

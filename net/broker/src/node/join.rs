@@ -278,7 +278,8 @@ fn start_quorum(
     Ok(controller)
 }
 
-/// Listens for other nodes on the first address of the configured name that belongs to this machine.
+/// Listens for other nodes on the first address of the configured name that belongs to this
+/// machine.
 async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
     let listen = &settings.listen;
     let mut failure = StartError::Unresolved {

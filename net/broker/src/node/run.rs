@@ -62,7 +62,8 @@ pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
     run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
 }
 
-/// Runs a new shard from start to stop. The simulator creates its shards itself, to check their state while they run.
+/// Runs a new shard from start to stop. The simulator creates its shards itself, to check their
+/// state while they run.
 pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     node.start_background();

@@ -14,8 +14,8 @@ use crate::shard::Shard;
 
 /// The services of one shard. None of them holds the shard.
 ///
-/// Handlers get the services that they use as arguments. Code that only has the shard, such as work sent from
-/// another one, finds the registered ones with [`Shard::service`].
+/// Handlers get the services that they use as arguments. Code that only has the shard, such as work
+/// sent from another one, finds the registered ones with [`Shard::service`].
 pub(super) struct Services {
     pub(super) replicas: Rc<Replicas>,
     pub(super) coordinators: Rc<Coordinators>,

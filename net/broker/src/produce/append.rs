@@ -19,7 +19,8 @@ struct QueuedAppend {
 
 /// Appends that other shards have sent to this one.
 ///
-/// They have their own queue, so an append that waits for memory delays later appends but no other request.
+/// They have their own queue, so an append that waits for memory delays later appends but no other
+/// request.
 pub(crate) struct AppendQueue(Rc<LocalQueue<QueuedAppend>>);
 
 impl AppendQueue {

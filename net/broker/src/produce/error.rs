@@ -1,4 +1,5 @@
-//! Kafka error codes for refused appends. The matches are exhaustive, so a new failure needs an explicit code.
+//! Kafka error codes for refused appends. The matches are exhaustive, so a new failure needs an
+//! explicit code.
 
 use record::{Invalid, Malformed, RecordErrors};
 use storage::AppendError;

@@ -1,5 +1,5 @@
-//! The requests that replicas send to the controller and to other brokers: ISR proposals, log ends, offline logs and
-//! leadership checks.
+//! The requests that replicas send to the controller and to other brokers: ISR proposals, log ends,
+//! offline logs and leadership checks.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ pub(crate) async fn still_leads(shard: &Shard, partition: TopicPartition) -> boo
     confirmed.await == Some(true)
 }
 
-/// Marks the offline partitions of this shard as offline on every shard, and reports them to the controller.
+/// Marks the offline partitions of this shard as offline on every shard, and reports them to the
+/// controller.
 pub(crate) fn announce_offline(shard: &Shard) -> impl Future<Output = ()> + use<> {
     let offline = shard.partitions().into_iter().filter(|it| !it.is_online());
     let offline: Arc<[TopicPartition]> = offline.map(|it| it.id()).collect();

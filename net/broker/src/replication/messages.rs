@@ -1,5 +1,5 @@
-//! Fetch requests and responses between replicas, and the queue of responses for one follower shard. Decoding
-//! rejects out-of-range values.
+//! Fetch requests and responses between replicas, and the queue of responses for one follower
+//! shard. Decoding rejects out-of-range values.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -72,8 +72,8 @@ impl RpcClient {
         result.unwrap_or(Err(CallError::TimedOut))
     }
 
-    /// Makes the next call to a node open a new connection: a node that does not respond may come back with
-    /// another address.
+    /// Makes the next call to a node open a new connection: a node that does not respond may come
+    /// back with another address.
     pub(crate) fn disconnect(&self, node: NodeId) {
         self.callers.borrow_mut().remove(&node);
     }

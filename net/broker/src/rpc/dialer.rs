@@ -208,8 +208,8 @@ pub(crate) fn is_refused(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the result of the first attempt that succeeds. Each one starts when an earlier one fails, or after
-/// [`ATTEMPT_DELAY`].
+/// Returns the result of the first attempt that succeeds. Each one starts when an earlier one
+/// fails, or after [`ATTEMPT_DELAY`].
 async fn first_success<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Option<T> {
     let mut waiting = attempts.into_iter();
     let mut running: Vec<Pin<Box<F>>> = Vec::new();

@@ -1,7 +1,8 @@
 //! The messages between shards.
 //!
-//! Only references cross cores: records as shared slices of a frame, fetched data as chunks. The requests of one shard
-//! to another arrive in order, so the order of sending fixes the position of an append in its log.
+//! Only references cross cores: records as shared slices of a frame, fetched data as chunks. The
+//! requests of one shard to another arrive in order, so the order of sending fixes the position of
+//! an append in its log.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ pub type ShardMesh = Mesh<ShardRequest, ShardResponse>;
 
 /// A request to a shard.
 ///
-/// New work uses `Shard::run_on` instead of a new variant. The variants are either sent for every client request, and
-/// must not pay for a boxed closure, or are served by `node` itself.
+/// New work uses `Shard::run_on` instead of a new variant. The variants are either sent for every
+/// client request, and must not pay for a boxed closure, or are served by `node` itself.
 #[derive(Debug)]
 pub enum ShardRequest {
     /// Appends batches, in order.
@@ -103,6 +104,7 @@ pub struct AppendPart {
 /// The limits on one shard's reads for one fetch. Once a limit is reached, the remaining partitions
 /// return no data.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_field_names, reason = "every field is a limit")]
 pub struct ReadBudget {
     /// The total size of the batches.
     pub(crate) size_max: ByteCount,

@@ -1,7 +1,8 @@
 //! Runs a closure on another shard and returns its typed result.
 //!
-//! This is how work crosses cores, except on the paths of Produce, Fetch and OffsetCommit. Those have their own
-//! variants of [`ShardRequest`], which need no allocation for the closure, its future and its result.
+//! This is how work crosses cores, except on the paths of Produce, Fetch and OffsetCommit. Those
+//! have their own variants of [`ShardRequest`], which need no allocation for the closure, its
+//! future and its result.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -23,8 +24,8 @@ struct Job {
     start: Box<dyn FnOnce(Rc<Shard>) -> JobFuture + Send>,
 }
 
-/// The result of work on another shard, or [`PeerGone`] if that shard has stopped. Dropping it does not cancel the
-/// work.
+/// The result of work on another shard, or [`PeerGone`] if that shard has stopped. Dropping it does
+/// not cancel the work.
 #[must_use = "the result arrives only if it is awaited"]
 pub(crate) struct Pending<T> {
     reply: Reply<ShardResponse>,

@@ -40,7 +40,7 @@ pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> 
         if let Err(TrySendError::Full(request)) = sender.try_send(request) {
             // This response fits in the socket buffer, so the write does not block. It fails only
             // if the client has disconnected.
-            let _disconnected = request.reply.send(Err("too many questions at a time"));
+            let _disconnected = request.reply.send(Err("too many concurrent queries"));
         }
     })
 }

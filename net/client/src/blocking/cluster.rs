@@ -96,8 +96,8 @@ impl Cluster {
         }
     }
 
-    /// Polls the metadata until the partition has a leader or no longer exists. Fails with `LEADER_NOT_AVAILABLE` if
-    /// `topic_timeout` expires first.
+    /// Polls the metadata until the partition has a leader or no longer exists. Fails with
+    /// `LEADER_NOT_AVAILABLE` if `topic_timeout` expires first.
     pub fn await_leader(&mut self, name: &str, partition: i32) -> Result<(), Error> {
         let deadline = self.now().after(self.options().topic_timeout);
         loop {

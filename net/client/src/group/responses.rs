@@ -47,16 +47,16 @@ impl Member {
                 }
             }
             RequestKind::JoinGroup => {
-                self.handle_join(now, received.decode::<join_group::Request>()?)
+                self.handle_join(now, received.decode::<join_group::Request>()?);
             }
             RequestKind::SyncGroup => {
-                self.handle_sync(now, &received.decode::<sync_group::Request>()?)
+                self.handle_sync(now, &received.decode::<sync_group::Request>()?);
             }
             RequestKind::OffsetFetch => {
-                self.handle_offsets(now, received.decode::<offset_fetch::Request>()?)
+                self.handle_offsets(now, received.decode::<offset_fetch::Request>()?);
             }
             RequestKind::OffsetCommit => {
-                self.handle_commit(now, received.decode::<offset_commit::Request>()?)
+                self.handle_commit(now, received.decode::<offset_commit::Request>()?);
             }
             RequestKind::Heartbeat => {
                 let response = received.decode::<heartbeat::Request>()?;

@@ -104,6 +104,7 @@ pub enum PushError {
 
 /// A sans-IO producer.
 #[derive(Debug)]
+#[expect(clippy::struct_field_names, reason = "producer ID is a Kafka term")]
 pub struct Producer {
     pub(super) options: ProducerOptions,
     pub(super) producer_id: ProducerIdState,

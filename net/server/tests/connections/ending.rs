@@ -51,7 +51,7 @@ runtime::both_backends!(
     abandoned_requests_are_dropped_while_others_wait_for_memory,
     |_dir| async move {
         // Frames get 256 KiB, which is enough for one of these requests.
-        let large = |command: &[u8]| [command, &[0; 200 << 10]].concat();
+        let large = |command: &[u8]| [command, &vec![0; 200 << 10]].concat();
         let host = Host::start(ServerOptions {
             memory_max: ByteCount::kib(512),
             write_timeout: Duration::from_hours(1),

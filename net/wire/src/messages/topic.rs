@@ -125,8 +125,8 @@ pub struct Topics<'a, P> {
     reader: Reader<'a>,
     layout: Layout,
     left: usize,
-    /// The partition count of the previous topic. These partitions must be skipped to reach the next
-    /// topic.
+    /// The partition count of the previous topic. These partitions must be skipped to reach the
+    /// next topic.
     unread: Option<usize>,
     entry: PhantomData<P>,
 }

@@ -65,7 +65,7 @@ impl Harness {
         for action in actions {
             match action {
                 Action::Append { append_id, records } => {
-                    self.appends.push_back((append_id, records))
+                    self.appends.push_back((append_id, records));
                 }
                 Action::Reply {
                     request_id,

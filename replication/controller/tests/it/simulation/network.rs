@@ -28,7 +28,7 @@ impl World {
     pub(crate) fn handle(&mut self, message: Message) {
         match message {
             Message::Proposal(node, epoch, proposal) => {
-                self.handle_proposal(node, epoch, &proposal)
+                self.handle_proposal(node, epoch, &proposal);
             }
             Message::Registration(start, mut registration) => {
                 // A stalled process retries with the epoch that the controller returned.

@@ -172,7 +172,7 @@ impl SimRun {
             }
             Event::Tick(..) | Event::Synced(..) => {}
             Event::Refused(id, down) => {
-                self.input(id, |process| process.member.on_connection_refused(down))
+                self.input(id, |process| process.member.on_connection_refused(down));
             }
             Event::Start(id) => self.start(id),
             Event::Clients => self.clients(),

@@ -220,16 +220,16 @@ impl World {
         match event {
             Event::Deliver { from, to, message } => self.deliver(from, to, message),
             Event::Wake { node, generation } if self.is_running(node, generation) => {
-                self.wake(node)
+                self.wake(node);
             }
             Event::Synced {
                 node, generation, ..
             } if self.is_running(node, generation) => self.on_synced(event),
             Event::Truncated { node, generation } if self.is_running(node, generation) => {
-                self.on_truncated(node)
+                self.on_truncated(node);
             }
             Event::Recovered { node, generation } if self.is_running(node, generation) => {
-                self.recover(node)
+                self.recover(node);
             }
             Event::Start { node, generation } => {
                 if self.nodes[node].generation == generation && !self.nodes[node].is_up {
@@ -297,7 +297,7 @@ impl World {
                 response,
                 records,
             } if sent.generation == generation => {
-                self.on_fetched(to, &sent.fetch, &response, &records)
+                self.on_fetched(to, &sent.fetch, &response, &records);
             }
             Message::FetchRefused(sent) if sent.generation == generation => {
                 self.on_fetch_refused(to, &sent.fetch);
