@@ -44,7 +44,8 @@ pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
         .collect()
 }
 
-/// Reduces the imports between files to those between top-level modules. The crate root is left out.
+/// Reduces the imports between files to those between top-level modules. The crate root is left
+/// out.
 pub(crate) fn top_level(imports: &Imports) -> Imports {
     let top = |module: &ItemPath| module.get(..1).map(<[String]>::to_vec);
     let mut reduced = Imports::new();

@@ -95,7 +95,8 @@ fn manifest(text: &str, section: &str) -> (Option<String>, BTreeSet<String>) {
     (name, keys)
 }
 
-/// Returns the cells of the table that ARCHITECTURE.md marks with `<!-- marker -->`, without its header.
+/// Returns the cells of the table that ARCHITECTURE.md marks with `<!-- marker -->`, without its
+/// header.
 fn table(marker: &str) -> Vec<Vec<String>> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     let table = text.split(&format!("<!-- {marker} -->")).nth(1);
@@ -293,7 +294,8 @@ fn top_level_modules_of_a_package_have_no_import_cycle() {
     );
 }
 
-/// Returns the row of each module in ARCHITECTURE.md's table of the broker's layers, counted from the top.
+/// Returns the row of each module in ARCHITECTURE.md's table of the broker's layers, counted from
+/// the top.
 fn layers() -> BTreeMap<String, usize> {
     let mut layers = BTreeMap::new();
     for (row, cells) in table("layers").iter().enumerate() {

@@ -42,9 +42,9 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `shard` | the shard number, starting at 0 (there is one shard per core) |
 | `directory` | the path of the data directory |
 | `api` | the Kafka API, such as `Produce` |
-| `error` | the Kafka error code in the response |
+| `error` | the name of the Kafka error code |
 | `pool` | the [memory pool](limits.md#memory) |
-| `state` | the state of the broker or group |
+| `state` | the state of the brokers |
 | `quota` | the quota type, such as `producer_byte_rate` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
 | `reason` | the reason why a connection was closed, from the next table |
