@@ -93,6 +93,7 @@ pub struct Follower {
     /// The leader's latest offsets. `None` until the log has matched in this epoch.
     leader_marks: Option<LeaderMarks>,
     is_electable: bool,
+    is_eligible: bool,
     /// Whether a nonzero persisted end has been sent to the leader of this epoch.
     has_reported_progress: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
@@ -125,6 +126,7 @@ impl Follower {
             high_watermark: high_watermark.min(log.end).max(log.start),
             leader_marks: None,
             is_electable: partition.is_electable,
+            is_eligible: partition.is_eligible,
             has_reported_progress: false,
             copied_with: None,
             fetch_count: 0,
@@ -146,6 +148,7 @@ impl Follower {
         self.durability = partition.durability;
         self.unclean_epoch = partition.unclean_epoch;
         self.is_electable = partition.is_electable;
+        self.is_eligible = partition.is_eligible;
         if partition.leader_epoch == self.epoch {
             return;
         }
@@ -261,8 +264,14 @@ impl Follower {
         let is_new = self.copied_with.is_none_or(|known| {
             known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
         });
-        // Capping at the high watermark maintains invariant 4.
-        is_new && self.log.end < removed_to.min(leader.high_watermark)
+        // The cap maintains invariant 4. A leader that has crashed may not know its high watermark
+        // yet, but no replica can join its ISR below the start of its epoch.
+        let cap = if self.is_eligible {
+            leader.high_watermark
+        } else {
+            leader.high_watermark.max(leader.epoch_start)
+        };
+        is_new && self.log.end < removed_to.min(cap)
     }
 
     /// Returns whether the log is empty and may restart at a lower offset to match the leader's log

@@ -159,6 +159,9 @@ pub struct Partition<'a> {
     pub unclean_epoch: Option<LeaderEpoch>,
     /// Whether an election may assume that the local replica has all committed records.
     pub is_electable: bool,
+    /// Whether the local replica is in sync or eligible, so that it can be elected without a
+    /// comparison of logs.
+    pub is_eligible: bool,
     pub replicas: &'a [Replica],
 }
 

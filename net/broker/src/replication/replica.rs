@@ -335,6 +335,7 @@ impl ReplicaDriver {
             durability: durability(self.log().config().durability),
             unclean_epoch: entry.unclean_epoch,
             is_electable: own.state >= ReplicaState::LastKnownEligible,
+            is_eligible: own.state >= ReplicaState::Eligible,
             replicas: &replicas,
         }))
     }

@@ -288,6 +288,24 @@ pub(crate) fn a_follower_restarts_if_it_misses_tombstones_within_an_epoch() {
 }
 
 #[test]
+fn missed_tombstones_are_detected_before_the_leader_knows_its_high_watermark() {
+    let marks = LeaderMarks {
+        epoch_start: offset(120),
+        tombstones_removed_to: offset(110),
+        ..leader_marks(0)
+    };
+    // An eligible replica has all committed records, so the mark is left over from an unclean
+    // election.
+    for (is_eligible, want) in [(false, restart(0)), (true, Step::Append)] {
+        let (mut follower, first) = follower();
+        let mut committed = Committed::new(2, 1, 2);
+        (committed.is_electable, committed.is_eligible) = (true, is_eligible);
+        follower.update_metadata(&committed.partition(), at(1));
+        assert_eq!(follower.matched(&first, &marks, at(1)), Some(want));
+    }
+}
+
+#[test]
 fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
     let (mut follower, first) = follower();
     let removed_to = |end| LeaderMarks {

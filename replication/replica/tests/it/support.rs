@@ -38,6 +38,7 @@ pub(crate) struct Committed {
     pub(crate) durability: Durability,
     pub(crate) unclean_epoch: Option<LeaderEpoch>,
     pub(crate) is_electable: bool,
+    pub(crate) is_eligible: bool,
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -59,6 +60,7 @@ impl Committed {
             durability: Durability::Synced,
             unclean_epoch: None,
             is_electable: false,
+            is_eligible: false,
             replicas: (0..count).map(replica).collect(),
         }
     }
@@ -81,6 +83,7 @@ impl Committed {
             durability: self.durability,
             unclean_epoch: self.unclean_epoch,
             is_electable: self.is_electable,
+            is_eligible: self.is_eligible,
             replicas: &self.replicas,
         }
     }

@@ -55,6 +55,7 @@ impl Metadata {
             unclean_epoch: None,
             // This keeps followers from restarting an empty log at a lower offset.
             is_electable: true,
+            is_eligible: true,
             replicas: &replicas[..count],
         })
     }
