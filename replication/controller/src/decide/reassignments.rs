@@ -127,16 +127,22 @@ fn reconcile_without_loss(
     if factor > max {
         return Err(DecideError::TooManyReplicas { factor, max });
     }
-    let copies = |partition: &Partition| {
-        let states = partition.replicas.iter().map(|replica| replica.state);
-        states
-            .filter(|&state| state >= ReplicaState::Eligible)
-            .count()
+    let copies = |partition: &Partition, least: ReplicaState| {
+        let replicas = partition.replicas.iter();
+        replicas.filter(|replica| replica.state >= least).count()
     };
-    let want = change.next.min_isr(min_isr).min(copies(current));
-    let have = copies(&change.next);
-    if have < want {
-        return Err(DecideError::ReassignmentLosesRecords { have, want });
+    // If no copy is known to be complete, any last known eligible replica may be the only one that
+    // is.
+    let enough = match copies(current, ReplicaState::Eligible) {
+        0 => usize::MAX,
+        _ => change.next.min_isr(min_isr),
+    };
+    for least in [ReplicaState::Eligible, ReplicaState::LastKnownEligible] {
+        let want = enough.min(copies(current, least));
+        let have = copies(&change.next, least);
+        if have < want {
+            return Err(DecideError::ReassignmentLosesRecords { have, want });
+        }
     }
     Ok(change.reconcile(brokers, min_isr))
 }

@@ -1,7 +1,9 @@
 //! Tests for partition reassignment.
 
 use controller::image::Reassignment;
-use controller::request::{NewTopic, PartitionName, ReplicaAssignment, TopicReference};
+use controller::request::{
+    LogCondition, NewTopic, PartitionName, ReplicaAssignment, TopicReference,
+};
 use controller::{DecideError, Reply, Request, Settings, raise_replication_factor};
 use types::NodeId;
 
@@ -145,6 +147,25 @@ fn a_copy_that_counted_for_the_minimum_is_not_dropped() {
     harness.unfence(2);
     harness.set_isr(0, &[1, 2, 3]);
     assert_eq!(alter(&mut harness, None).unwrap(), "1@0 1i 2i");
+}
+
+/// Both replicas crashed, and the original one may have been restored from a backup.
+#[test]
+fn a_copy_that_may_be_the_only_complete_one_is_not_dropped() {
+    let mut harness = cluster(3, &[&[1]]);
+    alter(&mut harness, Some(&[2, 3])).unwrap();
+    harness.set_min_isr(2);
+    harness.set_isr(0, &[1, 2]);
+    harness.fence(&[1, 2]);
+    for node in [1, 2] {
+        let mut restarted = registration(node);
+        restarted.logs.others = LogCondition::Unsynced;
+        harness.register(restarted).unwrap();
+    }
+    assert!(harness.summary(0).ends_with(" 2k+ 3o+ 1k-"));
+    let refusal = Err(DecideError::ReassignmentLosesRecords { have: 1, want: 2 });
+    assert_eq!(alter(&mut harness, None), refusal);
+    assert_eq!(alter(&mut harness, Some(&[1, 3])), refusal);
 }
 
 #[test]
