@@ -73,17 +73,18 @@ fn a_deleted_folder_is_copied_from_the_other_replica() {
 
 #[test]
 fn a_segment_that_all_replicas_lack_is_an_error_until_its_loss_is_accepted() {
-    let nodes = start("missing-everywhere");
+    let mut nodes = start("missing-everywhere");
     let [first, _, last] = write(&nodes);
     nodes.await_health();
+    // A running node may still have the batch in memory, and would repair the other one with it.
     for id in 1..=2 {
-        nodes.signal(id, "-STOP");
+        nodes.stop(id);
     }
     for id in 1..=2 {
         std::fs::remove_file(folder(&nodes.data(id)).join("00000000000000000001.log")).unwrap();
     }
     for id in 1..=2 {
-        nodes.signal(id, "-CONT");
+        nodes.spawn(id, &[]);
     }
     for id in 1..=2 {
         nodes.await_log(id, "segment files are missing");

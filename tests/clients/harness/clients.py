@@ -25,6 +25,8 @@ def all_clients(tools):
     interpreter = str(tools / "python/bin/python")
     jvm = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=ERROR"]
     jvm += ["-Xshare:auto", f"-XX:SharedArchiveFile={tools}/java/driver.jsa"]
+    # By default the JVM prints its warnings to standard output, which carries the driver's messages.
+    jvm += ["-Xlog:disable", "-Xlog:all=warning:stderr"]
     classes = os.pathsep.join([f"{tools.parent}/kafka/libs/*", f"{tools}/java/driver.jar"])
     return [
         Client(
