@@ -230,7 +230,7 @@ pub(crate) enum PartitionOpResult {
     Batches(FoundBatches),
 }
 
-/// A failed read or [`PartitionOp`].
+/// A failed read or `PartitionOp`.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
     /// The topic was deleted.
