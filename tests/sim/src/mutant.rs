@@ -229,6 +229,10 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
 /// Enables or disables a mutant. Returns whether this build supports mutants.
 #[cfg(feature = "mutants")]
 pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
+    // The check for restored disks distrusts every log after a crash, which would hide this mutant.
+    if mutant == Mutant::Replica(Replica::PowerFailureIgnored) {
+        broker::mutants::choose(is_enabled.then_some(Broker::RestoredDiskTrusted));
+    }
     match mutant {
         Mutant::Storage(mutant) => storage::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Group(mutant) => coordinator::mutants::choose(is_enabled.then_some(mutant)),

@@ -152,20 +152,22 @@ fn a_copy_that_counted_for_the_minimum_is_not_dropped() {
 /// Both replicas crashed, and the original one may have been restored from a backup.
 #[test]
 fn a_copy_that_may_be_the_only_complete_one_is_not_dropped() {
-    let mut harness = cluster(3, &[&[1]]);
-    alter(&mut harness, Some(&[2, 3])).unwrap();
+    let mut harness = cluster(4, &[&[1, 2]]);
     harness.set_min_isr(2);
-    harness.set_isr(0, &[1, 2]);
-    harness.fence(&[1, 2]);
-    for node in [1, 2] {
+    harness.fence(&[2]);
+    alter(&mut harness, Some(&[1, 2, 3])).unwrap();
+    harness.set_isr(0, &[1, 3]);
+    harness.fence(&[3]);
+    harness.fence(&[1]);
+    for node in [1, 3] {
         let mut restarted = registration(node);
         restarted.logs.others = LogCondition::Unsynced;
         harness.register(restarted).unwrap();
     }
-    assert!(harness.summary(0).ends_with(" 2k+ 3o+ 1k-"));
+    assert_eq!(harness.summary(0), "-@1 1k 2o 3k+");
     let refusal = Err(DecideError::ReassignmentLosesRecords { have: 1, want: 2 });
     assert_eq!(alter(&mut harness, None), refusal);
-    assert_eq!(alter(&mut harness, Some(&[1, 3])), refusal);
+    assert_eq!(alter(&mut harness, Some(&[1, 4])), refusal);
 }
 
 #[test]
