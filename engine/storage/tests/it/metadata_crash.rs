@@ -1,5 +1,5 @@
-//! After a crash at any disk operation, the metadata log has everything that was synced, and only
-//! what was written, in order.
+//! After a crash at any disk operation, the metadata log contains every synced entry, in order, and
+//! no entry that was never written.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
