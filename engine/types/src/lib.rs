@@ -5,6 +5,7 @@
 //! get different types, so the compiler catches mix-ups.
 
 pub mod error_code;
+pub mod identity;
 pub mod ids;
 pub mod latencies;
 pub mod limits;
@@ -16,6 +17,7 @@ pub mod size;
 pub mod time;
 
 pub use error_code::ErrorCode;
+pub use identity::{Principal, Secret};
 pub use ids::{
     BrokerEpoch, Incarnation, NodeId, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId,
     Sequence, ShardId, TopicId, TopicPartition,

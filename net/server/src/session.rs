@@ -3,7 +3,7 @@
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
 
-use types::{ClientId, Monotonic, ShardId};
+use types::{ClientId, Monotonic, Principal, ShardId};
 
 use crate::first_batches::FirstBatches;
 use crate::rejected_batches::RejectedBatches;
@@ -24,6 +24,7 @@ pub struct Session {
     peer: SocketAddr,
     local: SocketAddr,
     opened: Monotonic,
+    principal: RefCell<Principal>,
     client_id: RefCell<ClientId>,
     client_id_raw: RefCell<String>,
     software: RefCell<Option<ClientSoftware>>,
@@ -51,6 +52,7 @@ impl Session {
             peer,
             local,
             opened,
+            principal: RefCell::default(),
             client_id: RefCell::new(ClientId::sanitised("")),
             client_id_raw: RefCell::new(String::new()),
             software: RefCell::new(None),
@@ -78,6 +80,16 @@ impl Session {
     /// Returns the time at which the connection was opened.
     pub fn opened(&self) -> Monotonic {
         self.opened
+    }
+
+    /// Returns the user that the connection acts as. Do not hold the borrow across an `await`.
+    pub fn principal(&self) -> Ref<'_, Principal> {
+        self.principal.borrow()
+    }
+
+    /// Records the result of a successful authentication.
+    pub fn set_principal(&self, principal: Principal) {
+        *self.principal.borrow_mut() = principal;
     }
 
     /// Returns the number of requests read, including the current one.

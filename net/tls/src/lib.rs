@@ -1,0 +1,1 @@
+//! TLS for the riverrun log broker and its clients.

@@ -1,0 +1,1 @@
+//! The transaction coordinator of the riverrun log broker, without I/O.
