@@ -139,10 +139,18 @@ error_codes! {
     InvalidTxnState = 48, "INVALID_TXN_STATE", false;
     /// The producer ID does not belong to the transactional ID.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", false;
+    /// The transaction timeout is not positive, or exceeds `transaction.max.timeout.ms`.
+    InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false;
+    /// The producer's previous transaction is still being completed.
+    ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", true;
+    /// The marker is from a coordinator that has been replaced.
+    TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", false;
     /// Access to the transactional ID was denied.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false;
     /// No authorizer is configured.
     SecurityDisabled = 54, "SECURITY_DISABLED", false;
+    /// The item was skipped because another item of the request failed.
+    OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", false;
     /// The disk is full or offline.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", true;
     /// The log directory does not exist.
@@ -193,6 +201,8 @@ error_codes! {
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", true;
     /// The client has exceeded its quota.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", true;
+    /// A newer producer has the same transactional ID, or the transaction has timed out.
+    ProducerFenced = 90, "PRODUCER_FENCED", false;
     /// The resource does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", false;
     /// The request names the same resource twice.
@@ -217,6 +227,12 @@ error_codes! {
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", true;
     /// A replica is not eligible to be in the ISR.
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", false;
+    /// The member must give up its partitions and rejoin the group.
+    FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", false;
+    /// Another member still uses the `group.instance.id`.
+    UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", false;
+    /// The broker does not have the requested assignor.
+    UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", false;
     /// The member epoch is older than the coordinator's.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", false;
     /// The request was sent to the wrong type of endpoint.

@@ -9,6 +9,7 @@ pub mod identity;
 pub mod ids;
 pub mod latencies;
 pub mod limits;
+pub mod marker;
 pub mod mutants;
 pub mod name;
 pub mod offset;
@@ -23,6 +24,7 @@ pub use ids::{
     Sequence, ShardId, TopicId, TopicPartition,
 };
 pub use latencies::{LATENCY_BUCKETS, Latencies};
+pub use marker::{EpochOffset, Marker, TransactionResult};
 pub use name::{ClientId, InvalidTopicName, TopicName};
 pub use offset::{LeaderEpoch, Offset, OffsetRange};
 pub use quorum::VoterId;

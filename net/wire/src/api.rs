@@ -138,12 +138,19 @@ apis! {
     SyncGroup = 14, 0 - 5, flexible 4, Control;
     DescribeGroups = 15, 0 - 6, flexible 5, Control;
     ListGroups = 16, 0 - 5, flexible 3, Control;
+    SaslHandshake = 17, 0 - 1, flexible never, Control;
     ApiVersions = 18, 0 - 4, flexible 3, Control;
     CreateTopics = 19, 2 - 7, flexible 5, Control;
     DeleteTopics = 20, 1 - 6, flexible 4, Control;
     DeleteRecords = 21, 0 - 2, flexible 2, Control;
     InitProducerId = 22, 0 - 5, flexible 2, Control;
     OffsetForLeaderEpoch = 23, 2 - 4, flexible 4, Control;
+    /// Kafka uses versions 4 and 5 only between its brokers.
+    AddPartitionsToTxn = 24, 0 - 3, flexible 3, Control;
+    AddOffsetsToTxn = 25, 0 - 4, flexible 3, Control;
+    EndTxn = 26, 0 - 5, flexible 3, Control;
+    WriteTxnMarkers = 27, 1 - 2, flexible 1, Control;
+    TxnOffsetCommit = 28, 0 - 5, flexible 3, Control;
     DescribeAcls = 29, 1 - 3, flexible 2, Control;
     CreateAcls = 30, 1 - 3, flexible 2, Control;
     DeleteAcls = 31, 1 - 3, flexible 2, Control;
@@ -151,6 +158,7 @@ apis! {
     AlterConfigs = 33, 0 - 2, flexible 2, Control;
     AlterReplicaLogDirs = 34, 1 - 2, flexible 2, Control;
     DescribeLogDirs = 35, 1 - 5, flexible 2, Control;
+    SaslAuthenticate = 36, 0 - 2, flexible 2, Control;
     CreatePartitions = 37, 0 - 3, flexible 2, Control;
     DeleteGroups = 42, 0 - 2, flexible 2, Control;
     ElectLeaders = 43, 0 - 2, flexible 2, Control;

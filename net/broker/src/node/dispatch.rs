@@ -140,6 +140,15 @@ async fn execute(
         }
         ApiKey::DescribeTransactions => transactions::describe_transactions(context, request),
         ApiKey::ListTransactions => transactions::list_transactions(context, request),
+        ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::WriteTxnMarkers
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
+            types::ErrorCode::UnsupportedVersion,
+        )),
         ApiKey::FindCoordinator => groups::find_coordinator(context, request).await,
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,
