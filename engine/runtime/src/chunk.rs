@@ -83,6 +83,14 @@ impl SendQueue {
         self.chunks.front()
     }
 
+    /// Replaces the start of the file range at the front with its content.
+    pub(crate) fn load_front(&mut self, content: Bytes) {
+        let size = ByteCount::of(&content).0;
+        self.advance(size);
+        self.size += size;
+        self.chunks.push_front(Chunk::Memory(content));
+    }
+
     /// Returns the memory chunks at the front, up to the first file range.
     #[cfg(any(feature = "uring", test))]
     pub(crate) fn leading_memory(&self) -> impl Iterator<Item = &Bytes> {

@@ -25,7 +25,7 @@
 //! | `Accepted` | `Send`, `peer_addr`, `local_addr`, `fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)>` and its inverse `async fn reunite(ReadHalf, WriteHalf)` |
 //! | `connect` | `async fn(SocketAddr) -> io::Result<Connected>`, with `Connected { peer, local, read: ReadHalf, write: WriteHalf }` |
 //! | `ReadHalf` | `fn poll_read(&mut self, &mut Context<'_>, &mut BytesMut) -> Poll<io::Result<usize>>` reads into the spare capacity, which is at least one byte, and never grows or moves the buffer. 0 means EOF. On `Pending`, the buffer is unchanged and no reference to it is kept. |
-//! | `WriteHalf` | `async fn send(&mut self, &mut SendQueue) -> io::Result<()>` drains the queue. It is cancel-safe, because it advances the queue as soon as the kernel accepts bytes. `async fn finish(self) -> io::Result<()>` shuts down writing and drops the half. |
+//! | `WriteHalf` | `async fn send(&mut self, &mut SendQueue) -> io::Result<()>` drains the queue. It is cancel-safe, because it advances the queue as soon as the kernel accepts bytes. `async fn read_front(&mut self, &SendQueue, size_max: u64) -> io::Result<Bytes>` reads the start of the file range at the front of the queue, for encryption. `async fn finish(self) -> io::Result<()>` shuts down writing and drops the half. |
 //! | both halves | They share the socket. Dropping the last one closes the connection if `finish` was called, and resets it otherwise. |
 //! | `Mesh<Q, R>`, `Reply<R>`, `Responder<R>` | Like the public types. |
 //! | `boot_id`, `next_signal`, `stalls`, `denied`, `find_denied` | Like the public functions. |

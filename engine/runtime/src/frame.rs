@@ -25,6 +25,8 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use types::ByteCount;
 
+use crate::cipher::SharedCipher;
+
 /// The size of a frame's length prefix.
 const LENGTH_SIZE: usize = 4;
 
@@ -74,6 +76,7 @@ pub struct FrameReader {
     read_size: usize,
     frame_size: usize,
     is_memory_short: Option<Rc<Cell<bool>>>,
+    cipher: Option<SharedCipher>,
 }
 
 impl FrameReader {
@@ -84,7 +87,45 @@ impl FrameReader {
             read_size: READ_SIZE_MIN,
             frame_size: 0,
             is_memory_short: None,
+            cipher: None,
         }
+    }
+
+    /// Decrypts everything that is read from now on.
+    pub(crate) fn set_cipher(&mut self, cipher: SharedCipher) {
+        self.cipher = Some(cipher);
+    }
+
+    /// Returns the certificate or public key that the peer presented in the handshake.
+    pub fn peer_credential(&self) -> Option<Vec<u8>> {
+        let encrypted = self.cipher.as_ref()?.borrow();
+        encrypted.cipher.peer_credential().map(<[u8]>::to_vec)
+    }
+
+    /// Waits for the first bytes and returns them without consuming them. They are empty on EOF.
+    pub async fn peek_bytes(&mut self) -> io::Result<&[u8]> {
+        if self.buffer.is_empty() {
+            self.fill(None).await?;
+        }
+        Ok(&self.buffer)
+    }
+
+    /// Removes the unconsumed bytes.
+    pub(crate) fn take_buffered(&mut self) -> BytesMut {
+        std::mem::take(&mut self.buffer)
+    }
+
+    /// Waits for more records of a handshake and returns their size, or 0 on EOF.
+    pub(crate) async fn receive_records(&mut self, cipher: &SharedCipher) -> io::Result<usize> {
+        let count = poll_fn(|context| {
+            let socket = |context: &mut Context<'_>, block: &mut BytesMut| {
+                on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block))
+            };
+            cipher.borrow_mut().poll_receive(context, 0, socket)
+        });
+        let count = count.await?;
+        cipher.borrow_mut().shrink();
+        Ok(count)
     }
 
     /// Minimizes read-ahead while the flag is set, because bytes that are read ahead stay in memory
@@ -211,9 +252,13 @@ impl FrameReader {
         self.reserve_for_read(whole);
         let spare = self.buffer.capacity() - self.buffer.len();
         let buffer = &mut self.buffer;
-        let polled = on_backend!(
-            &mut self.half, ReadBackend, half => half.poll_read(context, buffer)
-        );
+        let mut socket = |context: &mut Context<'_>, block: &mut BytesMut| {
+            on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block))
+        };
+        let polled = match &self.cipher {
+            None => socket(context, buffer),
+            Some(cipher) => cipher.borrow_mut().poll_read(context, buffer, socket),
+        };
         match &polled {
             Poll::Ready(Ok(count)) if whole.is_none() => self.adapt(*count, spare),
             Poll::Ready(_) => {}

@@ -31,7 +31,7 @@
 //! The `contract` module lists the items that a backend must provide. The synchronization
 //! primitives ([`Watch`], [`oneshot()`], [`LocalQueue`], [`Semaphore`]), [`TaskGroup`],
 //! [`BlockingWork`], the combinators ([`join_all()`], [`race()`], [`timeout()`]), framing
-//! ([`FrameReader`]) and the send queue are shared by both backends.
+//! ([`FrameReader`]), encryption ([`Cipher`]) and the send queue are shared by both backends.
 
 #[cfg(not(any(feature = "uring", feature = "sim")))]
 compile_error!("the runtime needs at least one backend: feature `uring` or `sim`");
@@ -42,6 +42,7 @@ mod backend;
 mod blocking_work;
 mod buffer;
 mod chunk;
+mod cipher;
 mod clock;
 mod combinators;
 mod contract;
@@ -50,6 +51,7 @@ mod dir;
 mod file;
 mod frame;
 mod group;
+mod handshake;
 mod log_rate_limiter;
 mod mesh;
 mod oneshot;
@@ -72,6 +74,7 @@ mod uring;
 pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;
+pub use cipher::{Cipher, Records, simulated_cipher};
 pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
@@ -87,6 +90,7 @@ pub use dir::{
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};
 pub use group::TaskGroup;
+pub use handshake::{Pacer, handshake, paced_handshake};
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};

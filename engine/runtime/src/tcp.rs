@@ -4,17 +4,23 @@
 //! will own it. It can be moved again between frames. Nagle's algorithm is disabled on every
 //! connection.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use types::ByteCount;
 
 use crate::chunk::{Chunk, SendQueue};
+use crate::cipher::{BATCH_SIZE, Encrypted, SharedCipher};
 use crate::contract::Transferred;
 use crate::frame::{FrameReader, ReadBackend};
+
+/// The longest wait for the kernel to accept the record that ends an encrypted stream.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 backend_enum! { ListenerBackend of Listener }
 
@@ -44,6 +50,7 @@ impl Listener {
         Ok(Accepted {
             backend,
             unread: BytesMut::new(),
+            encrypted: None,
         })
     }
 }
@@ -78,6 +85,7 @@ pub struct Accepted {
     backend: AcceptedBackend,
     /// Bytes that the previous owner read but did not consume.
     unread: BytesMut,
+    encrypted: Option<Box<Encrypted>>,
 }
 
 impl Accepted {
@@ -92,7 +100,7 @@ impl Accepted {
     /// Registers the connection with the current shard.
     pub fn into_connection(self) -> io::Result<Connection> {
         let (peer, local) = (self.peer_addr(), self.local_addr());
-        let unread = self.unread;
+        let (unread, encrypted) = (self.unread, self.encrypted);
         match self.backend {
             #[cfg(feature = "uring")]
             AcceptedBackend::Uring(accepted) => {
@@ -101,6 +109,7 @@ impl Accepted {
                     peer,
                     local,
                     unread,
+                    encrypted,
                     read: ReadBackend::Uring(read),
                     write: WriteBackend::Uring(write),
                 })
@@ -112,6 +121,7 @@ impl Accepted {
                     peer,
                     local,
                     unread,
+                    encrypted,
                     read: ReadBackend::Sim(read),
                     write: WriteBackend::Sim(write),
                 })
@@ -120,8 +130,11 @@ impl Accepted {
     }
 
     /// Converts the connection to a blocking stream for use outside the shards, discarding any
-    /// buffered bytes. Returns `None` in the simulator.
+    /// buffered bytes. Returns `None` in the simulator, and fails if the connection is encrypted.
     pub fn into_stream(self) -> io::Result<Option<std::net::TcpStream>> {
+        if self.encrypted.is_some() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         match self.backend {
             #[cfg(feature = "uring")]
             AcceptedBackend::Uring(accepted) => accepted.into_stream().map(Some),
@@ -131,13 +144,20 @@ impl Accepted {
     }
 
     /// Recombines a connection's halves, so that it can move to another shard. Unconsumed bytes
-    /// move with it.
+    /// and the cipher move with it.
     ///
     /// Fails if the connection is broken. Panics if the writer has unsent chunks, or if the halves
     /// belong to different connections.
     pub async fn reunite(reader: FrameReader, writer: ChunkWriter) -> io::Result<Self> {
-        assert!(writer.queue.is_empty(), "the writer must be flushed");
+        assert!(
+            writer.queued() == ByteCount::ZERO,
+            "the writer must be flushed"
+        );
         let (read, unread) = reader.into_parts();
+        let encrypted = writer.encryption.map(|encryption| {
+            let cipher = Rc::into_inner(encryption.cipher);
+            Box::new(cipher.expect("only the two halves share the cipher").into_inner())
+        });
         let backend = match (read, writer.half) {
             #[cfg(feature = "uring")]
             (ReadBackend::Uring(read), WriteBackend::Uring(write)) => {
@@ -150,7 +170,7 @@ impl Accepted {
             #[cfg(all(feature = "uring", feature = "sim"))]
             _ => unreachable!("the halves belong to different backends"),
         };
-        Ok(Self { backend, unread })
+        Ok(Self { backend, unread, encrypted })
     }
 }
 
@@ -177,6 +197,7 @@ pub struct Connection {
     peer: SocketAddr,
     local: SocketAddr,
     unread: BytesMut,
+    encrypted: Option<Box<Encrypted>>,
     read: ReadBackend,
     write: WriteBackend,
 }
@@ -193,6 +214,7 @@ pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
                 peer: connected.peer,
                 local: connected.local,
                 unread: BytesMut::new(),
+                encrypted: None,
                 read: ReadBackend::Uring(connected.read),
                 write: WriteBackend::Uring(connected.write),
             })
@@ -204,6 +226,7 @@ pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
                 peer: connected.peer,
                 local: connected.local,
                 unread: BytesMut::new(),
+                encrypted: None,
                 read: ReadBackend::Sim(connected.read),
                 write: WriteBackend::Sim(connected.write),
             })
@@ -246,11 +269,17 @@ impl Connection {
     ///
     /// Dropping both without calling [`ChunkWriter::close`] resets the connection.
     pub fn split(self) -> (FrameReader, ChunkWriter) {
-        let reader = FrameReader::new(self.read, self.unread);
-        let writer = ChunkWriter {
+        let mut reader = FrameReader::new(self.read, self.unread);
+        let mut writer = ChunkWriter {
             half: self.write,
             queue: SendQueue::default(),
+            encryption: None,
         };
+        if let Some(encrypted) = self.encrypted {
+            let cipher = Rc::new(RefCell::new(*encrypted));
+            reader.set_cipher(Rc::clone(&cipher));
+            writer.set_cipher(cipher);
+        }
         (reader, writer)
     }
 }
@@ -282,13 +311,71 @@ impl fmt::Debug for Traffic {
 /// The write half of a connection.
 ///
 /// Chunks are queued and then flushed together. Adjacent memory chunks are sent in one system call,
-/// and file ranges are sent zero-copy.
+/// and file ranges are sent zero-copy unless the connection is encrypted.
 pub struct ChunkWriter {
     half: WriteBackend,
     queue: SendQueue,
+    encryption: Option<Box<Encryption>>,
+}
+
+/// The state of an encrypted connection's write half.
+struct Encryption {
+    cipher: SharedCipher,
+    /// Records that the kernel has not accepted yet.
+    unsent: SendQueue,
+}
+
+impl Encryption {
+    /// Encrypts and sends the queue in batches. No data is held in a local variable across an
+    /// `await`, which makes this cancel-safe.
+    async fn send(&mut self, half: &mut WriteBackend, queue: &mut SendQueue) -> io::Result<()> {
+        loop {
+            if !self.unsent.is_empty() {
+                on_backend!(&mut *half, WriteBackend, half => half.send(&mut self.unsent).await)?;
+                if queue.is_empty() {
+                    return Ok(());
+                }
+                crate::yield_if_due().await;
+            }
+            while !queue.is_empty() && !self.cipher.borrow().has_batch() {
+                if let Some(Chunk::File { .. }) = queue.front() {
+                    let size = ByteCount::from(BATCH_SIZE).0;
+                    let content = on_backend!(
+                        &mut *half, WriteBackend, half => half.read_front(queue, size).await
+                    )?;
+                    if content.is_empty() {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                    queue.load_front(content);
+                }
+                self.cipher.borrow_mut().encrypt(queue)?;
+            }
+            self.take_records();
+        }
+    }
+
+    fn take_records(&mut self) {
+        let records = self.cipher.borrow_mut().take_outgoing();
+        self.unsent.push(Chunk::Memory(records));
+    }
 }
 
 impl ChunkWriter {
+    /// Encrypts everything that is flushed from now on.
+    pub(crate) fn set_cipher(&mut self, cipher: SharedCipher) {
+        let unsent = SendQueue::default();
+        self.encryption = Some(Box::new(Encryption { cipher, unsent }));
+    }
+
+    /// Returns about how much memory a flush of the queued chunks needs for encryption. This is
+    /// zero for a plaintext connection, and never more than 256 KiB.
+    pub fn encryption_memory(&self) -> ByteCount {
+        match self.encryption {
+            None => ByteCount::ZERO,
+            Some(_) => ByteCount(2 * self.queued().0).min(ByteCount::from(2 * BATCH_SIZE)),
+        }
+    }
+
     /// Queues a chunk without doing any I/O.
     pub fn queue(&mut self, chunk: Chunk) {
         self.queue.push(chunk);
@@ -296,7 +383,8 @@ impl ChunkWriter {
 
     /// Returns the number of queued bytes that the kernel has not accepted yet.
     pub fn queued(&self) -> ByteCount {
-        self.queue.size()
+        let unsent = self.encryption.as_ref().map_or(0, |it| it.unsent.size().0);
+        ByteCount(self.queue.size().0 + unsent)
     }
 
     /// Sends all queued chunks, and returns once the kernel has accepted them.
@@ -305,16 +393,31 @@ impl ChunkWriter {
     /// [`ChunkWriter::queued`] shows whether a cancelled flush made progress. The connection is
     /// unusable after an error.
     pub async fn flush(&mut self) -> io::Result<()> {
-        if self.queue.is_empty() {
+        if self.queued() == ByteCount::ZERO {
             return Ok(());
         }
         let queue = &mut self.queue;
+        if let Some(encryption) = &mut self.encryption {
+            // Boxed, so that the futures of plaintext connections stay small.
+            return Box::pin(encryption.send(&mut self.half, queue)).await;
+        }
         on_backend!(&mut self.half, WriteBackend, half => half.send(queue).await)
     }
 
     /// Flushes, then shuts down writing. The peer sees EOF after the data.
     pub async fn close(mut self) -> io::Result<()> {
         self.flush().await?;
+        if let Some(encryption) = &mut self.encryption {
+            let closed = {
+                let encrypted = &mut *encryption.cipher.borrow_mut();
+                encrypted.cipher.close(&mut encrypted.records)
+            };
+            encryption.take_records();
+            // The closing record is a courtesy. The peer may be gone, or may have stopped reading.
+            if closed.is_ok() {
+                let _sent = crate::timeout(CLOSE_TIMEOUT, self.flush()).await;
+            }
+        }
         on_backend!(self.half, WriteBackend, half => half.finish().await)
     }
 }

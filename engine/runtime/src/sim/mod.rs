@@ -17,6 +17,7 @@
 //! or [`NetworkPlan`] makes them. For that reason, storage and server tests run on both backends.
 
 mod buffer;
+mod cipher;
 mod clock;
 mod context;
 mod disk;
@@ -30,6 +31,7 @@ mod simulation;
 mod task;
 mod world;
 
+pub use cipher::SimulatedCipher;
 pub use disk::DiskImage;
 pub use faults::{DiskError, DiskFault, DiskPlan, NetworkPlan, Operation, SpaceLimit};
 pub use node::{Crash, NodeHandle, this_node};

@@ -269,7 +269,7 @@ impl FileReader {
         task::offload(move || reader.read_now(position, len)).await
     }
 
-    fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
+    pub(super) fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let mut buffer = BytesMut::zeroed(len);
         let filled = residency::read(self.file(), position, &mut buffer)?;
         buffer.truncate(filled);

@@ -15,6 +15,7 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
 
+use bytes::Bytes;
 use types::ByteCount;
 use types::size::block_ceil;
 
@@ -61,16 +62,9 @@ struct FileRange {
 }
 
 impl FileSender {
-    /// Marks the start of a flush.
-    pub(super) fn begin(&mut self) {
-        if let Some(cold) = &mut self.cold {
-            cold.used = false;
-        }
-    }
-
     /// Marks the end of a flush, and closes the direct descriptor if the flush did not use it.
     pub(super) async fn end(&mut self) {
-        if let Some(cold) = self.cold.take_if(|cold| !cold.used) {
+        if let Some(cold) = self.cold.take_if(|cold| !std::mem::take(&mut cold.used)) {
             cold.close().await;
         }
     }
@@ -103,6 +97,29 @@ impl FileSender {
         } else {
             self.send_cold(stream, range, queue).await
         }
+    }
+
+    /// Reads about `size_max` bytes of the file range at the front of the queue into memory. It
+    /// treats the page cache as sending does.
+    pub(super) async fn read(&mut self, queue: &SendQueue, size_max: u64) -> io::Result<Bytes> {
+        let range = front(queue).expect("a file range is at the front");
+        let piece = range.length.min(size_max);
+        let is_resident = !range.reader.is_filling(range.position, piece)
+            && residency::is_resident(range.reader.file(), range.position, piece);
+        let size = ByteCount(piece).as_usize();
+        if is_resident {
+            return range.reader.read_now(range.position, size);
+        }
+        // Count only this piece as read, since each piece of the range comes by here.
+        let is_hot = range.reader.record_read(range.position, piece);
+        if !(is_hot && fill_hot(&range).await?)
+            && let Some(direct) = self.open_cold(&range.reader).await?
+        {
+            let read = ColdRead::start(&direct, range.position..range.position + piece, true);
+            let bytes = read.expect("the first read always starts").finish().await?;
+            return Ok(Bytes::copy_from_slice(bytes.as_slice()));
+        }
+        range.reader.read_at(range.position, size).await
     }
 
     /// Sends a range using direct reads with read-ahead.
@@ -197,7 +214,12 @@ fn front(queue: &SendQueue) -> Option<FileRange> {
 /// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
 async fn fill(range: &FileRange) -> io::Result<bool> {
     let is_hot = range.reader.record_read(range.position, range.length);
-    if !is_hot || !residency::is_known() {
+    Ok(is_hot && fill_hot(range).await?)
+}
+
+/// Reads the start of a hot range into the page cache if that is possible. Returns whether it did.
+async fn fill_hot(range: &FileRange) -> io::Result<bool> {
+    if !residency::is_known() {
         return Ok(false);
     }
     let Some(filling) = range.reader.begin_filling(range.position) else {

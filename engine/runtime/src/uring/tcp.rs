@@ -11,7 +11,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use types::ByteCount;
 
@@ -295,7 +295,6 @@ impl WriteHalf {
 
     /// Sends chunks until the queue is empty.
     pub(crate) async fn send(&mut self, queue: &mut SendQueue) -> io::Result<()> {
-        self.files.begin();
         loop {
             match queue.front() {
                 None => break,
@@ -308,6 +307,15 @@ impl WriteHalf {
         }
         self.files.end().await;
         Ok(())
+    }
+
+    /// Reads the start of the file range at the front of the queue.
+    pub(crate) async fn read_front(
+        &mut self,
+        queue: &SendQueue,
+        size_max: u64,
+    ) -> io::Result<Bytes> {
+        self.files.read(queue, size_max).await
     }
 
     /// Sends some or all of the memory chunks at the front of the queue.

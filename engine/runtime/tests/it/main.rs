@@ -5,6 +5,8 @@
 mod crashes;
 mod dirs;
 #[cfg(feature = "sim")]
+mod encryption;
+#[cfg(feature = "sim")]
 mod faults;
 mod files;
 mod mesh;

@@ -248,6 +248,24 @@ impl WriteHalf {
         Ok(())
     }
 
+    /// Reads the start of the file range at the front of the queue.
+    pub(crate) async fn read_front(
+        &mut self,
+        queue: &SendQueue,
+        size_max: u64,
+    ) -> io::Result<Bytes> {
+        let Some(Chunk::File {
+            reader,
+            position,
+            length,
+        }) = queue.front()
+        else {
+            unreachable!("a file range is at the front");
+        };
+        let wanted = usize::try_from(size_max.min(*length)).expect("a piece fits in usize");
+        reader.read_at(*position, wanted).await
+    }
+
     #[expect(
         clippy::unused_async,
         reason = "matches the signature of the uring backend"
