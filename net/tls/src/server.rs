@@ -1,0 +1,174 @@
+//! The server side of TLS on one listener.
+
+use std::io;
+use std::sync::Arc;
+
+use runtime::Cipher;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
+use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+
+use crate::certificate::{Certificate, rejection};
+use crate::cipher;
+use crate::error::Error;
+use crate::settings::{Settings, provider};
+use crate::stores::{Identity, StoreContents, Trusted};
+
+/// Whether a listener asks for client certificates. An invalid certificate always fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    None,
+    Requested,
+    Required,
+}
+
+/// A listener's certificates as they were when its stores were read.
+#[derive(Debug)]
+pub struct ServerTls {
+    config: Arc<ServerConfig>,
+    chain: Vec<Certificate>,
+    trusted: Vec<Certificate>,
+}
+
+impl ServerTls {
+    /// Parses and checks the stores. `now` is in seconds since the Unix epoch.
+    ///
+    /// Decrypting a store can take a good part of a second, so this must not run on a shard.
+    pub fn new(
+        settings: &Settings,
+        contents: &StoreContents,
+        client_auth: ClientAuth,
+        now: i64,
+    ) -> Result<Self, Error> {
+        let keystore = settings.keystore.as_ref().ok_or_else(|| {
+            Error::new("ssl.keystore.location", "it is not set, but TLS needs a key")
+        })?;
+        let identity = Identity::parse(keystore, &contents.keystore, now)?;
+        let trusted = settings.truststore.as_ref();
+        let trusted = trusted.map(|store| Trusted::parse(store, &contents.truststore));
+        let trusted = trusted.transpose()?;
+        let verifier = match (client_auth, &trusted) {
+            (ClientAuth::None, _) => WebPkiClientVerifier::no_client_auth(),
+            // Java would accept a certificate from any public authority.
+            (_, None) => {
+                let reason = "it is not set, but ssl.client.auth needs the clients' authorities";
+                return Err(Error::new("ssl.truststore.location", reason));
+            }
+            (_, Some(trusted)) => client_verifier(trusted, client_auth)?,
+        };
+        let mut config = ServerConfig::builder_with_provider(settings.provider())
+            .with_protocol_versions(&settings.versions)
+            .map_err(|error| Error::new("ssl.enabled.protocols", error.to_string()))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)));
+        disable_resumption(&mut config);
+        Ok(Self {
+            config: Arc::new(config),
+            chain: identity.chain,
+            trusted: trusted.map(|it| it.certificates).unwrap_or_default(),
+        })
+    }
+
+    /// Starts the session of a new connection.
+    pub fn cipher(&self) -> io::Result<Box<dyn Cipher>> {
+        cipher::server(&self.config)
+    }
+
+    /// Returns the configuration, for servers that do not run on a shard.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// Returns the certificates that clients get, beginning with the listener's own.
+    pub fn chain(&self) -> &[Certificate] {
+        &self.chain
+    }
+
+    /// Returns the certificates of the trust store.
+    pub fn trusted(&self) -> &[Certificate] {
+        &self.trusted
+    }
+
+    /// Returns the issuer at which the chain ends, unless that is a root, or is in the trust store
+    /// or among the system's authorities. Clients then need that very certificate.
+    pub fn unknown_issuer(&self) -> Option<&str> {
+        let last = self.chain.last()?;
+        let is_issuer = |it: &Certificate| it.subject == last.issuer;
+        let is_public = || {
+            let public = rustls_native_certs::load_native_certs().certs;
+            let mut public = public.iter().filter_map(|it| Certificate::parse(it));
+            public.any(|it| is_issuer(&it))
+        };
+        let is_known = is_issuer(last) || self.trusted.iter().any(is_issuer) || is_public();
+        (!is_known).then_some(&last.issuer)
+    }
+}
+
+/// A resumed session would skip the check of a certificate that is no longer trusted.
+pub(crate) fn disable_resumption(config: &mut ServerConfig) {
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+}
+
+fn client_verifier(
+    trusted: &Trusted,
+    client_auth: ClientAuth,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let roots = Arc::clone(&trusted.roots);
+    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
+    if client_auth == ClientAuth::Requested {
+        builder = builder.allow_unauthenticated();
+    }
+    let built = builder.build();
+    let built = built.map_err(|error| Error::new("ssl.truststore.location", error.to_string()))?;
+    Ok(Arc::new(Explaining(built)))
+}
+
+/// Verifies client certificates, with errors that name the certificate.
+#[derive(Debug)]
+struct Explaining(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for Explaining {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let verified = self.0.verify_client_cert(own, intermediates, now);
+        verified.map_err(|error| rejection(&error, (own, intermediates), now))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,275 @@
+//! Tests of stores and handshakes, with both sides in memory.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::Command;
+
+use proptest::prelude::*;
+use runtime::{Cipher, Records};
+use tls::{
+    Authority, Certificate, ClientAuth, ClientTls, Issued, NodeKey, ServerTls, Settings,
+    StoreContents, now,
+};
+
+type Properties = BTreeMap<&'static str, String>;
+
+fn stores(own: Option<&Issued>, trusted: &Authority) -> Properties {
+    let mut set = Properties::from([("ssl.truststore.certificates", trusted.certificate_pem())]);
+    if let Some(own) = own {
+        set.insert("ssl.keystore.key", own.key_pem.expose().replace('\n', " "));
+        set.insert("ssl.keystore.certificate.chain", own.certificate_pem.clone());
+    }
+    set
+}
+
+fn settings(properties: &Properties) -> Result<Settings, tls::Error> {
+    Settings::from_properties(|key| properties.get(key).map(String::as_str))
+}
+
+fn server(properties: &Properties, auth: ClientAuth) -> Result<ServerTls, tls::Error> {
+    let settings = settings(properties)?;
+    ServerTls::new(&settings, &StoreContents::read(&settings)?, auth, now())
+}
+
+fn client(properties: &Properties, host: &str) -> Box<dyn Cipher> {
+    let settings = settings(properties).expect("the settings are valid");
+    let client = ClientTls::new(&settings).expect("the stores are valid");
+    client.cipher(host).expect("the host is valid")
+}
+
+struct End {
+    cipher: Box<dyn Cipher>,
+    records: Records,
+    received: Vec<u8>,
+}
+
+impl End {
+    fn new(cipher: Box<dyn Cipher>) -> Self {
+        let (records, received) = Default::default();
+        Self {
+            cipher,
+            records,
+            received,
+        }
+    }
+
+    /// Delivers bytes in pieces of `step`.
+    fn receive(&mut self, bytes: &[u8], step: usize) -> io::Result<()> {
+        for piece in bytes.chunks(step).chain([&[][..]]) {
+            self.records.incoming.extend_from_slice(piece);
+            let mut keep = |data: &[u8]| self.received.extend_from_slice(data);
+            self.cipher.decrypt(&mut self.records, &mut keep)?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs a handshake. Returns both ends, or the errors of the client and the server.
+fn connect(client: Box<dyn Cipher>, server: Box<dyn Cipher>) -> Result<[End; 2], [String; 2]> {
+    let mut ends = [End::new(client), End::new(server)];
+    let mut errors = [String::new(), String::new()];
+    for side in [0, 1, 0, 1, 0, 1] {
+        let bytes = ends[1 - side].records.outgoing.split();
+        if errors[side].is_empty()
+            && let Err(error) = ends[side].receive(&bytes, 100)
+        {
+            errors[side] = error.to_string();
+        }
+    }
+    if errors.iter().all(String::is_empty) {
+        assert!(ends.iter().all(|end| !end.cipher.is_handshaking()));
+        return Ok(ends);
+    }
+    Err(errors)
+}
+
+fn listener(authority: &Authority, auth: ClientAuth) -> ServerTls {
+    let own = authority.issue("CN=broker", &["localhost", "::1"]);
+    let own = own.expect("the subject is valid");
+    server(&stores(Some(&own), authority), auth).expect("the stores are valid")
+}
+
+#[test]
+fn both_versions_carry_data_and_identify_the_client() {
+    let root = Authority::new("Root").unwrap();
+    let issuer = root.intermediate("Issuer").unwrap();
+    let alice = issuer.issue("CN=alice,O=Example", &[]).unwrap();
+    let listener = listener(&root, ClientAuth::Required);
+    for (version, host) in [("TLSv1.2", "localhost"), ("TLSv1.3", "[::1]")] {
+        let mut properties = stores(Some(&alice), &root);
+        properties.insert("ssl.enabled.protocols", version.to_owned());
+        let ends = connect(client(&properties, host), listener.cipher().unwrap());
+        let [mut client, mut server] = ends.unwrap();
+        let certificate = Certificate::parse(server.cipher.peer_credential().unwrap());
+        assert_eq!(certificate.unwrap().subject, "CN=alice,O=Example");
+        let data: Vec<u8> = (0..=255).cycle().take(70_000).collect();
+        client.cipher.encrypt(&mut client.records, &data).unwrap();
+        client.cipher.close(&mut client.records).unwrap();
+        server.receive(&client.records.outgoing.split(), 7001).unwrap();
+        assert!(server.received == data && server.cipher.is_closed_by_peer());
+        // Responses still reach a client that has closed its side.
+        server.cipher.encrypt(&mut server.records, b"last").unwrap();
+        client.receive(&server.records.outgoing, 1).unwrap();
+        assert_eq!(client.received, b"last");
+    }
+}
+
+#[test]
+fn a_rejected_client_certificate_is_named_with_the_cause() {
+    let root = Authority::new("Root").unwrap();
+    let foreign = Authority::new("Other").unwrap().issue("CN=a", &[]).unwrap();
+    let forged = Authority::new("Root").unwrap().issue("CN=a", &[]).unwrap();
+    let issuer = root.intermediate("Issuer").unwrap();
+    let mut incomplete = issuer.issue("CN=a", &[]).unwrap();
+    incomplete.certificate_pem = (incomplete.certificate_pem).replace(&issuer.certificate_pem(), "");
+    for (own, auth, want) in [
+        (None, ClientAuth::Required, "sent no certificate"),
+        (Some(&foreign), ClientAuth::Requested, "\"CN=a\" is not trusted: its issuer \"CN=Other\""),
+        (Some(&forged), ClientAuth::Required, "not signed by the \"CN=Root\""),
+        (Some(&incomplete), ClientAuth::Required, "an intermediate certificate is missing"),
+    ] {
+        let client = client(&stores(own, &root), "localhost");
+        let errors = connect(client, listener(&root, auth).cipher().unwrap());
+        let [client, server] = errors.err().unwrap();
+        assert!(server.contains(want), "{server}");
+        assert!(client.contains("alert"), "{client}");
+    }
+    let anonymous = client(&stores(None, &root), "localhost");
+    let requested = listener(&root, ClientAuth::Requested).cipher().unwrap();
+    let [_, server] = connect(anonymous, requested).unwrap();
+    assert_eq!(server.cipher.peer_credential(), None);
+}
+
+#[test]
+fn a_client_verifies_the_server() {
+    let (root, other) = (Authority::new("Root").unwrap(), Authority::new("Other").unwrap());
+    let listener = listener(&root, ClientAuth::None);
+    let error = |properties: &Properties, host| {
+        let errors = connect(client(properties, host), listener.cipher().unwrap()).err();
+        errors.map(|[client, _]| client).unwrap_or_default()
+    };
+    let (mut trusting, mut foreign) = (stores(None, &root), stores(None, &other));
+    for host in ["example.com", "127.0.0.1", "broker"] {
+        assert!(error(&trusting, host).contains("is not for the host name"));
+    }
+    for properties in [&mut trusting, &mut foreign] {
+        properties.insert("ssl.endpoint.identification.algorithm", String::new());
+    }
+    assert_eq!(error(&trusting, "example.com"), "");
+    assert!(error(&foreign, "localhost").contains("is not trusted"));
+
+    let settings = settings(&{
+        let expired = root.issue_for("CN=old", &["localhost"], 0..86_400).unwrap();
+        stores(Some(&expired), &root)
+    });
+    let settings = settings.unwrap();
+    let contents = StoreContents::read(&settings).unwrap();
+    let outdated = ServerTls::new(&settings, &contents, ClientAuth::None, 1).unwrap();
+    let errors = connect(client(&trusting, "localhost"), outdated.cipher().unwrap());
+    let want = "the certificate of \"CN=old\" expired at 1970-01-02T00:00:00Z";
+    assert_eq!(errors.err().unwrap()[0], want);
+}
+
+#[test]
+fn nodes_see_each_others_keys() {
+    let (dialer, listener) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
+    let [client, server] = connect(dialer.client().unwrap(), listener.server().unwrap()).unwrap();
+    assert_eq!(client.cipher.peer_credential(), Some(listener.public()));
+    assert_eq!(server.cipher.peer_credential(), Some(dialer.public()));
+    assert_ne!(dialer.public(), listener.public());
+}
+
+/// Makes stores in the formats of OpenSSL, from `key` and `cert`.
+const OPENSSL: &str = r#"set -e
+export P="-passout pass:s3cret"
+openssl pkcs12 -export -inkey key -in cert -out new.p12 $P
+openssl pkcs12 -export -inkey key -in cert -out old.p12 $P \
+  -keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1
+openssl pkcs8 -topk8 -in key $P | cat - cert > pbes2.pem
+openssl pkcs8 -topk8 -in key -v1 PBE-SHA1-3DES $P | cat cert - > 3des.pem
+openssl ec -in key | cat - cert > sec1.pem
+openssl ec -in key -aes128 $P | cat - cert > traditional.pem
+openssl req -x509 -key key -utf8 -multivalue-rdn -outform DER -out name.der \
+  -subj '/DC=com/O=A, B/OU=x+UID=y/CN= Grün #1=<a> /emailAddress=a@b'
+"#;
+
+#[test]
+fn stores_are_recognized_by_content_and_errors_name_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, parts: &[&[u8]]| {
+        std::fs::write(directory.path().join(name), parts.concat()).unwrap();
+    };
+    let root = Authority::new("Root").unwrap();
+    let own = root.issue("CN=broker", &[]).unwrap();
+    let expired = root.issue_for("CN=old", &[], 0..1).unwrap();
+    let (key, cert) = (own.key_pem.expose().as_bytes(), own.certificate_pem.as_bytes());
+    write("key", &[key]);
+    write("cert", &[cert]);
+    write("mismatch", &[expired.key_pem.expose().as_bytes(), cert]);
+    write("expired", &[expired.keystore_pem().expose().as_bytes()]);
+    write("truncated", &[key, &cert[..100]]);
+    write("java", &[b"\xfe\xed\xfe\xed\0\0\0\x02"]);
+    write("text", &[b"s3cret"]);
+    let mut script = Command::new("sh");
+    let output = script.args(["-c", OPENSSL]).current_dir(&directory).output();
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+
+    for (name, password, want) in [
+        ("new.p12", "s3cret", ""),
+        ("old.p12", "s3cret", ""),
+        ("pbes2.pem", "s3cret", ""),
+        ("3des.pem", "s3cret", ""),
+        ("sec1.pem", "", ""),
+        ("new.p12", "s3cret ", "ssl.keystore.password is wrong"),
+        ("pbes2.pem", "s3cret!", "ssl.key.password is wrong"),
+        ("3des.pem", "s3cret!", "ssl.key.password is wrong"),
+        ("traditional.pem", "s3cret", "openssl pkcs8 -topk8"),
+        ("key", "", "there is no certificate"),
+        ("cert", "", "there is no private key"),
+        ("mismatch", "", "does not match the certificate of \"CN=broker\""),
+        ("expired", "", "\"CN=old\" expired at 1970"),
+        ("truncated", "", "may be truncated"),
+        ("java", "", "keytool -importkeystore -srckeystore /"),
+        ("text", "", "neither PEM nor PKCS12"),
+        ("absent", "", "No such file"),
+    ] {
+        let path = directory.path().join(name).display().to_string();
+        let properties = Properties::from([
+            ("ssl.keystore.location", path.clone()),
+            ("ssl.keystore.password", password.to_owned()),
+        ]);
+        match server(&properties, ClientAuth::None).map_err(|it| it.to_string()) {
+            Ok(loaded) => assert_eq!((&*loaded.chain()[0].subject, want), ("CN=broker", "")),
+            Err(error) => {
+                assert!(!want.is_empty() && error.contains(want), "{error}");
+                assert!(error.contains(&path) && !error.contains("s3cret"), "{error}");
+            }
+        }
+    }
+
+    let named = std::fs::read(directory.path().join("name.der")).unwrap();
+    assert_eq!(
+        Certificate::parse(&named).unwrap().subject,
+        r"1.2.840.113549.1.9.1=#1603614062,CN=\ Grün \#1\=\<a\>\ ,OU=x+UID=y,O=A\, B,DC=com"
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_damaged_hello_never_completes_a_handshake(at: usize, bit in 0..8u8, step in 1..300usize) {
+        let root = Authority::new("Root").unwrap();
+        let mut client = End::new(client(&stores(None, &root), "localhost"));
+        let mut server = End::new(listener(&root, ClientAuth::None).cipher().unwrap());
+        client.receive(&[], 1).unwrap();
+        let mut hello = client.records.outgoing.split();
+        // The transcript does not cover the record header.
+        let at = 5 + at % (hello.len() - 5);
+        hello[at] ^= 1 << bit;
+        let _first = server.receive(&hello, step);
+        let _second = client.receive(&server.records.outgoing.split(), step);
+        let _third = server.receive(&client.records.outgoing.split(), step);
+        prop_assert!(server.cipher.is_handshaking() && server.received.is_empty());
+    }
+}
