@@ -70,12 +70,13 @@ impl Admission {
     /// Admits a connection from `address` and assigns it to the shard with the fewest connections.
     pub(crate) fn admit(&mut self, address: IpAddr) -> Result<ConnectionPermit, Refused> {
         let address = address.to_canonical();
-        if self.total >= self.bounds.total_max {
-            return Err(Refused::TotalLimit);
-        }
         let from_address = self.per_address.get(&address).copied().unwrap_or(0);
         if from_address >= self.bounds.per_address_max {
             return Err(Refused::AddressLimit);
+        }
+        // Checked second, since the caller may close another connection to make room.
+        if self.total >= self.bounds.total_max {
+            return Err(Refused::TotalLimit);
         }
         let shards = self.per_shard.len();
         let least_loaded = (0..shards)

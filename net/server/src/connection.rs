@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use runtime::Traffic;
+use runtime::{Pacer, Traffic};
 use types::Monotonic;
 use wire::api::Api;
 
@@ -14,6 +14,7 @@ use crate::options::ServerOptions;
 use crate::report::Reports;
 use crate::service::Reply;
 use crate::session::Session;
+use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
 
 /// State shared by all connections of a shard.
@@ -23,6 +24,8 @@ pub(crate) struct Shared<S> {
     pub(crate) budget: Rc<Budget>,
     pub(crate) metrics: RefCell<Metrics>,
     pub(crate) reports: Reports,
+    pub(crate) unauthenticated: Unauthenticated,
+    pub(crate) pacer: Pacer,
 }
 
 /// State shared by the reading and writing halves of one connection.
@@ -32,6 +35,8 @@ pub(crate) struct Connection<S> {
     pub(crate) window: Window<Pending>,
     pub(crate) liveness: Liveness,
     pub(crate) traffic: Traffic,
+    /// Set if the connection is new and its listener is secured.
+    pub(crate) ticket: Option<Ticket>,
 }
 
 /// A request that has been read and is waiting for its response to be written.

@@ -9,6 +9,8 @@ use wire::Malformed;
 use wire::api::ApiKey;
 use wire::header::HeaderError;
 
+use crate::unauthenticated::Ended;
+
 /// The reason a service closes a connection instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -113,6 +115,12 @@ pub enum Error {
         /// Any byte position in it is relative to the start of the frame, after the length prefix.
         refusal: Refusal,
     },
+    /// The TLS handshake failed, or the client's certificate has no principal.
+    #[error("the TLS handshake failed: {0}")]
+    Tls(String),
+    /// The connection reached a limit before the client had authenticated.
+    #[error(transparent)]
+    Unauthenticated(Ended),
     #[error("the connection failed")]
     Io(#[from] io::Error),
     /// The server shut down before this connection's responses had been sent.
@@ -135,6 +143,9 @@ impl Error {
                 HeaderError::UnknownVersion { .. } => "unknown_version",
             },
             Self::Refused { .. } => "refused",
+            Self::Tls(_) => "tls",
+            Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
+            Self::Unauthenticated(Ended::Evicted) => "evicted",
             Self::Io(_) => "io",
             Self::Shutdown => "shutdown",
         }
@@ -156,6 +167,8 @@ impl Error {
             | Self::SlowReader { .. }
             | Self::FrameLength(_)
             | Self::Header { .. }
+            | Self::Tls(_)
+            | Self::Unauthenticated(_)
             | Self::Refused { .. } => true,
             Self::Idle | Self::HalfClosed | Self::Io(_) | Self::Shutdown => false,
         }

@@ -40,11 +40,16 @@
 //!    or the runtime's time slice (`reading.rs`, `writing.rs`).
 //! 6. Every future in this crate can be dropped at any time. That closes the connection and
 //!    releases its memory and its counts.
+//! 7. On a secured [`Endpoint`], a connection has limited time and memory until it has
+//!    authenticated (`unauthenticated.rs`). Its TLS handshake precedes both halves
+//!    (`handshake.rs`).
 
 mod admission;
 mod connection;
+mod endpoint;
 mod error;
 mod first_batches;
+mod handshake;
 mod listener;
 mod liveness;
 mod memory;
@@ -58,17 +63,22 @@ mod reservation;
 mod server;
 mod service;
 mod session;
+mod unauthenticated;
 mod window;
 mod writing;
 
 pub use admission::{ConnectionBounds, ConnectionPermit};
+pub use endpoint::{Encryption, Endpoint};
 pub use error::{Error, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
+pub use handshake::handshake;
 pub use listener::{Acceptor, AcceptorMetrics};
 pub use metrics::{ApiMetrics, Metrics};
 pub use options::ServerOptions;
 pub use rejected_batches::RejectedBatches;
 pub use reservation::{Reservation, ResponseBudget};
+pub use runtime::Pacer;
 pub use server::{IncomingConnection, Served, Server};
 pub use service::{DeferredReply, Outcome, Reply, Request, Response, Service};
 pub use session::{ClientSoftware, Session};
+pub use unauthenticated::{Ended, Ticket, Unauthenticated};

@@ -3,10 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use runtime::{Accepted, Listener, LogRateLimiter};
+use runtime::{Accepted, Listener, LogRateLimiter, Watch};
 
 use crate::admission::{Admission, ConnectionBounds, ConnectionPermit, Refused};
+
+/// The longest wait for an evicted connection to close.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The counters of an [`Acceptor`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +27,8 @@ pub struct AcceptorMetrics {
 pub struct Acceptor {
     listeners: Vec<Listener>,
     admission: RefCell<Admission>,
+    /// Counts the connections that have closed.
+    releases: Watch<u64>,
     refused_total: Refusals,
     refused_address: Refusals,
 }
@@ -52,6 +58,7 @@ impl Acceptor {
         Self {
             listeners,
             admission: RefCell::new(Admission::new(bounds, shards)),
+            releases: Watch::new(0),
             refused_total: Refusals::default(),
             refused_address: Refusals::default(),
         }
@@ -69,9 +76,30 @@ impl Acceptor {
     /// connection ends. After an error, the listener is unusable. Panics if `listener` is out of
     /// range.
     pub async fn accept(&self, listener: usize) -> io::Result<(Accepted, ConnectionPermit)> {
+        self.accept_evicting(listener, async || false).await
+    }
+
+    /// Like [`Self::accept`], but at the total limit first calls `evict`, which returns whether it
+    /// has told a connection to close.
+    pub async fn accept_evicting(
+        &self,
+        listener: usize,
+        evict: impl AsyncFn() -> bool,
+    ) -> io::Result<(Accepted, ConnectionPermit)> {
         loop {
             let accepted = self.listeners[listener].accept().await?;
-            let admitted = self.admission.borrow_mut().admit(accepted.peer_addr().ip());
+            let admit = || self.admission.borrow_mut().admit(accepted.peer_addr().ip());
+            let mut admitted = admit();
+            // Other listeners may take the free place first.
+            for _ in &self.listeners {
+                let before = self.releases.get();
+                if !matches!(admitted, Err(Refused::TotalLimit)) || !evict().await {
+                    break;
+                }
+                let released = self.releases.wait_until(|&count| count > before);
+                let _timed_out = runtime::timeout(EVICTION_TIMEOUT, released).await;
+                admitted = admit();
+            }
             let (refusals, reason) = match admitted {
                 Ok(permit) => return Ok((accepted, permit)),
                 Err(Refused::TotalLimit) => (
@@ -101,6 +129,7 @@ impl Acceptor {
     )]
     pub fn closed(&self, permit: ConnectionPermit) {
         self.admission.borrow_mut().release(&permit);
+        self.releases.update(|count| *count += 1);
     }
 
     pub fn metrics(&self) -> AcceptorMetrics {

@@ -24,6 +24,10 @@ pub struct ServerOptions {
     pub write_timeout: Duration,
     /// Replaces `frame_timeout` and `write_timeout` while other requests are waiting for memory.
     pub pressure_timeout: Duration,
+    /// The time for the TLS handshake and the login together.
+    pub authentication_timeout: Duration,
+    /// The shard's memory for handshakes and logins. It is separate from `memory_max`.
+    pub authentication_memory_max: ByteCount,
 }
 
 impl Default for ServerOptions {
@@ -36,6 +40,8 @@ impl Default for ServerOptions {
             frame_timeout: Duration::from_secs(30),
             write_timeout: Duration::from_mins(1),
             pressure_timeout: Duration::from_secs(5),
+            authentication_timeout: Duration::from_secs(10),
+            authentication_memory_max: ByteCount::mib(16),
         }
     }
 }

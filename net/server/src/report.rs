@@ -18,11 +18,15 @@ use crate::session::Session;
 const WARNINGS_MAX: u32 = 10;
 const WINDOW: Duration = Duration::from_mins(1);
 
+/// The number of causes up to which each reason for a failed handshake has its own limit.
+const CAUSES_MAX: usize = 32;
+
 /// The connection warnings of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    /// Keyed by [`Error::label`], which has only a few values.
-    causes: RefCell<BTreeMap<&'static str, Warnings>>,
+    /// Keyed by [`Error::label`], which has only a few values, and by the reason of a failed
+    /// handshake. One misconfigured client thus does not hide another.
+    causes: RefCell<BTreeMap<(&'static str, String), Warnings>>,
 }
 
 /// The rate limiter for one cause.
@@ -62,15 +66,28 @@ impl Reports {
         }
         let admitted = {
             let mut causes = self.causes.borrow_mut();
-            let warnings = causes.entry(error.label()).or_default();
-            warnings.admit(runtime::now())
+            let now = runtime::now();
+            let mut key = (error.label(), String::new());
+            if let Error::Tls(reason) = error {
+                let is_recent = |it: &Warnings| it.since.is_some_and(|it| now.since(it) < WINDOW);
+                if causes.len() >= CAUSES_MAX {
+                    causes.retain(|(_, reason), it| reason.is_empty() || is_recent(it));
+                }
+                key.1.clone_from(reason);
+                if causes.len() >= CAUSES_MAX && !causes.contains_key(&key) {
+                    key.1.clear();
+                }
+            }
+            causes.entry(key).or_default().admit(now)
         };
         let Some(suppressed) = admitted else {
             return;
         };
         let (client_id, software) = (session.client_id(), session.software());
+        let endpoint = session.endpoint();
         tracing::warn!(
             %client,
+            listener = endpoint.is_secured().then_some(endpoint.name.as_str()),
             client_id = client_id.as_str(),
             software = software.map(|it| format!("{} {}", it.name, it.version)),
             request = error.request().map(tracing::field::display),
@@ -98,7 +115,7 @@ impl fmt::Display for Reason<'_> {
 fn hint(length: i32) -> &'static str {
     match &length.to_be_bytes() {
         // A TLS handshake record, followed by the major version.
-        [0x16, 0x03, ..] => ": the client uses TLS, which is not supported",
+        [0x16, 0x03, ..] => ": the client uses TLS, but this listener does not",
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" => ": the client uses HTTP",
         _ => "",
     }

@@ -6,13 +6,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Accepted, ChunkWriter, Either, FrameReader, Queue, Task, Watch};
+use runtime::{Accepted, ChunkWriter, Either, FrameReader, Pacer, Queue, Task, Watch};
 use types::ShardId;
 
 use crate::connection::{Connection, Shared};
+use crate::endpoint::Endpoint;
 use crate::error::Error;
+use crate::handshake::handshake;
 use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;
 use crate::metrics::Metrics;
@@ -21,6 +24,7 @@ use crate::reading::{ReadEnd, read_requests};
 use crate::report::Reports;
 use crate::service::Service;
 use crate::session::Session;
+use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
 use crate::writing::write_responses;
 
@@ -31,6 +35,8 @@ pub struct IncomingConnection {
     accepted: Accepted,
     /// `None` for a new connection.
     session: Option<Session>,
+    /// The listener of a new connection, unless it is the default one.
+    endpoint: Option<Arc<Endpoint>>,
 }
 
 impl IncomingConnection {
@@ -39,7 +45,15 @@ impl IncomingConnection {
         Box::new(Self {
             accepted,
             session: None,
+            endpoint: None,
         })
+    }
+
+    /// Wraps a connection that the given listener has accepted.
+    pub fn on(accepted: Accepted, endpoint: Arc<Endpoint>) -> Box<Self> {
+        let mut incoming = Self::new(accepted);
+        incoming.endpoint = Some(endpoint);
+        incoming
     }
 
     pub fn peer_addr(&self) -> SocketAddr {
@@ -55,6 +69,7 @@ impl IncomingConnection {
         Ok(Self {
             accepted: Accepted::reunite(reader, writer).await?,
             session: Some(session.moved()),
+            endpoint: None,
         })
     }
 }
@@ -87,7 +102,6 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 pub struct Server<S: Service> {
     shared: Rc<Shared<S>>,
     connections: Rc<Connections<S>>,
-    stopping: Cell<bool>,
     /// Aborts timed-out connections. The task is cancelled when the server is dropped.
     _sweeper: Task<()>,
 }
@@ -97,6 +111,7 @@ struct Connections<S> {
     open: RefCell<BTreeMap<u64, Rc<Connection<S>>>>,
     count: Watch<usize>,
     next_number: Cell<u64>,
+    is_stopping: Watch<bool>,
 }
 
 impl<S: Service> Server<S> {
@@ -106,6 +121,11 @@ impl<S: Service> Server<S> {
             service,
             budget: Budget::new(options.memory_max),
             metrics: RefCell::new(Metrics::default()),
+            unauthenticated: Unauthenticated::new(
+                options.authentication_memory_max,
+                options.authentication_timeout,
+            ),
+            pacer: Pacer::new(),
             options,
             reports: Reports::default(),
         });
@@ -113,13 +133,13 @@ impl<S: Service> Server<S> {
             open: RefCell::new(BTreeMap::new()),
             count: Watch::new(0),
             next_number: Cell::new(0),
+            is_stopping: Watch::new(false),
         });
         let sweeper = sweep(Rc::clone(&shared), Rc::clone(&connections));
         let sweeper = runtime::spawn(Queue::Background, sweeper);
         Self {
             shared,
             connections,
-            stopping: Cell::new(false),
             _sweeper: sweeper,
         }
     }
@@ -131,7 +151,7 @@ impl<S: Service> Server<S> {
     /// Fails unless the client closed the connection between two requests or the server drained it.
     /// The error has already been counted and logged, so the caller can ignore it.
     pub async fn serve(&self, incoming: Box<IncomingConnection>) -> Result<Served, Error> {
-        if self.stopping.get() {
+        if self.connections.is_stopping.get() {
             if incoming.session.is_some() {
                 Box::pin(close_gracefully(incoming.accepted)).await?;
             }
@@ -150,7 +170,11 @@ impl<S: Service> Server<S> {
     async fn serve_incoming(&self, incoming: Box<IncomingConnection>) -> Result<Served, Error> {
         let (connection, reader, writer) = self.adopt(*incoming)?;
         let session = Rc::clone(&connection.session);
-        let served = serve_connection(&self.connections, connection, reader, writer).await;
+        let served = if connection.ticket.is_some() {
+            Box::pin(serve_secured(&self.connections, connection, reader, writer)).await
+        } else {
+            serve_connection(&self.connections, connection, reader, writer).await
+        };
         if let Err(error) = &served {
             self.shared.reports.note(&session, error);
         }
@@ -162,11 +186,20 @@ impl<S: Service> Server<S> {
         &self,
         incoming: IncomingConnection,
     ) -> Result<(Rc<Connection<S>>, FrameReader, ChunkWriter), Error> {
-        let IncomingConnection { accepted, session } = incoming;
+        let IncomingConnection {
+            accepted,
+            session,
+            endpoint,
+        } = incoming;
+        let is_secured = endpoint.as_ref().is_some_and(|it| it.is_secured());
         let session = session.unwrap_or_else(|| {
             let (peer, local) = (accepted.peer_addr(), accepted.local_addr());
             self.shared.metrics.borrow_mut().opened += 1;
-            Session::new(peer, local, runtime::now())
+            let session = Session::new(peer, local, runtime::now());
+            match endpoint {
+                Some(endpoint) => session.on(endpoint),
+                None => session,
+            }
         });
         let socket = accepted.into_connection()?;
         let connection = Rc::new(Connection {
@@ -175,10 +208,21 @@ impl<S: Service> Server<S> {
             liveness: Liveness::new(runtime::now()),
             session: Rc::new(session),
             window: Window::new(self.shared.options.requests_max),
+            ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
         });
         let (mut reader, writer) = socket.split();
         reader.limit_read_ahead_while(Rc::clone(self.shared.budget.contention()));
         Ok((connection, reader, writer))
+    }
+
+    /// Returns the connections that have not authenticated yet.
+    pub fn unauthenticated(&self) -> &Unauthenticated {
+        &self.shared.unauthenticated
+    }
+
+    /// Returns the queue in which this shard computes handshakes.
+    pub fn pacer(&self) -> &Pacer {
+        &self.shared.pacer
     }
 
     /// Returns a snapshot of the metrics.
@@ -194,7 +238,7 @@ impl<S: Service> Server<S> {
     /// Connections that are not done after `grace_period` are aborted. A client that keeps sending
     /// after its last response gets up to one more second.
     pub async fn shutdown(&self, grace_period: Duration) {
-        self.stopping.set(true);
+        self.connections.is_stopping.set(true);
         self.connections
             .for_each_open(|connection| connection.liveness.drain());
         let none_left = || self.connections.count.wait_until(|&count| count == 0);
@@ -202,6 +246,56 @@ impl<S: Service> Server<S> {
             self.connections
                 .for_each_open(|connection| connection.liveness.abort(Error::Shutdown));
             none_left().await;
+        }
+    }
+}
+
+/// Serves a new connection of a secured listener, which is closed if its ticket ends.
+async fn serve_secured<S: Service>(
+    connections: &Rc<Connections<S>>,
+    connection: Rc<Connection<S>>,
+    mut reader: FrameReader,
+    mut writer: ChunkWriter,
+) -> Result<Served, Error> {
+    let ticket = connection.ticket.as_ref().expect("the listener is secured");
+    let serving = pin!(async {
+        let encrypting = Box::pin(encrypt(connections, &connection, ticket, (&mut reader, &mut writer)));
+        if let Err(error) = encrypting.await {
+            // Close gracefully, so that the client can read the alert.
+            if Box::pin(writer.close()).await.is_ok() {
+                linger(&mut reader).await;
+            }
+            return Err(error);
+        }
+        if !connection.session.endpoint().needs_login {
+            ticket.finish();
+        }
+        Box::pin(serve_connection(connections, Rc::clone(&connection), reader, writer)).await
+    });
+    match runtime::race(ticket.ended(), serving).await {
+        Either::Left(ended) => Err(Error::Unauthenticated(ended)),
+        Either::Right(served) => served,
+    }
+}
+
+/// Runs the TLS handshake if the listener has one, unless the server shuts down first.
+async fn encrypt<S: Service>(
+    connections: &Rc<Connections<S>>,
+    connection: &Rc<Connection<S>>,
+    ticket: &Ticket,
+    (reader, writer): (&mut FrameReader, &mut ChunkWriter),
+) -> Result<(), Error> {
+    let (session, pacer) = (&connection.session, &connection.shared.pacer);
+    let Some(tls) = &session.endpoint().tls else {
+        return Ok(());
+    };
+    let stopping = connections.is_stopping.wait_until(|&is_stopping| is_stopping);
+    let shaking = pin!(handshake(&**tls, reader, writer, ticket, pacer));
+    match runtime::race(stopping, shaking).await {
+        Either::Left(_) => Err(Error::Shutdown),
+        Either::Right(principal) => {
+            session.set_principal(principal?.unwrap_or_default());
+            Ok(())
         }
     }
 }

@@ -2,9 +2,11 @@
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use types::{ClientId, Monotonic, Principal, ShardId};
 
+use crate::endpoint::Endpoint;
 use crate::first_batches::FirstBatches;
 use crate::rejected_batches::RejectedBatches;
 
@@ -24,6 +26,7 @@ pub struct Session {
     peer: SocketAddr,
     local: SocketAddr,
     opened: Monotonic,
+    endpoint: Option<Arc<Endpoint>>,
     principal: RefCell<Principal>,
     client_id: RefCell<ClientId>,
     client_id_raw: RefCell<String>,
@@ -52,6 +55,7 @@ impl Session {
             peer,
             local,
             opened,
+            endpoint: None,
             principal: RefCell::default(),
             client_id: RefCell::new(ClientId::sanitised("")),
             client_id_raw: RefCell::new(String::new()),
@@ -65,6 +69,24 @@ impl Session {
             rejected_batches: RefCell::default(),
             first_batches: RefCell::default(),
         }
+    }
+
+    /// Records the listener that accepted the connection.
+    #[must_use]
+    pub fn on(self, endpoint: Arc<Endpoint>) -> Self {
+        let endpoint = Some(endpoint);
+        Self { endpoint, ..self }
+    }
+
+    /// Returns the listener that accepted the connection, or else the default one.
+    pub fn endpoint(&self) -> &Endpoint {
+        static DEFAULT: Endpoint = Endpoint {
+            index: 0,
+            name: String::new(),
+            tls: None,
+            needs_login: false,
+        };
+        self.endpoint.as_deref().unwrap_or(&DEFAULT)
     }
 
     /// Returns the client's address.

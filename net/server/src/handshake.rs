@@ -1,0 +1,50 @@
+//! The server side of a TLS handshake, within the limits for unauthenticated connections.
+
+use bytes::Bytes;
+use runtime::{Chunk, ChunkWriter, FrameReader, Pacer};
+use types::{ByteCount, Principal};
+
+use crate::endpoint::Encryption;
+use crate::error::Error;
+use crate::unauthenticated::Ticket;
+
+/// An estimate of the memory of a handshake, apart from what the client has sent.
+const STATE_SIZE: ByteCount = ByteCount::kib(8);
+
+/// The first byte of every TLS connection.
+const HANDSHAKE_RECORD: u8 = 22;
+
+/// A fatal `unexpected_message` alert, by which clients recognize a TLS listener.
+const ALERT: &[u8] = &[21, 3, 3, 0, 2, 2, 10];
+
+/// Encrypts a new connection, and returns the principal of the client's certificate, if any.
+///
+/// The caller must race this against [`Ticket::ended`]. A client that closes without sending
+/// anything, such as a health probe, fails with [`Error::Io`].
+pub async fn handshake(
+    encryption: &dyn Encryption,
+    reader: &mut FrameReader,
+    writer: &mut ChunkWriter,
+    ticket: &Ticket,
+    pacer: &Pacer,
+) -> Result<Option<Principal>, Error> {
+    // A silent connection gets no TLS state.
+    let first = reader.peek_bytes().await?.first().copied();
+    match first {
+        None => return Err(Error::Io(std::io::ErrorKind::UnexpectedEof.into())),
+        Some(HANDSHAKE_RECORD) => {}
+        Some(_) => {
+            writer.queue(Chunk::Memory(Bytes::from_static(ALERT)));
+            let reason = "the client does not use TLS, but this listener requires it";
+            return Err(Error::Tls(reason.to_owned()));
+        }
+    }
+    let holds = |received: ByteCount| ticket.charge(ByteCount(STATE_SIZE.0 + received.0));
+    let done = runtime::paced_handshake(reader, writer, encryption.cipher()?, Some(pacer), holds);
+    done.await.map_err(|error| Error::Tls(error.to_string()))?;
+    ticket.charge(STATE_SIZE);
+    match reader.peer_credential() {
+        Some(certificate) => encryption.principal(&certificate).map_err(Error::Tls),
+        None => Ok(None),
+    }
+}
