@@ -162,7 +162,9 @@ impl Encrypted {
     pub(crate) fn encrypt(&mut self, queue: &mut SendQueue) -> io::Result<()> {
         let mut room = BATCH_SIZE.saturating_sub(self.records.outgoing.len());
         let expected = queue.size().as_usize().min(room);
-        self.records.outgoing.reserve(expected + expected / 64 + 256);
+        self.records
+            .outgoing
+            .reserve(expected + expected / 64 + 256);
         let mut gathered = Vec::new();
         while room > 0
             && let Some(Chunk::Memory(bytes)) = queue.front()

@@ -118,9 +118,7 @@ impl FrameReader {
     /// Waits for more records of a handshake and returns their size, or 0 on EOF.
     pub(crate) async fn receive_records(&mut self, cipher: &SharedCipher) -> io::Result<usize> {
         let count = poll_fn(|context| {
-            let socket = |context: &mut Context<'_>, block: &mut BytesMut| {
-                on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block))
-            };
+            let socket = |context: &mut Context<'_>, block: &mut BytesMut| on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block));
             cipher.borrow_mut().poll_receive(context, 0, socket)
         });
         let count = count.await?;
@@ -252,9 +250,7 @@ impl FrameReader {
         self.reserve_for_read(whole);
         let spare = self.buffer.capacity() - self.buffer.len();
         let buffer = &mut self.buffer;
-        let mut socket = |context: &mut Context<'_>, block: &mut BytesMut| {
-            on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block))
-        };
+        let mut socket = |context: &mut Context<'_>, block: &mut BytesMut| on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block));
         let polled = match &self.cipher {
             None => socket(context, buffer),
             Some(cipher) => cipher.borrow_mut().poll_read(context, buffer, socket),

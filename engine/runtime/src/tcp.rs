@@ -156,7 +156,11 @@ impl Accepted {
         let (read, unread) = reader.into_parts();
         let encrypted = writer.encryption.map(|encryption| {
             let cipher = Rc::into_inner(encryption.cipher);
-            Box::new(cipher.expect("only the two halves share the cipher").into_inner())
+            Box::new(
+                cipher
+                    .expect("only the two halves share the cipher")
+                    .into_inner(),
+            )
         });
         let backend = match (read, writer.half) {
             #[cfg(feature = "uring")]
@@ -170,7 +174,11 @@ impl Accepted {
             #[cfg(all(feature = "uring", feature = "sim"))]
             _ => unreachable!("the halves belong to different backends"),
         };
-        Ok(Self { backend, unread, encrypted })
+        Ok(Self {
+            backend,
+            unread,
+            encrypted,
+        })
     }
 }
 
@@ -415,7 +423,7 @@ impl ChunkWriter {
             encryption.take_records();
             // The closing record is a courtesy. The peer may be gone, or may have stopped reading.
             if closed.is_ok() {
-                let _sent = crate::timeout(CLOSE_TIMEOUT, self.flush()).await;
+                let _sent = Box::pin(crate::timeout(CLOSE_TIMEOUT, self.flush())).await;
             }
         }
         on_backend!(self.half, WriteBackend, half => half.finish().await)

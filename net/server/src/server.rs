@@ -259,7 +259,12 @@ async fn serve_secured<S: Service>(
 ) -> Result<Served, Error> {
     let ticket = connection.ticket.as_ref().expect("the listener is secured");
     let serving = pin!(async {
-        let encrypting = Box::pin(encrypt(connections, &connection, ticket, (&mut reader, &mut writer)));
+        let encrypting = Box::pin(encrypt(
+            connections,
+            &connection,
+            ticket,
+            (&mut reader, &mut writer),
+        ));
         if let Err(error) = encrypting.await {
             // Close gracefully, so that the client can read the alert.
             if Box::pin(writer.close()).await.is_ok() {
@@ -270,7 +275,13 @@ async fn serve_secured<S: Service>(
         if !connection.session.endpoint().needs_login {
             ticket.finish();
         }
-        Box::pin(serve_connection(connections, Rc::clone(&connection), reader, writer)).await
+        Box::pin(serve_connection(
+            connections,
+            Rc::clone(&connection),
+            reader,
+            writer,
+        ))
+        .await
     });
     match runtime::race(ticket.ended(), serving).await {
         Either::Left(ended) => Err(Error::Unauthenticated(ended)),
@@ -289,7 +300,9 @@ async fn encrypt<S: Service>(
     let Some(tls) = &session.endpoint().tls else {
         return Ok(());
     };
-    let stopping = connections.is_stopping.wait_until(|&is_stopping| is_stopping);
+    let stopping = connections
+        .is_stopping
+        .wait_until(|&is_stopping| is_stopping);
     let shaking = pin!(handshake(&**tls, reader, writer, ticket, pacer));
     match runtime::race(stopping, shaking).await {
         Either::Left(_) => Err(Error::Shutdown),

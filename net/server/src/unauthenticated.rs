@@ -66,7 +66,10 @@ impl Unauthenticated {
             opened: runtime::now(),
             state: Watch::new(State::Waiting),
         });
-        self.0.entries.borrow_mut().insert(number, Rc::clone(&entry));
+        self.0
+            .entries
+            .borrow_mut()
+            .insert(number, Rc::clone(&entry));
         Ticket {
             pool: Rc::clone(&self.0),
             number,

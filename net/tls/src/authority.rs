@@ -91,7 +91,12 @@ impl Authority {
                 Some(("L", value)) => (DnType::LocalityName, value),
                 Some(("ST", value)) => (DnType::StateOrProvinceName, value),
                 Some(("C", value)) => (DnType::CountryName, value),
-                _ => return Err(Error::new(subject, "expected a subject like CN=name,O=name")),
+                _ => {
+                    return Err(Error::new(
+                        subject,
+                        "expected a subject like CN=name,O=name",
+                    ));
+                }
             };
             parameters.distinguished_name.push(kind, value);
         }

@@ -64,17 +64,23 @@ impl ClientTls {
     }
 
     /// Runs the handshake with `host` over a blocking socket.
-    pub fn connect<S: Read + Write>(&self, host: &str, mut socket: S) -> io::Result<ClientStream<S>> {
+    pub fn connect<S: Read + Write>(
+        &self,
+        host: &str,
+        mut socket: S,
+    ) -> io::Result<ClientStream<S>> {
         let mut connection = self.connection(host)?;
         while connection.is_handshaking() {
-            connection.complete_io(&mut socket).map_err(|error| match error.kind() {
-                kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-                    let text = "the server closed the connection during the TLS handshake; \
+            connection
+                .complete_io(&mut socket)
+                .map_err(|error| match error.kind() {
+                    kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                        let text = "the server closed the connection during the TLS handshake; \
                         check that the listener uses TLS";
-                    io::Error::new(kind, text)
-                }
-                _ => explain(error),
-            })?;
+                        io::Error::new(kind, text)
+                    }
+                    _ => explain(error),
+                })?;
         }
         Ok(StreamOwned::new(connection, socket))
     }
@@ -119,8 +125,14 @@ impl ServerCertVerifier for Verifier {
             certificate.check_validity(now).map_err(rejected)?;
         } else {
             let (roots, algorithms) = (&self.trusted.roots, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
-                .map_err(explained)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                roots,
+                intermediates,
+                now,
+                algorithms,
+            )
+            .map_err(explained)?;
         }
         let host = name.to_str();
         if self.verifies_host && !certificate.is_for_host(&host) {

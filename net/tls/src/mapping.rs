@@ -41,7 +41,11 @@ impl MappingRules {
         loop {
             rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
             if rest.is_empty() {
-                return Ok(if rules.is_empty() { Self::default() } else { Self(rules) });
+                return Ok(if rules.is_empty() {
+                    Self::default()
+                } else {
+                    Self(rules)
+                });
             }
             let invalid = || {
                 let expected = "expected DEFAULT or RULE:pattern/replacement/[L|U]";
@@ -158,7 +162,10 @@ fn reference<'g, 't>(groups: &Captures<'g>, text: &'t str) -> Option<(&'g str, &
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     (1..=digits).rev().find_map(|count| {
         let index = text[..count].parse().ok().filter(|&it| it < groups.len())?;
-        Some((groups.get(index).map_or("", |it| it.as_str()), &text[count..]))
+        Some((
+            groups.get(index).map_or("", |it| it.as_str()),
+            &text[count..],
+        ))
     })
 }
 

@@ -48,7 +48,10 @@ impl NodeKey {
         let pkcs8 = pkcs8.map_err(|_| rustls::Error::FailedToGetRandomBytes)?;
         let private = PrivateKeyDer::Pkcs8(pkcs8.as_ref().to_vec().into());
         let private = provider.key_provider.load_private_key(private)?;
-        let public = private.public_key().expect("ring exposes public keys").to_vec();
+        let public = private
+            .public_key()
+            .expect("ring exposes public keys")
+            .to_vec();
         let key = Arc::new(CertifiedKey::new(vec![public.clone().into()], private));
         let verifier = Arc::new(AnyKey(provider.signature_verification_algorithms));
         let resolver = AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&key));

@@ -102,12 +102,11 @@ pub(crate) fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let digits: Vec<u8> = length.into_iter().skip_while(|&it| it == 0).collect();
     let mut der = vec![tag];
-    match u8::try_from(content.len()) {
-        Ok(short @ ..0x80) => der.push(short),
-        _ => {
-            der.push(0x80 | digits.len().to_le_bytes()[0]);
-            der.extend(digits);
-        }
+    if let Ok(short @ ..0x80) = u8::try_from(content.len()) {
+        der.push(short);
+    } else {
+        der.push(0x80 | digits.len().to_le_bytes()[0]);
+        der.extend(digits);
     }
     der.extend_from_slice(content);
     der

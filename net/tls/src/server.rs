@@ -44,7 +44,10 @@ impl ServerTls {
         now: i64,
     ) -> Result<Self, Error> {
         let keystore = settings.keystore.as_ref().ok_or_else(|| {
-            Error::new("ssl.keystore.location", "it is not set, but TLS needs a key")
+            Error::new(
+                "ssl.keystore.location",
+                "it is not set, but TLS needs a key",
+            )
         })?;
         let identity = Identity::parse(keystore, &contents.keystore, now)?;
         let trusted = settings.truststore.as_ref();
@@ -156,7 +159,8 @@ impl ClientCertVerifier for Explaining {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
+        self.0
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -165,7 +169,8 @@ impl ClientCertVerifier for Explaining {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
+        self.0
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

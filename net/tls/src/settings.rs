@@ -31,7 +31,15 @@ const OBSOLETE_VERSIONS: &[&str] = &["TLSv1", "TLSv1.1"];
 
 /// Returns the cryptography that all of riverrun's TLS uses.
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(ring_provider())
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+)]
+fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 /// The stores, versions and cipher suites of one side.
@@ -136,7 +144,7 @@ impl Settings {
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         Arc::new(CryptoProvider {
             cipher_suites: self.suites.clone(),
-            ..rustls::crypto::ring::default_provider()
+            ..ring_provider()
         })
     }
 }

@@ -128,7 +128,9 @@ impl Trusted {
         for certificate in &certificates {
             roots.add(certificate.der.clone()).map_err(|error| {
                 let subject = &certificate.subject;
-                store.error(format!("the certificate of {subject:?} is unusable: {error}"))
+                store.error(format!(
+                    "the certificate of {subject:?} is unusable: {error}"
+                ))
             })?;
         }
         Ok(Self {

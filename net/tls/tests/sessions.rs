@@ -17,7 +17,10 @@ fn stores(own: Option<&Issued>, trusted: &Authority) -> Properties {
     let mut set = Properties::from([("ssl.truststore.certificates", trusted.certificate_pem())]);
     if let Some(own) = own {
         set.insert("ssl.keystore.key", own.key_pem.expose().replace('\n', " "));
-        set.insert("ssl.keystore.certificate.chain", own.certificate_pem.clone());
+        set.insert(
+            "ssl.keystore.certificate.chain",
+            own.certificate_pem.clone(),
+        );
     }
     set
 }
@@ -105,7 +108,9 @@ fn both_versions_carry_data_and_identify_the_client() {
         let data: Vec<u8> = (0..=255).cycle().take(70_000).collect();
         client.cipher.encrypt(&mut client.records, &data).unwrap();
         client.cipher.close(&mut client.records).unwrap();
-        server.receive(&client.records.outgoing.split(), 7001).unwrap();
+        server
+            .receive(&client.records.outgoing.split(), 7001)
+            .unwrap();
         assert!(server.received == data && server.cipher.is_closed_by_peer());
         // Responses still reach a client that has closed its side.
         server.cipher.encrypt(&mut server.records, b"last").unwrap();
@@ -121,12 +126,25 @@ fn a_rejected_client_certificate_is_named_with_the_cause() {
     let forged = Authority::new("Root").unwrap().issue("CN=a", &[]).unwrap();
     let issuer = root.intermediate("Issuer").unwrap();
     let mut incomplete = issuer.issue("CN=a", &[]).unwrap();
-    incomplete.certificate_pem = (incomplete.certificate_pem).replace(&issuer.certificate_pem(), "");
+    incomplete.certificate_pem =
+        (incomplete.certificate_pem).replace(&issuer.certificate_pem(), "");
     for (own, auth, want) in [
         (None, ClientAuth::Required, "sent no certificate"),
-        (Some(&foreign), ClientAuth::Requested, "\"CN=a\" is not trusted: its issuer \"CN=Other\""),
-        (Some(&forged), ClientAuth::Required, "not signed by the \"CN=Root\""),
-        (Some(&incomplete), ClientAuth::Required, "an intermediate certificate is missing"),
+        (
+            Some(&foreign),
+            ClientAuth::Requested,
+            "\"CN=a\" is not trusted: its issuer \"CN=Other\"",
+        ),
+        (
+            Some(&forged),
+            ClientAuth::Required,
+            "not signed by the \"CN=Root\"",
+        ),
+        (
+            Some(&incomplete),
+            ClientAuth::Required,
+            "an intermediate certificate is missing",
+        ),
     ] {
         let client = client(&stores(own, &root), "localhost");
         let errors = connect(client, listener(&root, auth).cipher().unwrap());
@@ -142,7 +160,10 @@ fn a_rejected_client_certificate_is_named_with_the_cause() {
 
 #[test]
 fn a_client_verifies_the_server() {
-    let (root, other) = (Authority::new("Root").unwrap(), Authority::new("Other").unwrap());
+    let (root, other) = (
+        Authority::new("Root").unwrap(),
+        Authority::new("Other").unwrap(),
+    );
     let listener = listener(&root, ClientAuth::None);
     let error = |properties: &Properties, host| {
         let errors = connect(client(properties, host), listener.cipher().unwrap()).err();
@@ -202,7 +223,10 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
     let root = Authority::new("Root").unwrap();
     let own = root.issue("CN=broker", &[]).unwrap();
     let expired = root.issue_for("CN=old", &[], 0..1).unwrap();
-    let (key, cert) = (own.key_pem.expose().as_bytes(), own.certificate_pem.as_bytes());
+    let (key, cert) = (
+        own.key_pem.expose().as_bytes(),
+        own.certificate_pem.as_bytes(),
+    );
     write("key", &[key]);
     write("cert", &[cert]);
     write("mismatch", &[expired.key_pem.expose().as_bytes(), cert]);
@@ -211,7 +235,10 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
     write("java", &[b"\xfe\xed\xfe\xed\0\0\0\x02"]);
     write("text", &[b"s3cret"]);
     let mut script = Command::new("sh");
-    let output = script.args(["-c", OPENSSL]).current_dir(&directory).output();
+    let output = script
+        .args(["-c", OPENSSL])
+        .current_dir(&directory)
+        .output();
     assert!(output.as_ref().unwrap().status.success(), "{output:?}");
 
     for (name, password, want) in [
@@ -226,7 +253,11 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
         ("traditional.pem", "s3cret", "openssl pkcs8 -topk8"),
         ("key", "", "there is no certificate"),
         ("cert", "", "there is no private key"),
-        ("mismatch", "", "does not match the certificate of \"CN=broker\""),
+        (
+            "mismatch",
+            "",
+            "does not match the certificate of \"CN=broker\"",
+        ),
         ("expired", "", "\"CN=old\" expired at 1970"),
         ("truncated", "", "may be truncated"),
         ("java", "", "keytool -importkeystore -srckeystore /"),
@@ -242,7 +273,10 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
             Ok(loaded) => assert_eq!((&*loaded.chain()[0].subject, want), ("CN=broker", "")),
             Err(error) => {
                 assert!(!want.is_empty() && error.contains(want), "{error}");
-                assert!(error.contains(&path) && !error.contains("s3cret"), "{error}");
+                assert!(
+                    error.contains(&path) && !error.contains("s3cret"),
+                    "{error}"
+                );
             }
         }
     }

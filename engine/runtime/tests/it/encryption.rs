@@ -46,32 +46,35 @@ fn queue_length(writer: &mut ChunkWriter, length: usize) {
     writer.queue(Chunk::Memory(length.to_be_bytes().to_vec().into()));
 }
 
-both_backends!(
-    frames_survive_moves_and_cancelled_flushes,
-    |_dir| async {
-        const SIZES: [usize; 9] = [0, 1, 16_380, 16_384, 5, 40_000, 300_000, 7, 131_072];
-        let ((_kept, mut sender), (mut reader, mut writer)) = pair().await;
-        let sending = spawn(Queue::Latency, async move {
-            for size in SIZES {
-                queue_length(&mut sender, size);
-                sender.queue(Chunk::Memory(pattern(size)));
-            }
-            while timeout(Duration::from_micros(50), sender.flush()).await.is_err() {}
-            sender.close().await.expect("the peer reads");
-        });
+both_backends!(frames_survive_moves_and_cancelled_flushes, |_dir| async {
+    const SIZES: [usize; 9] = [0, 1, 16_380, 16_384, 5, 40_000, 300_000, 7, 131_072];
+    let ((_kept, mut sender), (mut reader, mut writer)) = pair().await;
+    let sending = spawn(Queue::Latency, async move {
         for size in SIZES {
-            let frame = reader.frame(FRAME_MAX).await.expect("frames are whole");
-            assert!(frame == Some(pattern(size)), "{size}");
-            // Only an open connection can move.
-            if size == 16_384 {
-                let moved = Accepted::reunite(reader, writer).await.expect("it is open");
-                (reader, writer) = moved.into_connection().expect("it is open").split();
-            }
+            queue_length(&mut sender, size);
+            sender.queue(Chunk::Memory(pattern(size)));
         }
-        assert_eq!(reader.frame(FRAME_MAX).await.expect("it ends cleanly"), None);
-        sending.await;
+        while timeout(Duration::from_micros(50), sender.flush())
+            .await
+            .is_err()
+        {}
+        sender.close().await.expect("the peer reads");
+    });
+    for size in SIZES {
+        let frame = reader.frame(FRAME_MAX).await.expect("frames are whole");
+        assert!(frame == Some(pattern(size)), "{size}");
+        // Only an open connection can move.
+        if size == 16_384 {
+            let moved = Accepted::reunite(reader, writer).await.expect("it is open");
+            (reader, writer) = moved.into_connection().expect("it is open").split();
+        }
     }
-);
+    assert_eq!(
+        reader.frame(FRAME_MAX).await.expect("it ends cleanly"),
+        None
+    );
+    sending.await;
+});
 
 both_backends!(file_ranges_are_encrypted, |dir| async move {
     let content = pattern(512 * 1024);
