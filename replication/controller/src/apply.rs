@@ -5,6 +5,7 @@
 
 mod cluster;
 mod error;
+mod security;
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
@@ -18,8 +19,8 @@ use crate::image::{
     collision_key,
 };
 use crate::record::{
-    ConfigScope, ConfigsChanged, PartitionsAdded, ProducerIdsAllocated, QuotasChanged, Record,
-    TopicCreated,
+    ConfigScope, ConfigsChanged, GroupConfigsChanged, PartitionsAdded, ProducerIdsAllocated,
+    QuotasChanged, Record, TopicCreated,
 };
 
 pub use error::ApplyError;
@@ -48,6 +49,10 @@ impl Image {
             Record::BrokerChanged(record) => self.change_broker(record),
             Record::BrokerUnregistered { node, .. } => self.unregister(*node),
             Record::LeaderEpochsSkipped { next } => self.first_leader_epoch = *next,
+            Record::AclsCreated(acls) => self.create_acls(acls),
+            Record::AclsDeleted(acls) => self.delete_acls(acls),
+            Record::CredentialChanged(change) => self.change_credential(change),
+            Record::GroupConfigsChanged(record) => self.change_group_configs(record),
         }
         self.revision += 1;
         Ok(())
@@ -77,6 +82,10 @@ impl Image {
             Record::BrokerChanged(record) => self.check_broker(record.node, record.epoch),
             Record::BrokerUnregistered { node, epoch } => self.check_broker(*node, *epoch),
             Record::LeaderEpochsSkipped { next } => self.check_epoch_skip(*next),
+            Record::AclsCreated(acls) => self.check_acls(acls, false),
+            Record::AclsDeleted(acls) => self.check_acls(acls, true),
+            Record::CredentialChanged(change) => self.check_credential(change),
+            Record::GroupConfigsChanged(record) => check_order(&record.changes),
         }
     }
 
@@ -256,6 +265,14 @@ impl Image {
             && entry.get().is_empty()
         {
             entry.remove();
+        }
+    }
+
+    fn change_group_configs(&mut self, record: &GroupConfigsChanged) {
+        let mut configs = self.group_configs.remove(&record.group).unwrap_or_default();
+        change(&mut configs, &record.changes);
+        if !configs.is_empty() {
+            self.group_configs.insert(record.group.clone(), configs);
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod broker;
 pub(crate) mod partition;
+pub(crate) mod security;
 
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;

@@ -3,9 +3,9 @@
 use types::TimestampMs;
 
 use crate::apply::ApplyError;
-use crate::decide::{self, Context};
+use crate::decide::{self, Context, security};
 use crate::error::DecideError;
-use crate::image::{Image, LEVEL_CLUSTER};
+use crate::image::{Image, LEVEL_CLUSTER, LEVEL_SECURITY};
 use crate::record::Record;
 use crate::request::{Decision, Request};
 use crate::schema::ConfigSchema;
@@ -45,12 +45,7 @@ impl Controller {
     /// are in the reply.
     pub fn decide(&self, now: TimestampMs, request: &Request) -> Result<Decision, DecideError> {
         self.check_level(request)?;
-        let context = Context {
-            now,
-            image: &self.image,
-            settings: &self.settings,
-            schema: self.schema.as_ref(),
-        };
+        let context = self.context(now);
         match request {
             Request::CreateTopics { topics, mode } => {
                 decide::topics::create(&context, topics, *mode)
@@ -109,6 +104,19 @@ impl Controller {
             Request::UpdateFeatures { level, mode } => {
                 decide::brokers::update_level(&context, *level, *mode)
             }
+            Request::CreateAcls(acls) => security::create_acls(&context, acls),
+            Request::DeleteAcls(filters) => security::delete_acls(&context, filters),
+            Request::AlterCredentials(all) => security::alter_credentials(&context, all),
+            Request::BootstrapCredentials(all) => security::bootstrap_credentials(&context, all),
+        }
+    }
+
+    fn context(&self, now: TimestampMs) -> Context<'_> {
+        Context {
+            now,
+            image: &self.image,
+            settings: &self.settings,
+            schema: self.schema.as_ref(),
         }
     }
 
@@ -143,6 +151,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::UnregisterBroker(_)
         | Request::AlterPartitions { .. }
         | Request::Resign { .. } => LEVEL_CLUSTER,
+        Request::CreateAcls(_) | Request::AlterCredentials(_) | Request::BootstrapCredentials(_) => LEVEL_SECURITY,
         Request::CreateTopics { .. }
         | Request::DeleteTopics(_)
         | Request::CreatePartitions { .. }
@@ -152,6 +161,8 @@ fn level_of(request: &Request) -> u16 {
         | Request::RegisterBroker(_)
         | Request::ElectLeaders { .. }
         | Request::BalanceLeaders
+        // Below the level that stores ACLs, there are none to delete.
+        | Request::DeleteAcls(_)
         | Request::RecoverPartitions(_)
         | Request::AlterPartitionReassignments { .. }
         | Request::UpdateFeatures { .. } => 1,

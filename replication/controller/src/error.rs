@@ -2,6 +2,8 @@
 
 use types::{LeaderEpoch, NodeId, ProducerId, TopicId, TopicName};
 
+use crate::acl::AclRefusal;
+use crate::credential::CredentialRefusal;
 use crate::image::{BrokerEpoch, PartitionEpoch};
 use crate::quota::{EntityRefusal, ValueRefusal};
 use crate::schema::ConfigRefusal;
@@ -177,6 +179,24 @@ pub enum DecideError {
     QuotaValue(#[from] ValueRefusal),
     #[error("the cluster has reached its limit of {max} entities with quotas")]
     TooManyQuotaEntities { max: usize },
+    #[error("the ID of a group with configs must have from 1 to {max} bytes")]
+    GroupIdLength { max: usize },
+    #[error("the cluster has reached its limit of {max} groups with configs")]
+    TooManyConfiguredGroups { max: usize },
+    #[error(transparent)]
+    InvalidAcl(#[from] AclRefusal),
+    #[error("a cluster can have at most {max} ACLs")]
+    TooManyAcls { max: usize },
+    #[error("a request can change at most {max} ACLs or credentials")]
+    TooManyChanges { max: usize },
+    #[error("the filters select too many ACLs; send fewer filters in each request")]
+    FiltersTooBroad,
+    #[error(transparent)]
+    InvalidCredential(#[from] CredentialRefusal),
+    #[error("the user has no credential for this mechanism")]
+    UnknownCredential,
+    #[error("the cluster has reached its limit of {max} users")]
+    TooManyUsers { max: usize },
     #[error("there are no producer IDs after {next}")]
     ProducerIdsExhausted {
         /// The lowest ID that has not been allocated.

@@ -12,6 +12,7 @@
 //! 5. Every entity in `quotas` has at least one quota.
 //! 6. Skipped incarnations are below `next_incarnation`, and no partition uses one.
 //! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
+//! 8. Every user in `credentials` has a credential, and every group in `group_configs` a config.
 
 mod broker;
 mod effective_quota;
@@ -27,6 +28,8 @@ use types::{
     TopicPartition,
 };
 
+use crate::acl::Acls;
+use crate::credential::{ScramCredential, ScramMechanism};
 use crate::quota::{QuotaEntity, Quotas};
 use shared_map::SharedMap;
 
@@ -38,7 +41,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = 3;
+pub const LEVEL_NEWEST: u16 = LEVEL_TRANSACTIONS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -48,6 +51,12 @@ pub const LEVEL_CLUSTER: u16 = 2;
 
 /// The first metadata level at which new partitions can start with a leader epoch above 0.
 pub const LEVEL_EPOCHS: u16 = 3;
+
+/// The first metadata level that stores ACLs and SCRAM credentials.
+pub const LEVEL_SECURITY: u16 = 4;
+
+/// The first metadata level with transactions, the consumer group protocol and group configs.
+pub const LEVEL_TRANSACTIONS: u16 = 5;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.
@@ -114,6 +123,12 @@ pub struct Image {
     pub(crate) next_broker_epoch: i64,
     pub(crate) next_producer_id: i64,
     pub(crate) first_leader_epoch: LeaderEpoch,
+    pub(crate) acls: Arc<Acls>,
+    /// The credentials of each user, indexed by mechanism.
+    pub(crate) credentials:
+        SharedMap<String, [Option<Arc<ScramCredential>>; ScramMechanism::ALL.len()]>,
+    pub(crate) has_had_credentials: bool,
+    pub(crate) group_configs: SharedMap<String, Configs>,
 }
 
 impl Image {
@@ -198,6 +213,17 @@ impl Image {
             .map(|(&node, broker)| (node, broker.as_ref()))
     }
 
+    /// Returns the brokers whose release does not read `level`, fenced or not.
+    ///
+    /// A registration at level 1 does not record what the broker reads. There is only one such
+    /// broker, and it is the process that raises the level, so it is not listed.
+    pub fn brokers_below(&self, level: u16) -> impl Iterator<Item = (NodeId, &Broker)> {
+        let is_alone = self.brokers.len() == 1;
+        self.brokers().filter(move |(_, broker)| {
+            broker.level_max < level && !(is_alone && broker.level_max < LEVEL_CLUSTER)
+        })
+    }
+
     /// Returns the configs set for one broker, or `None` if it has none.
     pub fn broker_configs(&self, node: NodeId) -> Option<&Configs> {
         self.broker_configs.get(&node)
@@ -241,6 +267,44 @@ impl Image {
     /// Returns the quotas set for exactly this entity, without falling back to defaults.
     pub fn quotas_of(&self, entity: &QuotaEntity) -> Option<&Quotas> {
         self.quotas.get(entity)
+    }
+
+    /// Returns the configs set for a group, or `None` if it has none. The group need not exist.
+    pub fn group_configs(&self, group: &str) -> Option<&Configs> {
+        self.group_configs.get(group)
+    }
+
+    /// Returns the groups that have configs, in order.
+    pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
+        self.group_configs.iter().map(|(group, _)| group.as_str())
+    }
+
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
+        self.credentials.get(user)?[mechanism as usize].as_deref()
+    }
+
+    /// Returns the credentials of a user, in order of mechanism.
+    pub fn credentials_of<'a>(
+        &'a self,
+        user: &str,
+    ) -> impl Iterator<Item = (ScramMechanism, &'a ScramCredential)> + use<'a> {
+        let own = self.credentials.get(user).into_iter().flatten();
+        let own = ScramMechanism::ALL.into_iter().zip(own);
+        own.filter_map(|(mechanism, credential)| Some((mechanism, credential.as_deref()?)))
+    }
+
+    /// Returns the users that have a credential, in order.
+    pub fn users(&self) -> impl Iterator<Item = &str> {
+        self.credentials.iter().map(|(user, _)| user.as_str())
+    }
+
+    /// Returns whether a credential was ever stored, even if all have been deleted since.
+    pub fn has_had_credentials(&self) -> bool {
+        self.has_had_credentials
     }
 
     /// Returns the lowest producer ID that has not been allocated.

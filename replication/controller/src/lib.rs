@@ -45,9 +45,11 @@
 //!
 //! Start with [`request`] for the API and [`image`] for the state. The rules are in `decide`.
 
+pub mod acl;
 mod apply;
 mod archive;
 mod controller;
+pub mod credential;
 mod decide;
 mod error;
 pub mod image;

@@ -6,9 +6,12 @@
 mod cluster;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use types::{Incarnation, NodeId, ProducerId, TopicId, TopicName, TopicPartition};
 
+use crate::acl::{Acl, AclFilter};
+use crate::credential::CredentialChange;
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Partition};
 use crate::log_ends::LogEnds;
@@ -110,6 +113,12 @@ pub enum Request {
         level: i16,
         mode: Mode,
     },
+    CreateAcls(Vec<Acl>),
+    /// Deletes the ACLs that match any of the filters.
+    DeleteAcls(Vec<AclFilter>),
+    AlterCredentials(Vec<CredentialChange>),
+    /// Stores all of the credentials if the cluster has never had one, and otherwise none.
+    BootstrapCredentials(Vec<CredentialChange>),
 }
 
 /// The reply to a [`Request`]. Per-item results are in the order of the request.
@@ -139,6 +148,12 @@ pub enum Reply {
     RecoverPartitions(usize),
     AlterPartitionReassignments(Vec<Result<(), DecideError>>),
     UpdateFeatures,
+    CreateAcls(Vec<Result<(), DecideError>>),
+    /// The deleted ACLs that each filter matched.
+    DeleteAcls(Vec<Vec<Arc<Acl>>>),
+    AlterCredentials(Vec<Result<(), DecideError>>),
+    /// Whether the credentials were stored.
+    BootstrapCredentials(bool),
 }
 
 /// The outcome of a request: the records to commit and the reply to send.
@@ -205,6 +220,8 @@ pub enum ConfigResource {
     Broker(NodeId),
     /// The cluster-wide broker configs, which also provide the defaults for topics.
     AllBrokers,
+    /// A group, which need not exist.
+    Group(String),
 }
 
 /// Changes to the configs of one resource.

@@ -9,6 +9,7 @@ use crate::record::ConfigScope;
 pub enum ResourceKind {
     Topic,
     Broker,
+    Group,
 }
 
 /// Defines the valid config names and values.

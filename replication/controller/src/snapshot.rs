@@ -14,17 +14,23 @@ use types::{Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 
 use crate::archive::broker::BrokerV2;
 use crate::archive::partition::PartitionV2;
+use crate::archive::security::{self, CredentialChangeV1};
 use crate::archive::{self, FieldError, QuotaEntityV1};
+use crate::credential::CredentialChange;
 use crate::image::{
     Broker, COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS,
-    LEVEL_NEWEST, Partition, Topic, collision_key,
+    LEVEL_NEWEST, LEVEL_SECURITY, LEVEL_TRANSACTIONS, Partition, Topic, collision_key,
 };
 use crate::quota::{QuotaEntity, Quotas};
-use crate::snapshot::stored::{ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, QuotasV1, TopicV2};
+use crate::snapshot::stored::{
+    ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, ImageV6, QuotasV1, TopicV2,
+};
 
 const MAGIC: [u8; 8] = *b"rr-image";
-/// The snapshot version for metadata level 3 and above.
-const VERSION: u32 = 5;
+/// The snapshot version for metadata level 4 and above.
+const VERSION: u32 = 6;
+/// The snapshot version for metadata level 3.
+const VERSION_EPOCHS: u32 = 5;
 /// The snapshot version for metadata level 2.
 const VERSION_CLUSTER: u32 = 4;
 /// The snapshot version for metadata level 1. Versions 1 (no quotas) and 2 (no skipped
@@ -67,7 +73,11 @@ pub fn encode(image: &Image) -> Vec<u8> {
             base: stored,
             first_leader_epoch: image.first_leader_epoch.get(),
         };
-        (VERSION, archive::write(&stored))
+        if image.level < LEVEL_SECURITY {
+            (VERSION_EPOCHS, archive::write(&stored))
+        } else {
+            (VERSION, archive::write(&with_security(stored, image)))
+        }
     };
     let mut bytes = Vec::with_capacity(HEADER_SIZE + archived.len());
     bytes.extend_from_slice(&MAGIC);
@@ -95,6 +105,10 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
         2 => archive::read::<ImageV2>(bytes).map(ImageV3::from),
         VERSION_SINGLE_BROKER => archive::read::<ImageV3>(bytes),
         VERSION => {
+            let stored = archive::read::<ImageV6>(bytes).map_err(SnapshotError::Damaged)?;
+            return image_with_security(stored);
+        }
+        VERSION_EPOCHS => {
             let stored = archive::read::<ImageV5>(bytes).map_err(SnapshotError::Damaged)?;
             return image_with_epoch(stored);
         }
@@ -109,6 +123,53 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     };
     let stored = stored.map_err(SnapshotError::Damaged)?;
     image(ImageV4::try_from(stored)?)
+}
+
+fn with_security(base: ImageV5, image: &Image) -> ImageV6 {
+    let credentials = image.users().flat_map(|user| {
+        let own = image.credentials_of(user);
+        own.map(move |(mechanism, it)| CredentialChangeV1::new(user, mechanism, Some(it)))
+    });
+    let groups = image.group_configs.iter();
+    ImageV6 {
+        base,
+        acls: security::stored_acls(image.acls.iter()),
+        credentials: credentials.collect(),
+        has_had_credentials: image.has_had_credentials,
+        group_configs: groups
+            .map(|(group, set)| (group.clone(), pairs(set)))
+            .collect(),
+    }
+}
+
+fn image_with_security(stored: ImageV6) -> Result<Image, SnapshotError> {
+    let invalid = |field| Err(FieldError { field }.into());
+    let mut image = image_with_epoch(stored.base)?;
+    if image.level < LEVEL_SECURITY {
+        return invalid("level");
+    }
+    let acls = security::acls(stored.acls)?;
+    if !acls.is_sorted_by(|left, right| left < right) {
+        return invalid("acls");
+    }
+    image.create_acls(&acls);
+    for change in stored.credentials {
+        let change = CredentialChange::try_from(change)?;
+        let is_repeated = image.credential(&change.user, change.mechanism).is_some();
+        if is_repeated || change.credential.is_none() || !stored.has_had_credentials {
+            return invalid("credentials");
+        }
+        image.change_credential(&change);
+    }
+    image.has_had_credentials = stored.has_had_credentials;
+    for (group, set) in stored.group_configs {
+        // Image invariant 8.
+        let is_valid = image.level >= LEVEL_TRANSACTIONS && !set.is_empty();
+        if !is_valid || image.group_configs.insert(group, configs(set)?).is_some() {
+            return invalid("group_configs");
+        }
+    }
+    Ok(image)
 }
 
 fn image_with_epoch(stored: ImageV5) -> Result<Image, SnapshotError> {

@@ -11,6 +11,7 @@ use types::limits::REQUEST_PARTITIONS_MAX;
 use wire::messages::create_topics;
 
 use super::topics;
+use crate::api::Access;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
 use crate::controller::forwarding;
 use crate::shard::Shard;
@@ -22,7 +23,7 @@ const TIMEOUT_MS: u16 = 2_000;
 pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 
 /// Creates topics with the default settings. It is not a failure if a concurrent request has
-/// already created a topic.
+/// already created a topic. The caller must have checked that its client may cause this.
 pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (offsets, others): (Vec<&str>, Vec<&str>) =
@@ -37,7 +38,7 @@ pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
         };
         let response = match forwarding::create_topics(shard, body.clone(), deadline).await {
             Some(response) => response,
-            None => topics::create(shard, &body, deadline).await,
+            None => topics::create(shard, &Access::NODE, &body, deadline).await,
         };
         for topic in response.topics {
             let code = match ErrorCode::from_wire(topic.error_code) {

@@ -2,7 +2,6 @@
 //! (74).
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use controller::image::Configs;
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
@@ -22,7 +21,8 @@ use wire::messages::{
 };
 
 use crate::api::{
-    HandlerResult, RequestContext, decode, error_text, limit_repeats, outcome, respond,
+    Access, HandlerResult, Op, RequestContext, decode, error_text, limit_repeats, on, op, outcome,
+    refusal_text, respond,
 };
 use crate::config::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
@@ -35,13 +35,12 @@ const LIST_ALL_TYPES_VERSION: i16 = 1;
 
 /// Handles DescribeConfigs.
 pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
-    let shard = context.shard;
     let mut body: Body = decode(request)?;
     let named = std::mem::take(&mut body.resources);
     let resources = limit_repeats(named, |it| (it.resource_type, it.resource_name.clone()));
     let results: Vec<ResourceResult> = resources
         .iter()
-        .map(|resource| describe(shard, &body, resource))
+        .map(|resource| describe(context, &body, resource))
         .collect();
     let codes = outcome(results.iter().map(|result| result.error_code));
     let response = Response {
@@ -51,13 +50,15 @@ pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) 
     respond(&response, request.version, codes)
 }
 
-fn describe(shard: &Shard, body: &Body, requested: &Resource) -> ResourceResult {
+fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> ResourceResult {
     let mut result = ResourceResult {
         resource_type: requested.resource_type,
         resource_name: requested.resource_name.clone(),
         ..Default::default()
     };
-    let entries = match entries(shard, requested.resource_type, &requested.resource_name) {
+    let (kind, name) = (requested.resource_type, &requested.resource_name);
+    let allowed = authorize(context, op::DescribeConfigs, kind, name);
+    let entries = match allowed.and_then(|()| entries(context.shard, kind, name)) {
         Ok(entries) => entries,
         Err((code, text)) => {
             result.error_code = code.code();
@@ -80,6 +81,21 @@ fn describe(shard: &Shard, body: &Body, requested: &Resource) -> ResourceResult 
     result
 }
 
+/// Checks an operation on a topic or a group, or on the cluster for the configs of brokers.
+fn authorize(
+    access: &Access,
+    operation: impl Op,
+    kind: i8,
+    name: &str,
+) -> Result<(), ResourceError> {
+    let refusal = match kind {
+        RESOURCE_TOPIC => access.authorize(operation, on::Topic(name)).err(),
+        RESOURCE_GROUP => access.authorize(operation, on::Group(name)).err(),
+        _ => access.authorize(operation, on::Cluster).err(),
+    };
+    refusal.map_or(Ok(()), |code| Err((code, refusal_text(code))))
+}
+
 fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, ResourceError> {
     let image = shard.image();
     let resource = match kind {
@@ -100,6 +116,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Reso
         },
         ConfigResource::Broker(_) => describe_broker(&shard.config, &image, shard.router.shards()),
         ConfigResource::AllBrokers => describe_all_brokers(&image),
+        ConfigResource::Group(_) => Vec::new(),
     })
 }
 
@@ -155,6 +172,13 @@ pub(crate) fn list_config_resources(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: list_config_resources::Request = decode(request)?;
+    if let Err(code) = context.authorize(op::DescribeConfigs, on::Cluster) {
+        let response = list_config_resources::Response {
+            error_code: code.code(),
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([code.code()]));
+    }
     let wanted = if request.version < LIST_ALL_TYPES_VERSION {
         vec![RESOURCE_CLIENT_METRICS]
     } else if body.resource_types.is_empty() {
@@ -198,7 +222,6 @@ pub(crate) async fn alter_configs(
     context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: replace::Request = decode(request)?;
     let duplicates = repeated(&body.resources, |requested| {
         (requested.resource_type, &requested.resource_name)
@@ -218,12 +241,12 @@ pub(crate) async fn alter_configs(
             ));
         }
         Ok(ConfigAlteration {
-            resource: alterable(shard, requested.resource_type, &requested.resource_name)?,
+            resource: alterable(context, requested.resource_type, &requested.resource_name)?,
             change: ConfigChanges::Replace(configs),
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = execute(shard, request, planned, body.validate_only).await;
+    let results = execute(context, request, planned, body.validate_only).await;
     let responses: Vec<replace::ResourceResult> = body
         .resources
         .into_iter()
@@ -251,7 +274,6 @@ pub(crate) async fn incremental_alter_configs(
     context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: edit::Request = decode(request)?;
     let duplicates = repeated(&body.resources, |requested| {
         (requested.resource_type, &requested.resource_name)
@@ -268,12 +290,12 @@ pub(crate) async fn incremental_alter_configs(
             changes.push((change.name.clone(), operation(change)?));
         }
         Ok(ConfigAlteration {
-            resource: alterable(shard, requested.resource_type, &requested.resource_name)?,
+            resource: alterable(context, requested.resource_type, &requested.resource_name)?,
             change: ConfigChanges::Edit(changes),
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = execute(shard, request, planned, body.validate_only).await;
+    let results = execute(context, request, planned, body.validate_only).await;
     let responses: Vec<edit::ResourceResult> = body
         .resources
         .into_iter()
@@ -318,12 +340,17 @@ fn check_unique(duplicates: &Repeated<'_>, kind: i8, name: &String) -> Result<()
 
 /// Resolves the resource to alter. Unlike an empty broker name, an empty topic name does not select
 /// a cluster-wide default.
-fn alterable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+fn alterable(
+    context: &RequestContext<'_>,
+    kind: i8,
+    name: &str,
+) -> Result<ConfigResource, ResourceError> {
+    authorize(context, op::AlterConfigs, kind, name)?;
     if kind == RESOURCE_TOPIC && name.is_empty() {
         let text = "the topic name is empty".to_owned();
         return Err((ErrorCode::InvalidRequest, text));
     }
-    resolve_for_alter(shard, kind, name)
+    resolve_for_alter(context.shard, kind, name)
 }
 
 fn operation(change: &edit::Change) -> Result<ConfigOperation, ResourceError> {
@@ -365,7 +392,7 @@ fn value(name: &str, value: Option<&String>) -> Result<String, ResourceError> {
 /// Sends the valid alterations to the controller, and returns one result per resource in request
 /// order.
 async fn execute(
-    shard: &Rc<Shard>,
+    context: &RequestContext<'_>,
     request: &Request,
     planned: Vec<Result<ConfigAlteration, ResourceError>>,
     validate_only: bool,
@@ -381,7 +408,7 @@ async fn execute(
         Mode::Commit
     };
     let alter = Control::AlterConfigs { resources, mode };
-    let reply = match control_until(&shard.mesh, alter, default_deadline(request)).await {
+    let reply = match control_until(&context.shard.mesh, alter, default_deadline(request)).await {
         Ok(Controlled::AlterConfigs(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => Err((control_code(&error), error_text(&error))),
@@ -393,10 +420,15 @@ async fn execute(
     planned
         .into_iter()
         .map(|planned| {
-            let resource = planned?.resource;
+            let ConfigAlteration { resource, change } = planned?;
             match &mut results {
                 Ok(results) => match results.next() {
-                    Some(Ok(())) => Ok(()),
+                    Some(Ok(())) => {
+                        if !validate_only {
+                            audit(context, &resource, &change);
+                        }
+                        Ok(())
+                    }
                     Some(Err(error)) => Err((code(&resource, error), error_text(error))),
                     None => Err((ErrorCode::UnknownServerError, String::new())),
                 },
@@ -404,6 +436,50 @@ async fn execute(
             }
         })
         .collect()
+}
+
+fn audit(access: &Access, resource: &ConfigResource, change: &ConfigChanges) {
+    let (verb, items): (_, Vec<String>) = match change {
+        ConfigChanges::Replace(all) => (
+            "replaced",
+            all.iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect(),
+        ),
+        ConfigChanges::Edit(all) => {
+            let item = |(name, operation): &(String, ConfigOperation)| match operation {
+                ConfigOperation::Set(value) => format!("{name}={value}"),
+                ConfigOperation::Delete => format!("{name} deleted"),
+                ConfigOperation::Append(value) => format!("{name}+={value}"),
+                ConfigOperation::Subtract(value) => format!("{name}-={value}"),
+            };
+            ("altered", all.iter().map(item).collect())
+        }
+    };
+    // Only accepted changes get here, and no secret can be changed at run time.
+    let (alter, items) = (op::AlterConfigs, items.join(", "));
+    match resource {
+        ConfigResource::Topic(name) => access.audit_change(
+            alter,
+            on::Topic(name.as_str()),
+            format_args!("{verb} configs: {items}"),
+        ),
+        ConfigResource::Group(name) => access.audit_change(
+            alter,
+            on::Group(name),
+            format_args!("{verb} configs: {items}"),
+        ),
+        ConfigResource::Broker(node) => access.audit_change(
+            alter,
+            on::Cluster,
+            format_args!("{verb} configs of broker {node}: {items}"),
+        ),
+        ConfigResource::AllBrokers => access.audit_change(
+            alter,
+            on::Cluster,
+            format_args!("{verb} configs of all brokers: {items}"),
+        ),
+    }
 }
 
 /// Maps a controller error to its error code. For an invalid broker config, Kafka returns

@@ -12,8 +12,8 @@ use wire::messages::describe_log_dirs::{
 };
 
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, execute_all, limit_repeated_partitions, outcome,
-    respond,
+    Budget, HandlerResult, RequestContext, decode, execute_all, limit_repeated_partitions, on, op,
+    outcome, respond,
 };
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
@@ -27,6 +27,13 @@ pub(crate) async fn describe_log_dirs(
 ) -> HandlerResult {
     let shard = context.shard;
     let mut body: Body = decode(request)?;
+    if let Err(code) = context.authorize(op::Describe, on::Cluster) {
+        let response = Response {
+            error_code: code.code(),
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([code.code()]));
+    }
     let named = body.topics.iter_mut().flatten();
     let lists = named.map(|it| (it.topic.clone(), &mut it.partitions));
     limit_repeated_partitions(lists, &mut Budget::for_repeats());
@@ -155,7 +162,19 @@ pub(crate) async fn alter_replica_log_dirs(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: alter::Request = decode(request)?;
-    let moves = moves(shard, &body, &offline(shard).await);
+    let moves = match context.authorize(op::Alter, on::Cluster) {
+        Ok(_) => moves(shard, &body, &offline(shard).await),
+        Err(code) => {
+            let topics = body.dirs.iter().flat_map(|dir| &dir.topics);
+            let named = topics.flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|&index| (topic.name.clone(), index))
+            });
+            named.map(|partition| (partition, Err(code))).collect()
+        }
+    };
     let op = |it: &Move| {
         it.clone()
             .map(|(partition, _)| (partition, PartitionOp::Size))

@@ -11,7 +11,9 @@ use types::ErrorCode;
 use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
-use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::api::{
+    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+};
 use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
 
@@ -22,6 +24,15 @@ pub(crate) fn describe_client_quotas(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: describe_client_quotas::Request = decode(request)?;
+    if let Err(code) = context.authorize(op::DescribeConfigs, on::Cluster) {
+        let response = describe_client_quotas::Response {
+            error_code: code.code(),
+            error_message: Some(refusal_text(code)),
+            entries: None,
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([code.code()]));
+    }
     let components = body.components.into_iter();
     let components: Vec<_> = components
         .map(|component| FilterComponent {
@@ -85,7 +96,6 @@ pub(crate) async fn alter_client_quotas(
     context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: alter_client_quotas::Request = decode(request)?;
     let alterations: Vec<QuotaAlteration> = body.entries.into_iter().map(alteration).collect();
     let entities: Vec<EntityParts> = alterations
@@ -97,19 +107,11 @@ pub(crate) async fn alter_client_quotas(
     } else {
         Mode::Commit
     };
-    let control_request = Control::AlterQuotas { alterations, mode };
-    let done = control_until(&shard.mesh, control_request, default_deadline(request));
-    let results: Vec<EntityError> = match done.await {
-        Ok(Controlled::AlterQuotas(results)) => results
-            .into_iter()
-            .map(|result| result.err().map(|error| refused(&error)))
-            .collect(),
-        Ok(_) => vec![Some((ErrorCode::UnknownServerError, String::new())); entities.len()],
-        Err(error) => {
-            let refused = (control_code(&error), error_text(&error));
-            vec![Some(refused); entities.len()]
-        }
+    let results = match context.authorize(op::AlterConfigs, on::Cluster) {
+        Ok(_) => alter(context, request, alterations, mode).await,
+        Err(code) => Err((code, refusal_text(code))),
     };
+    let results = results.unwrap_or_else(|failure| vec![Some(failure); entities.len()]);
     let results: BTreeMap<EntityParts, EntityError> = entities.into_iter().zip(results).collect();
     let entries: Vec<_> = results.into_iter().map(entry_result).collect();
     let codes = outcome(entries.iter().map(|entry| entry.error_code));
@@ -118,6 +120,48 @@ pub(crate) async fn alter_client_quotas(
         ..Default::default()
     };
     respond(&response, request.version, codes)
+}
+
+async fn alter(
+    context: &RequestContext<'_>,
+    request: &Request,
+    alterations: Vec<QuotaAlteration>,
+    mode: Mode,
+) -> Result<Vec<EntityError>, (ErrorCode, String)> {
+    let control = Control::AlterQuotas {
+        alterations: alterations.clone(),
+        mode,
+    };
+    let results = match control_until(&context.shard.mesh, control, default_deadline(request)).await
+    {
+        Ok(Controlled::AlterQuotas(results)) => results,
+        Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
+        Err(error) => return Err((control_code(&error), error_text(&error))),
+    };
+    for (result, QuotaAlteration { entity, changes }) in results.iter().zip(&alterations) {
+        if result.is_ok() && mode == Mode::Commit {
+            let parts = entity
+                .iter()
+                .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")));
+            let changes = changes.iter().map(|(key, value)| match value {
+                Some(value) => format!("{key}={value}"),
+                None => format!("{key} deleted"),
+            });
+            let (parts, changes) = (
+                parts.collect::<Vec<_>>().join(","),
+                changes.collect::<Vec<_>>().join(", "),
+            );
+            context.audit_change(
+                op::AlterConfigs,
+                on::Cluster,
+                format_args!("altered quotas of {parts}: {changes}"),
+            );
+        }
+    }
+    Ok(results
+        .iter()
+        .map(|result| result.as_ref().err().map(refused))
+        .collect())
 }
 
 /// The error code and message for one entity, or `None` on success.

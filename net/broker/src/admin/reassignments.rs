@@ -4,7 +4,6 @@
 //! partition's only replica is its leader, so a request is either already satisfied or invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use controller::image::{Partition, Reassignment, Topic};
 use controller::request::{Election, PartitionName, ReplicaAssignment};
@@ -16,7 +15,10 @@ use wire::messages::{
     alter_partition_reassignments as alter, elect_leaders, list_partition_reassignments as list,
 };
 
-use crate::api::{Budget, HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::api::{
+    Budget, HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text,
+    respond,
+};
 use crate::controller::{control_code, control_until, deadline, decide_code};
 use crate::shard::Shard;
 
@@ -33,9 +35,23 @@ pub(crate) async fn elect_leaders(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: elect_leaders::Request = decode(request)?;
-    let elected = elect_in_cluster(shard, request, &body).await;
+    let allowed = context.authorize(op::Alter, on::Cluster);
+    let elected = match allowed {
+        Ok(_) => elect_in_cluster(shard, request, &body).await,
+        Err(code) => Err((code, refusal_text(code))),
+    };
+    for (topic, results) in elected.iter().flatten() {
+        for (index, _) in results.iter().filter(|(_, result)| result.is_ok()) {
+            context.audit_change(
+                op::Alter,
+                on::Cluster,
+                format_args!("elected the leader of {topic}-{index}"),
+            );
+        }
+    }
     let image = shard.image();
-    let is_empty_request = body.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let is_empty_request =
+        body.topic_partitions.as_ref().is_some_and(Vec::is_empty) && allowed.is_ok();
     let topics = match (body.topic_partitions, &elected) {
         (Some(named), _) => named,
         (None, Ok(elected)) => every_topic(&image, elected),
@@ -119,8 +135,15 @@ pub(crate) async fn alter_partition_reassignments(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: alter::Request = decode(request)?;
+    if let Err(code) = context.authorize(op::Alter, on::Cluster) {
+        return respond(
+            &refused_reassignments(body, code),
+            request.version,
+            outcome([code.code()]),
+        );
+    }
     if shard.is_clustered() && !body.topics.is_empty() {
-        return reassign_in_cluster(shard, request, body).await;
+        return reassign_in_cluster(context, request, body).await;
     }
     let image = shard.image();
     let mut texts = Budget::for_error_messages();
@@ -158,6 +181,30 @@ pub(crate) async fn alter_partition_reassignments(
         ..Default::default()
     };
     respond(&response, request.version, codes)
+}
+
+fn refused_reassignments(body: alter::Request, code: ErrorCode) -> alter::Response {
+    let mut texts = Budget::for_error_messages();
+    let responses = body.topics.into_iter().map(|topic| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| alter::PartitionResult {
+                partition_index: partition.partition_index,
+                error_code: code.code(),
+                error_message: texts.take().then(|| refusal_text(code)),
+            });
+        alter::TopicResult {
+            partitions: partitions.collect(),
+            name: topic.name,
+        }
+    });
+    alter::Response {
+        error_code: code.code(),
+        error_message: Some(refusal_text(code)),
+        responses: responses.collect(),
+        ..Default::default()
+    }
 }
 
 /// Validates a reassignment on a standalone node, in the same order as Kafka's
@@ -215,6 +262,27 @@ pub(crate) fn list_partition_reassignments(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: list::Request = decode(request)?;
+    if let Err(code) = context.authorize(op::Describe, on::Cluster) {
+        let partition = |partition_index| list::PartitionResult {
+            partition_index,
+            ..Default::default()
+        };
+        let topics = body
+            .topics
+            .into_iter()
+            .flatten()
+            .map(|topic| list::TopicResult {
+                name: topic.name,
+                partitions: topic.partition_indexes.into_iter().map(partition).collect(),
+            });
+        let response = list::Response {
+            error_code: code.code(),
+            error_message: Some(refusal_text(code)),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([code.code()]));
+    }
     if shard.is_clustered() {
         return list_in_cluster(shard, request, &body);
     }
@@ -289,7 +357,7 @@ async fn elect_in_cluster(
 
 /// Submits the reassignments to the controller.
 async fn reassign_in_cluster(
-    shard: &Rc<Shard>,
+    context: &RequestContext<'_>,
     request: &Request,
     body: alter::Request,
 ) -> HandlerResult {
@@ -313,7 +381,7 @@ async fn reassign_in_cluster(
         allow_replication_factor_change: body.allow_replication_factor_change,
     };
     let done = control_until(
-        &shard.mesh,
+        &context.shard.mesh,
         control_request,
         deadline(request, body.timeout_ms),
     );
@@ -336,6 +404,9 @@ async fn reassign_in_cluster(
         let partitions = topic.partitions.iter().map(|partition| {
             let planned = planned.next().expect("one plan for each partition");
             let outcome = planned.and_then(|()| results.next().unwrap_or(Ok(())));
+            if outcome.is_ok() {
+                audit_reassignment(context, &topic.name, partition);
+            }
             let (code, text) = outcome.err().unzip();
             alter::PartitionResult {
                 partition_index: partition.partition_index,
@@ -356,6 +427,15 @@ async fn reassign_in_cluster(
     let partitions = response.responses.iter().flat_map(|it| &it.partitions);
     let codes = outcome(partitions.map(|partition| partition.error_code));
     respond(&response, request.version, codes)
+}
+
+fn audit_reassignment(context: &RequestContext<'_>, topic: &str, partition: &alter::Partition) {
+    let index = partition.partition_index;
+    let change = match &partition.replicas {
+        Some(replicas) => format!("reassigned {topic}-{index} to {replicas:?}"),
+        None => format!("cancelled the reassignment of {topic}-{index}"),
+    };
+    context.audit_change(op::Alter, on::Cluster, format_args!("{change}"));
 }
 
 /// Lists the reassignments in progress.

@@ -6,10 +6,14 @@ use controller::request::{CreatedTopic, Mode, NewPartitions, NewTopic, TopicRefe
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
 use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
+use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
 use super::configs;
-use crate::api::{HandlerResult, RequestContext, decode, distinct, error_text, outcome, respond};
+use crate::api::{
+    Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, on, op, outcome,
+    refusal_text, respond,
+};
 use crate::config::OFFSETS_TOPIC;
 use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
 use crate::shard::Shard;
@@ -42,6 +46,10 @@ fn per_item<T, E>(
 
 fn refused(error: &controller::DecideError) -> Failure {
     (decide_code(error), Some(error_text(error)))
+}
+
+fn forbidden(code: ErrorCode) -> Failure {
+    (code, Some(refusal_text(code)))
 }
 
 /// Sends a request to the controller. `pick` extracts the expected variant from the reply.
@@ -88,7 +96,7 @@ pub(crate) async fn create_topics(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: create_topics::Request = decode(request)?;
-    let response = create(shard, &body, deadline(request, body.timeout_ms)).await;
+    let response = create(shard, context, &body, deadline(request, body.timeout_ms)).await;
     let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
     respond(&response, request.version, codes)
 }
@@ -96,6 +104,7 @@ pub(crate) async fn create_topics(
 /// Creates topics through this node's controller.
 pub(super) async fn create(
     shard: &Shard,
+    access: &Access,
     body: &create_topics::Request,
     deadline: Monotonic,
 ) -> create_topics::Response {
@@ -103,7 +112,8 @@ pub(super) async fn create(
     let duplicates = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_topics::Topic| {
         check_unique(&duplicates, &topic.name.as_str())?;
-        new_topic(topic)
+        let name = access.authorize_either(op::Create, on::Topic(&topic.name));
+        new_topic(name.map_err(forbidden)?, topic)
     };
     let parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
     let topics: Vec<NewTopic> = parsed
@@ -131,7 +141,15 @@ pub(super) async fn create(
                 let result = results.next().expect("one result per parsed topic");
                 result.map(|created| (created, topic.configs))
             });
-            created(shard, &topic.name, result)
+            let name = &topic.name;
+            if result.is_ok() && !body.validate_only {
+                access.audit_either(
+                    op::Create,
+                    on::Topic(name),
+                    format_args!("created topic {name}"),
+                );
+            }
+            created(shard, access, name, result)
         })
         .collect();
     create_topics::Response {
@@ -140,8 +158,11 @@ pub(super) async fn create(
     }
 }
 
-fn new_topic(topic: &create_topics::Topic) -> Result<NewTopic, Failure> {
-    let name = parse_name(&topic.name)?;
+fn new_topic(
+    name: Allowed<op::Create, on::Topic<'_>>,
+    topic: &create_topics::Topic,
+) -> Result<NewTopic, Failure> {
+    let name = parse_name(name.0)?;
     let nodes = |ids: &[i32]| ids.iter().map(|&id| NodeId(id)).collect();
     // If a config is given twice, the last value wins.
     let mut configs = BTreeMap::new();
@@ -176,11 +197,20 @@ fn parse_name(name: &str) -> Result<TopicName, Failure> {
 
 fn created(
     shard: &Shard,
+    access: &Access,
     name: &str,
     result: Result<(CreatedTopic, Vec<(String, String)>), Failure>,
 ) -> create_topics::TopicResult {
+    let shows_configs = access.permits(op::DescribeConfigs, on::Topic(name));
     let name = name.to_owned();
     match result {
+        Ok((created, _)) if !shows_configs => create_topics::TopicResult {
+            name,
+            topic_id: created.id,
+            topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+            configs: Some(Vec::new()),
+            ..Default::default()
+        },
         Ok((created, set)) => create_topics::TopicResult {
             name,
             topic_id: created.id,
@@ -212,18 +242,9 @@ pub(crate) async fn delete_topics(
     let requested = to_delete(body);
     let duplicates = repeated(requested.iter().map(key));
     let parse = |topic: &delete_topics::Topic| {
-        let reference = reference(topic)?;
+        let reference = reference(context, topic)?;
         check_unique(&duplicates, &key(topic))?;
-        let image = shard.image();
-        let name = match &reference {
-            TopicReference::Name(name) => Some(name.as_str()),
-            TopicReference::Id(id) => image.topic(*id).map(|topic| topic.name.as_str()),
-        };
-        protect_offsets_topic(
-            name,
-            "contains the offsets of all groups; delete groups instead",
-        )?;
-        Ok(reference)
+        deletable(context, reference)
     };
     let parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
     let references: Vec<TopicReference> = parsed
@@ -244,13 +265,23 @@ pub(crate) async fn delete_topics(
         .map(|(requested, parsed)| {
             let result = parsed.and_then(|_| results.next().expect("one result per reference"));
             match result {
-                Ok(deleted) => delete_topics::TopicResult {
-                    name: Some(deleted.name.as_str().to_owned()),
-                    topic_id: deleted.id,
-                    ..Default::default()
-                },
+                Ok(deleted) => {
+                    let name = deleted.name.as_str();
+                    context.audit_either(
+                        op::Delete,
+                        on::Topic(name),
+                        format_args!("deleted topic {name}"),
+                    );
+                    delete_topics::TopicResult {
+                        name: Some(name.to_owned()),
+                        topic_id: deleted.id,
+                        ..Default::default()
+                    }
+                }
                 Err((code, error_message)) => delete_topics::TopicResult {
-                    name: requested.name,
+                    name: requested
+                        .name
+                        .or_else(|| refused_name(context, requested.topic_id, code)),
                     topic_id: requested.topic_id,
                     error_code: code.code(),
                     error_message,
@@ -265,6 +296,52 @@ pub(crate) async fn delete_topics(
         ..Default::default()
     };
     respond(&response, request.version, codes)
+}
+
+/// Checks that the client may delete a topic, and that it is not the offsets topic.
+fn deletable(
+    context: &RequestContext<'_>,
+    reference: TopicReference,
+) -> Result<TopicReference, Failure> {
+    let image = context.shard.image();
+    let name = match &reference {
+        TopicReference::Name(name) => Some(name.as_str()),
+        TopicReference::Id(id) => image.topic(*id).map(|topic| topic.name.as_str()),
+    };
+    if !context.permits(op::Delete, on::Cluster) {
+        let topic = match &reference {
+            TopicReference::Name(name) => {
+                // A client that may describe the name learns that there is no such topic.
+                context
+                    .topic_named(op::Describe, &image, name.as_str())
+                    .map_err(not_deleted)?;
+                TopicRef::Name(name.as_str().into())
+            }
+            TopicReference::Id(id) => TopicRef::Id(*id),
+        };
+        context
+            .topic(op::Delete, &image, &topic)
+            .map_err(not_deleted)?;
+    }
+    protect_offsets_topic(
+        name,
+        "contains the offsets of all groups; delete groups instead",
+    )?;
+    Ok(reference)
+}
+
+fn not_deleted(code: ErrorCode) -> Failure {
+    match code {
+        ErrorCode::TopicAuthorizationFailed => forbidden(code),
+        _ => (code, Some("there is no such topic".to_owned())),
+    }
+}
+
+/// Returns the name of a topic that the client may not delete by its ID, if it may describe it.
+fn refused_name(context: &RequestContext<'_>, id: TopicId, code: ErrorCode) -> Option<String> {
+    let name = context.shard.topic_name(id);
+    let is_refused = code == ErrorCode::TopicAuthorizationFailed;
+    (is_refused && context.permits(op::Describe, on::Topic(&name))).then_some(name)
 }
 
 /// Returns the topics to delete. Older versions of the request list only names.
@@ -284,16 +361,21 @@ fn key(topic: &delete_topics::Topic) -> (Option<&str>, TopicId) {
     (topic.name.as_deref(), topic.topic_id)
 }
 
-fn reference(topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
+fn reference(access: &Access, topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
     let refuse = |text: &str| Err((ErrorCode::InvalidRequest, Some(text.to_owned())));
     match (&topic.name, topic.topic_id) {
         (None, TopicId::ZERO) => refuse("the topic has neither a name nor an ID"),
         (None, id) => Ok(TopicReference::Id(id)),
         // An invalid name is reported as an unknown topic.
-        (Some(name), TopicId::ZERO) => name
-            .parse()
-            .map(TopicReference::Name)
-            .map_err(|_| (ErrorCode::UnknownTopicOrPartition, None)),
+        (Some(name), TopicId::ZERO) => name.parse().map(TopicReference::Name).map_err(|_| {
+            if access.permits(op::Delete, on::Cluster)
+                || access.permits(op::Describe, on::Topic(name))
+            {
+                (ErrorCode::UnknownTopicOrPartition, None)
+            } else {
+                forbidden(ErrorCode::TopicAuthorizationFailed)
+            }
+        }),
         (Some(_), _) => refuse("the topic has both a name and an ID"),
     }
 }
@@ -308,11 +390,14 @@ pub(crate) async fn create_partitions(
     let duplicates = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_partitions::Topic| {
         check_unique(&duplicates, &topic.name.as_str())?;
+        let name = context
+            .authorize(op::Alter, on::Topic(&topic.name))
+            .map_err(forbidden)?;
         protect_offsets_topic(
             Some(&topic.name),
             "cannot get more partitions: their number determines where each group's offsets are",
         )?;
-        new_partitions(topic)
+        new_partitions(name, topic)
     };
     let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
     let topics: Vec<NewPartitions> = parsed
@@ -337,6 +422,13 @@ pub(crate) async fn create_partitions(
         .zip(parsed)
         .map(|(topic, parsed)| {
             let result = parsed.and_then(|_| results.next().expect("one result per parsed topic"));
+            if result.is_ok() && !body.validate_only {
+                context.audit_change(
+                    op::Alter,
+                    on::Topic(&topic.name),
+                    format_args!("set the partition count to {}", topic.count),
+                );
+            }
             let (code, error_message) = result.err().unwrap_or((ErrorCode::None, None));
             create_partitions::TopicResult {
                 name: topic.name.clone(),
@@ -354,14 +446,17 @@ pub(crate) async fn create_partitions(
     respond(&response, request.version, codes)
 }
 
-fn new_partitions(topic: &create_partitions::Topic) -> Result<NewPartitions, Failure> {
+fn new_partitions(
+    name: Allowed<op::Alter, on::Topic<'_>>,
+    topic: &create_partitions::Topic,
+) -> Result<NewPartitions, Failure> {
     let nodes = |assignment: &create_partitions::Assignment| {
         assignment.broker_ids.iter().map(|&id| NodeId(id)).collect()
     };
     Ok(NewPartitions {
-        topic: topic
-            .name
+        topic: name
             .parse()
+            .map(Allowed::into_inner)
             .map_err(|_| (ErrorCode::UnknownTopicOrPartition, None))?,
         partition_count: topic.count,
         assignments: topic

@@ -1,32 +1,50 @@
 //! The context that every request handler receives.
 
+use std::ops::Deref;
 use std::rc::Rc;
 
 use server::{Refusal, Reply, Session};
 
+use super::access::Access;
 use super::quota::{Meter, Usage};
 use crate::shard::Shard;
 
 /// A handler's reply, or the reason to close the connection.
 pub(crate) type HandlerResult = Result<Reply, Refusal>;
 
-/// The shard, the connection and the quotas of one request.
+/// The shard, the connection, the permissions and the quotas of one request.
 ///
 /// This is part of every connection's future, including idle ones, so it must stay small.
 pub(crate) struct RequestContext<'a> {
     pub(crate) shard: &'a Rc<Shard>,
     pub(crate) session: &'a Rc<Session>,
     pub(crate) meter: Meter,
+    pub(crate) access: Access,
 }
 
 impl<'a> RequestContext<'a> {
     /// Builds the context for the latest request of a session.
-    pub(crate) fn new(shard: &'a Rc<Shard>, session: &'a Rc<Session>, usage: &Rc<Usage>) -> Self {
+    pub(crate) fn new(
+        shard: &'a Rc<Shard>,
+        session: &'a Rc<Session>,
+        usage: &Rc<Usage>,
+        access: Access,
+    ) -> Self {
         let meter = Meter::of(shard, session, usage);
         Self {
             shard,
             session,
             meter,
+            access,
         }
+    }
+}
+
+/// Lets a handler write `context.authorize(..)`.
+impl Deref for RequestContext<'_> {
+    type Target = Access;
+
+    fn deref(&self) -> &Access {
+        &self.access
     }
 }

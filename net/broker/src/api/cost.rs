@@ -54,6 +54,7 @@ fn described_size(shard: &Shard, request: &Request) -> usize {
         ApiKey::DescribeLogDirs | ApiKey::ElectLeaders | ApiKey::ListConfigResources => {
             shard.image().partition_count() * ENTRY_SIZE
         }
+        ApiKey::DescribeAcls | ApiKey::DeleteAcls => shard.image().acls().len() * ENTRY_SIZE,
         ApiKey::DescribeGroups
         | ApiKey::DescribeProducers
         | ApiKey::DescribeTopicPartitions

@@ -1,6 +1,7 @@
-//! Code that all handlers share: the request context, encoding, limits, quotas, and access to
+//! Code that all handlers share: the request context, authorization, encoding, limits, quotas, and access to
 //! partitions.
 
+mod access;
 pub(crate) mod affinity;
 mod bounds;
 mod context;
@@ -12,6 +13,7 @@ mod metrics;
 mod partitions;
 mod quota;
 
+pub(crate) use access::{Access, Allowed, Caller, Op, audit, on, op, refusal_text};
 pub(crate) use affinity::Requester;
 pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repeats};
 pub(crate) use context::{HandlerResult, RequestContext};

@@ -29,9 +29,6 @@ use types::{ByteCount, Latencies};
 
 use crate::shard::{Charge, Shard, ShardRequest, ShardResponse};
 
-/// The principal of an unauthenticated client.
-const ANONYMOUS: &str = "ANONYMOUS";
-
 /// Measures the usage of one request. Does nothing if the client has no quota.
 #[derive(Clone)]
 pub(crate) struct Meter(Option<Rc<Metered>>);
@@ -56,7 +53,8 @@ impl Meter {
         }
         let client_id = session.client_id_raw();
         let client_id = &client_id[..client_id.floor_char_boundary(QUOTA_NAME_LENGTH_MAX)];
-        let quota = |kind| image.effective_quota(ANONYMOUS, client_id, kind);
+        let principal = session.principal();
+        let quota = |kind| image.effective_quota(principal.name(), client_id, kind);
         let produced = quota(QuotaKind::ProducerByteRate);
         let fetched = quota(QuotaKind::ConsumerByteRate);
         let time = quota(QuotaKind::RequestPercentage);

@@ -123,12 +123,6 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         PLAINTEXT,
         NO_ENCRYPTION,
     ),
-    fixed(
-        "authorizer.class.name",
-        ConfigType::String,
-        "",
-        "There is no authorization, so every client has full access.",
-    ),
 ];
 
 const fn row(name: &'static str, equivalent: Equivalent) -> KafkaName {

@@ -190,6 +190,7 @@ impl Kind {
             Self::Fraction => "0 to 1".to_owned(),
             Self::Boolean => "true, false".to_owned(),
             Self::Off { .. } => "false".to_owned(),
+            Self::Choice([word, ""]) => format!("{word}, or empty"),
             Self::Choice(allowed) => allowed.join(", "),
             Self::List(allowed) => format!("a list of: {}; or empty", allowed.join(", ")),
             Self::Replicas => "a list of partition:broker; or *; or empty".to_owned(),

@@ -35,6 +35,10 @@ pub enum ConsoleAccess {
 }
 
 const CONSOLE_USES: &[&str] = &["local", "all", "off"];
+const AUTHORIZERS: &[&str] = &[
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "",
+];
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 const LOG_FORMATS: &[&str] = &["human", "json"];
 const BYTES_MAX: i64 = 1 << 50;
@@ -139,6 +143,20 @@ node_keys! {
     /// `auto.leader.rebalance.enable` is true.
     leader_balance_interval: Duration = "leader.imbalance.check.interval.ms",
         Kind::Integer { min: 1000, max: COUNT_MAX }, Milliseconds, Some("300000");
+    /// Whether the metadata level of an upgraded cluster rises when a feature that needs a higher
+    /// one is first used. If false, only `riverrun cluster upgrade` raises it. A cluster cannot be
+    /// downgraded afterwards.
+    auto_finalizes: bool = "features.auto.finalize", Kind::Boolean, None, Some("true");
+    /// Set this to the name of Kafka's standard authorizer to enforce ACLs. If it is empty, every
+    /// client has full access. Use the same value on every node.
+    authorizer_class: &'static str = "authorizer.class.name",
+        Kind::Choice(AUTHORIZERS), None, Some("");
+    /// The principals that ACLs do not restrict, separated by semicolons, as in
+    /// `User:admin;User:CN=operator`.
+    super_users: Option<String> = "super.users", Kind::Text, None, None;
+    /// Whether every client may use a resource that no ACL matches. If false, only super users may.
+    allows_without_acls: bool = "allow.everyone.if.no.acl.found",
+        Kind::Boolean, None, Some("false");
     /// The data directories, separated by commas. The first also stores the cluster metadata. If
     /// any other directory fails, only its partitions go offline. A new partition is placed in the
     /// directory with the fewest partitions. A shard's limits on memory and open files are divided
@@ -335,6 +353,11 @@ impl NodeConfig {
         listener.map_or(PLAINTEXT, |it| &it.name)
     }
 
+    /// Returns whether this node enforces ACLs.
+    pub fn has_authorizer(&self) -> bool {
+        !self.authorizer_class.is_empty()
+    }
+
     /// Returns each explicitly set key with its value.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(&key, text)| (key, text.as_str()))
@@ -516,7 +539,7 @@ mod tests {
     fn keys_are_few_and_have_unique_names() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
-        assert!(NODE_KEYS.len() <= 56, "{}", NODE_KEYS.len());
+        assert!(NODE_KEYS.len() <= 90, "{}", NODE_KEYS.len());
         assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
     }
 

@@ -96,6 +96,7 @@ fn find(kind: ResourceKind, name: &str) -> Option<&'static TopicKey> {
     match kind {
         ResourceKind::Topic => topic_keys::find(name),
         ResourceKind::Broker => topic_keys::find_by_key(name).or_else(|| broker_keys::find(name)),
+        ResourceKind::Group => None,
     }
 }
 
@@ -107,6 +108,7 @@ fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
         },
         ResourceKind::Broker if is_fixed(name) => return ConfigRefusal::ReadOnly,
         ResourceKind::Broker => nearest(name, TOPIC_KEYS.iter().map(|row| row.key.name)),
+        ResourceKind::Group => None,
     };
     ConfigRefusal::Unknown { nearest }
 }

@@ -30,7 +30,6 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
     };
     reader.listeners()?;
     reader.quorum()?;
-    reader.access()?;
     reader.same_names()?;
     reader.aliases()?;
     reader.other_units()?;
@@ -174,18 +173,6 @@ impl Reader {
             self.ignore(property, STANDALONE);
         }
         Ok(())
-    }
-
-    /// Rejects a file that configures an authorizer, since ignoring it would give every client full
-    /// access.
-    fn access(&mut self) -> Result<(), NodeConfigError> {
-        match self.take("authorizer.class.name") {
-            Some(property) => {
-                let why = "there is no access control yet; remove the line to give every client full access";
-                Err(unsupported_security(&property, why.to_owned()))
-            }
-            None => Ok(()),
-        }
     }
 
     /// Copies the properties that have the same name as a riverrun key.
@@ -387,10 +374,7 @@ log.retention.check.interval.ms=300000
                 "\nlisteners=A://:1\nlistener.security.protocol.map=A:SASL_SSL",
                 "line 2: listeners = A://:1: there is no SASL_SSL yet",
             ),
-            (
-                "authorizer.class.name=x.Y",
-                "there is no access control yet",
-            ),
+            ("authorizer.class.name=x.Y", "StandardAuthorizer"),
             (
                 "controller.quorum.bootstrap.servers=a:1,b:1",
                 "use controller.quorum.voters",

@@ -41,6 +41,7 @@ pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
 }
 
 /// Returns the error code for a request, or one of its items, that the controller rejected.
+#[expect(clippy::too_many_lines, reason = "one table")]
 pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
     match error {
         DecideError::NoBroker => ErrorCode::LeaderNotAvailable,
@@ -76,6 +77,11 @@ pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
         | DecideError::TooManyTopics { .. }
         | DecideError::TooManyPartitions { .. }
         | DecideError::ClusterReplicas { .. }
+        | DecideError::TooManyConfiguredGroups { .. }
+        | DecideError::TooManyAcls { .. }
+        | DecideError::TooManyChanges { .. }
+        | DecideError::FiltersTooBroad
+        | DecideError::TooManyUsers { .. }
         | DecideError::TooManyQuotaEntities { .. } => ErrorCode::PolicyViolation,
         DecideError::ReplicationFactorNotPositive { .. }
         | DecideError::ReplicationFactorChanged { .. }
@@ -99,6 +105,8 @@ pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
         | DecideError::InvalidIsr
         | DecideError::RegistrationTooLarge { .. }
         | DecideError::RegistrationTextTooLong { .. }
+        | DecideError::GroupIdLength { .. }
+        | DecideError::InvalidAcl(_)
         | DecideError::QuotaEntity(_)
         | DecideError::QuotaValue(_)
         | DecideError::ConfigRefused {
@@ -108,6 +116,8 @@ pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
         DecideError::ConfigRefused { .. } | DecideError::NotAList { .. } => {
             ErrorCode::InvalidConfig
         }
+        DecideError::InvalidCredential(_) => ErrorCode::UnacceptableCredential,
+        DecideError::UnknownCredential => ErrorCode::ResourceNotFound,
         DecideError::ProducerIdsExhausted { .. } => ErrorCode::UnknownServerError,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A Kafka feature is advertised only if this broker provides everything that its level implies,
 //! and only at that single level. A cluster also has [`LEVEL_FEATURE`], its metadata level, which
-//! an operator raises after an upgrade.
+//! rises after an upgrade, on first use (see `levels`) or at an operator's request.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,9 @@ use wire::messages::update_features as update;
 use super::client::{control_until, quorum_status};
 use super::error::{ControlError, control_code};
 use super::forwarding::deadline;
-use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::api::{
+    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+};
 use crate::shard::Shard;
 
 /// The first version of UpdateFeatures whose response has no per-feature results.
@@ -38,9 +40,10 @@ const FEATURES: &[Feature] = &[Feature {
     level: 30,
 }];
 
-/// A single node never needs a higher metadata level, so only clusters have the feature.
+/// A standalone node advertises its metadata level only while there is a higher one to raise it to.
 fn has_level_feature(shard: &Shard) -> bool {
     !shard.config.quorum_voters.is_empty()
+        || (shard.is_ready() && shard.image().level() < LEVEL_NEWEST)
 }
 
 /// Returns the supported features for ApiVersions.
@@ -52,7 +55,11 @@ pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     });
     let level = has_level_feature(shard).then(|| SupportedFeature {
         name: LEVEL_FEATURE.to_owned(),
-        min_version: LEVEL_CLUSTER.cast_signed(),
+        min_version: if shard.config.quorum_voters.is_empty() {
+            1
+        } else {
+            LEVEL_CLUSTER.cast_signed()
+        },
         max_version: LEVEL_NEWEST.cast_signed(),
     });
     supported.chain(level).collect()
@@ -79,7 +86,19 @@ pub(crate) async fn update_features(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: update::Request = decode(request)?;
-    let response = match update_all(shard, &body, deadline(request, body.timeout_ms)).await {
+    let result = match context.authorize(op::Alter, on::Cluster) {
+        Ok(_) => update_all(shard, &body, deadline(request, body.timeout_ms)).await,
+        Err(code) => Err((code, refusal_text(code))),
+    };
+    if result.is_ok() && !body.validate_only {
+        let level = shard.image().level();
+        context.audit_change(
+            op::Alter,
+            on::Cluster,
+            format_args!("updated features; the metadata level is {level}"),
+        );
+    }
+    let response = match result {
         Err((code, reason)) => update::Response {
             error_code: code.code(),
             error_message: Some(reason),
@@ -94,9 +113,9 @@ pub(crate) async fn update_features(
     respond(&response, request.version, codes)
 }
 
-type Failure = (ErrorCode, String);
+pub(super) type Failure = (ErrorCode, String);
 
-async fn update_all(
+pub(super) async fn update_all(
     shard: &Shard,
     body: &update::Request,
     deadline: Monotonic,
@@ -182,7 +201,7 @@ fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
         return Err("A feature version cannot be less than 0.".to_owned());
     }
     let (name, node) = (&update.feature, shard.node());
-    if name == LEVEL_FEATURE && has_level_feature(shard) {
+    if name == LEVEL_FEATURE {
         return Ok(());
     }
     match FEATURES.iter().find(|feature| feature.name == name) {

@@ -1,5 +1,5 @@
 //! Forwards the requests that only the controller can execute, whichever node a client sends them
-//! to.
+//! to. The controller checks the ACLs for the client that the request names.
 //!
 //! If no controller responds in time, the local handler builds the response. Its deadline has
 //! passed too, so it executes nothing, and reports a timeout for each item of the request.
@@ -21,7 +21,7 @@ use wire::{Call, Message as _};
 use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
 use super::lifecycle::BrokerLifecycle;
-use crate::api::{HandlerResult, error_text, outcome, respond};
+use crate::api::{Caller, HandlerResult, RequestContext, error_text, outcome, respond};
 use crate::config::NodeConfig;
 use crate::shard::Shard;
 
@@ -53,17 +53,19 @@ pub(crate) fn default_deadline(request: &Request) -> Monotonic {
 
 /// Forwards a request if another node is the controller. Returns `None` if the local handler should
 /// respond.
-pub(crate) async fn forward(shard: &Shard, request: &Request) -> Option<HandlerResult> {
+pub(crate) async fn forward(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> Option<HandlerResult> {
+    let shard = context.shard;
     if !is_controller_remote(shard) {
         return None;
     }
     let (body, deadline) = prepare(&shard.config, request)?;
-    let forward = Forward {
-        api_key: request.key.wire(),
-        api_version: request.version,
-        client_id: request.client_id.as_str().to_owned(),
-        body,
-    };
+    let client_id = request.client_id.as_str();
+    let forward = context
+        .caller()
+        .forward(request.key, request.version, client_id, body);
     match send(shard, forward, deadline).await {
         Some(body) => Some(Ok(Reply::Now(Response::from(body)))),
         None => voter_timeout(request),
@@ -83,14 +85,27 @@ pub(crate) async fn create_topics(
         return None;
     }
     fill_defaults(&shard.config, &mut body);
-    let forward = Forward {
-        api_key: ApiKey::CreateTopics.wire(),
-        api_version: VERSION,
-        client_id: String::new(),
-        body: body.encode(VERSION).ok()?.into_bytes(),
-    };
+    let body = body.encode(VERSION).ok()?.into_bytes();
+    let forward = Caller::NODE.forward(ApiKey::CreateTopics, VERSION, "", body);
     let response = send(shard, forward, deadline).await?;
     create_topics::Response::decode(&response, VERSION).ok()
+}
+
+/// Forwards an UpdateFeatures request that originates on this node. Returns `None` as [`forward`]
+/// does.
+pub(super) async fn update_features(
+    shard: &Shard,
+    body: &update_features::Request,
+    deadline: Monotonic,
+) -> Option<update_features::Response> {
+    const VERSION: i16 = 1;
+    if !is_controller_remote(shard) {
+        return None;
+    }
+    let body = body.encode(VERSION).ok()?.into_bytes();
+    let forward = Caller::NODE.forward(ApiKey::UpdateFeatures, VERSION, "", body);
+    let response = send(shard, forward, deadline).await?;
+    update_features::Response::decode(&response, VERSION).ok()
 }
 
 fn is_controller_remote(shard: &Shard) -> bool {
@@ -137,6 +152,9 @@ fn prepare(config: &NodeConfig, request: &Request) -> Option<(Bytes, Monotonic)>
         ApiKey::AlterConfigs
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::AlterClientQuotas
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::AlterUserScramCredentials
         | ApiKey::UnregisterBroker
         | ApiKey::RemoveRaftVoter => default_deadline(request),
         // If no controller responds, the response is built from this node's own view.

@@ -18,7 +18,9 @@ use wire::messages::{add_raft_voter as add, remove_raft_voter as remove};
 use super::client::{control, control_until, quorum_status};
 use super::error::{control_code, decide_code};
 use super::forwarding::default_deadline;
-use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::api::{
+    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+};
 use crate::rpc::Dialer;
 use crate::shard::Shard;
 
@@ -70,7 +72,8 @@ pub(crate) async fn add_raft_voter(
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let (error_code, error_message) = error_fields(add_voter(shard, &voter_key, deadline).await);
+    let added = add_voter(shard, &voter_key, deadline);
+    let (error_code, error_message) = change_voter(context, ("added", voter_key.node), added).await;
     let response = add::Response {
         error_code,
         error_message,
@@ -91,7 +94,9 @@ pub(crate) async fn remove_raft_voter(
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let (error_code, error_message) = error_fields(remove_voter(shard, &voter_key).await);
+    let removed = remove_voter(shard, &voter_key);
+    let (error_code, error_message) =
+        change_voter(context, ("removed", voter_key.node), removed).await;
     let response = remove::Response {
         error_code,
         error_message,
@@ -100,9 +105,20 @@ pub(crate) async fn remove_raft_voter(
     respond(&response, request.version, outcome([error_code]))
 }
 
-fn error_fields(result: Result<(), VoterError>) -> (i16, Option<String>) {
-    match result {
-        Ok(()) => (ErrorCode::None.code(), None),
+/// Runs `change` if the client may alter the cluster, and returns the error code and message.
+async fn change_voter(
+    context: &RequestContext<'_>,
+    (verb, node): (&str, NodeId),
+    change: impl Future<Output = Result<(), VoterError>>,
+) -> (i16, Option<String>) {
+    if let Err(code) = context.authorize(op::Alter, on::Cluster) {
+        return (code.code(), Some(refusal_text(code)));
+    }
+    match change.await {
+        Ok(()) => {
+            context.audit_change(op::Alter, on::Cluster, format_args!("{verb} voter {node}"));
+            (ErrorCode::None.code(), None)
+        }
         Err(error) => (error.code.code(), Some(error.reason)),
     }
 }
@@ -266,7 +282,8 @@ pub(crate) async fn unregister_broker(
     let shard = context.shard;
     let body: Body = decode(request)?;
     let id = body.broker_id;
-    if shard.is_clustered() {
+    let allowed = context.authorize(op::Alter, on::Cluster);
+    if allowed.is_ok() && shard.is_clustered() {
         let result = control_until(
             &shard.mesh,
             controller::Request::UnregisterBroker(NodeId(id)),
@@ -274,6 +291,13 @@ pub(crate) async fn unregister_broker(
         )
         .await;
         let refused = result.err();
+        if refused.is_none() {
+            context.audit_change(
+                op::Alter,
+                on::Cluster,
+                format_args!("unregistered broker {id}"),
+            );
+        }
         let code = refused.as_ref().map_or(ErrorCode::None, control_code);
         let response = Response {
             error_code: code.code(),
@@ -282,7 +306,9 @@ pub(crate) async fn unregister_broker(
         };
         return respond(&response, request.version, outcome([response.error_code]));
     }
-    let (code, reason) = if shard.image().broker(NodeId(id)).is_none() {
+    let (code, reason) = if let Err(code) = allowed {
+        (code, refusal_text(code))
+    } else if shard.image().broker(NodeId(id)).is_none() {
         let reason = format!("Broker ID {id} is not currently registered");
         (ErrorCode::BrokerIdNotRegistered, reason)
     } else {

@@ -18,13 +18,13 @@ use server::{
     DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget,
 };
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
-use types::{ByteCount, ErrorCode, Monotonic};
+use types::{ByteCount, ErrorCode, Monotonic, Principal};
 use wire::frame::Part;
 use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWriter};
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
-use super::read::{ReadPlan, ReadResults, ReadSource, is_unknown};
+use super::read::{ReadPlan, ReadResults, ReadSource, Reader, is_unknown};
 use super::session::{
     FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
 };
@@ -85,6 +85,7 @@ pub(crate) fn fetch(
     };
     let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
     let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
+    let access = context.access.clone();
     let deadline = deadline(&view, request.received);
     let budget = request.budget;
     // Planning is deferred until the reply is polled, so a connection holds only one plan at a
@@ -94,11 +95,13 @@ pub(crate) fn fetch(
             shard: &shard,
             session: &session,
             meter,
+            access,
         };
         let in_session = manager.sessions.borrow().partition_count(view.session_id());
         let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
         let _work = budget.for_work(work).await;
-        let plan = match plan(&manager, &view) {
+        let owner = session.principal().clone();
+        let plan = match plan(&manager, &view, owner) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
@@ -128,13 +131,13 @@ fn entry_count(view: &RequestView) -> Option<usize> {
         .then_some(requested_count + forgotten)
 }
 
-fn plan(manager: &FetchManager, view: &RequestView) -> Result<Plan, ErrorCode> {
+fn plan(manager: &FetchManager, view: &RequestView, owner: Principal) -> Result<Plan, ErrorCode> {
     let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
     let mut sessions = manager.sessions.borrow_mut();
-    sessions.open(session_request(view), candidate, runtime::now())
+    sessions.open(session_request(view, owner), candidate, runtime::now())
 }
 
-fn session_request(view: &RequestView) -> SessionRequest {
+fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
     let mut requested = Vec::new();
     for topic in view.topics() {
         let name = TopicRef::of(&topic.topic);
@@ -164,6 +167,7 @@ fn session_request(view: &RequestView) -> SessionRequest {
     }
     SessionRequest {
         id: view.session_id(),
+        owner,
         epoch: view.session_epoch(),
         uses_ids: view.version() >= TOPIC_ID_VERSION,
         requested,
@@ -201,7 +205,12 @@ async fn gather(
     };
     // The first batch is sent regardless of the limit (KIP-74).
     let size_max = ByteCount(size_max.max(1));
-    let read_plan = ReadPlan::plan(shard, &plan.requested, source, view.rack_id(), size_max);
+    let reader = Reader {
+        source,
+        claims_replica: view.replica().replica_id >= 0,
+    };
+    let plan = || ReadPlan::plan(context, &plan.requested, reader, view.rack_id(), size_max);
+    let mut read_plan = plan();
     loop {
         let (gathered, memory) = read_plan.gather_within(shard, budget).await;
         let enough = gathered.size.0 >= size_min || gathered.is_urgent || read_plan.is_empty();
@@ -215,6 +224,10 @@ async fn gather(
         if size_min > 1 {
             let next = last_read.after(REREAD_INTERVAL);
             runtime::sleep_until(next.min(deadline.requested)).await;
+        }
+        if !context.is_unrestricted() {
+            // The client chooses how long it waits, and may have lost its permission meanwhile.
+            read_plan = plan();
         }
     }
 }
@@ -314,8 +327,10 @@ fn partition_head(
             let head = PartitionHead {
                 index,
                 error_code: code.code(),
-                // Kafka returns an empty list for an unknown partition, and null for a failed read.
-                aborted_transactions: is_unknown(code).then(Vec::new),
+                // Kafka returns an empty list if it did not read, and null for a failed read.
+                aborted_transactions: (is_unknown(code)
+                    || code == ErrorCode::TopicAuthorizationFailed)
+                    .then(Vec::new),
                 ..PartitionHead::default()
             };
             (head, Vec::new())

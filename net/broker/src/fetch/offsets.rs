@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use controller::image::Topic;
 use server::Request;
 use types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
-use wire::messages::topic::TopicRef;
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::api::{
-    Budget, HandlerResult, PlannedOp, RequestContext, check_leader, decode, execute_all, outcome,
-    resolve, respond,
+    Budget, HandlerResult, Op, PlannedOp, RequestContext, check_leader, decode, execute_all, on,
+    op, outcome, respond,
 };
 use crate::config::is_internal;
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::Shard;
 
 /// The wire value for a missing offset, timestamp or epoch.
 const NONE: i64 = -1;
@@ -25,21 +24,31 @@ const LEADER_EPOCH_VERSION: i16 = 4;
 /// The DeleteRecords offset that stands for the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
 
-/// Looks up a partition by topic name, and checks that this node leads it in the client's leader
-/// epoch.
+/// Checks an operation on a topic, looks up a partition, and checks that this node leads it in the
+/// client's leader epoch.
 fn locate(
-    shard: &Shard,
+    context: &RequestContext<'_>,
+    operation: impl Op,
     topic: &str,
     partition: i32,
     claimed_epoch: i32,
 ) -> Result<TopicPartition, ErrorCode> {
-    let image = shard.image();
-    let topic = resolve(&image, &TopicRef::Name(topic.into()))?;
+    let image = context.shard.image();
+    let topic = context.topic_named(operation, &image, topic)?;
+    led_partition(context, &topic, partition, claimed_epoch)
+}
+
+fn led_partition(
+    context: &RequestContext<'_>,
+    topic: &Topic,
+    partition: i32,
+    claimed_epoch: i32,
+) -> Result<TopicPartition, ErrorCode> {
     let index = PartitionIndex::new(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let entry = topic
         .partition(index)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    check_leader(entry, shard.node(), claimed_epoch)?;
+    check_leader(entry, context.shard.node(), claimed_epoch)?;
     Ok(TopicPartition {
         topic: topic.id,
         partition: index,
@@ -65,7 +74,7 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
     for topic in &body.topics {
         for requested in &topic.partitions {
             planned.push(plan_list_offset(
-                shard,
+                context,
                 &topic.name,
                 requested,
                 request.version,
@@ -116,16 +125,18 @@ fn first_version(timestamp: i64) -> Option<i16> {
 }
 
 fn plan_list_offset(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     topic: &str,
     requested: &list_offsets::Partition,
     version: i16,
 ) -> PlannedOp {
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
+        context.authorize(op::Describe, on::Topic(topic))?;
         return Err(ErrorCode::UnsupportedVersion);
     }
     let partition = locate(
-        shard,
+        context,
+        op::Describe,
         topic,
         requested.partition_index,
         requested.current_leader_epoch,
@@ -181,7 +192,7 @@ pub(crate) async fn offset_for_leader_epoch(
     let mut planned = Vec::new();
     for topic in &body.topics {
         for requested in &topic.partitions {
-            planned.push(plan_epoch(shard, &topic.topic, requested));
+            planned.push(plan_epoch(context, &topic.topic, requested));
         }
     }
     reject_duplicates(&mut planned);
@@ -212,16 +223,20 @@ pub(crate) async fn offset_for_leader_epoch(
 }
 
 fn plan_epoch(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     topic: &str,
     requested: &offset_for_leader_epoch::Partition,
 ) -> PlannedOp {
-    let partition = locate(
-        shard,
-        topic,
-        requested.partition,
-        requested.current_leader_epoch,
-    )?;
+    let (index, claimed) = (requested.partition, requested.current_leader_epoch);
+    let partition = if context.permits(op::ClusterAction, on::Cluster) {
+        let image = context.shard.image();
+        let topic = image
+            .topic_named(topic)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        led_partition(context, topic, index, claimed)?
+    } else {
+        locate(context, op::Describe, topic, index, claimed)?
+    };
     let epoch = LeaderEpoch::new(requested.leader_epoch).ok_or(ErrorCode::None)?;
     Ok((partition, PartitionOp::EpochEnd(epoch)))
 }
@@ -257,7 +272,7 @@ pub(crate) async fn delete_records(
     let mut planned = Vec::new();
     for topic in &body.topics {
         for requested in &topic.partitions {
-            planned.push(plan_deletion(shard, &topic.name, requested));
+            planned.push(plan_deletion(context, &topic.name, requested));
         }
     }
     reject_duplicates(&mut planned);
@@ -286,6 +301,14 @@ pub(crate) async fn delete_records(
                     let op_result = op_results.next().expect("one result per partition");
                     let (low_watermark, error_code) = match op_result {
                         Ok(PartitionOpResult::Start(start)) => {
+                            let index = requested.partition_index;
+                            context.audit_change(
+                                op::Delete,
+                                on::Topic(&topic.name),
+                                format_args!(
+                                    "deleted the records of partition {index} below offset {start}"
+                                ),
+                            );
                             (start.get(), ErrorCode::None.code())
                         }
                         Ok(_) => (NONE, ErrorCode::UnknownServerError.code()),
@@ -309,16 +332,21 @@ pub(crate) async fn delete_records(
     respond(&response, request.version, outcome(codes))
 }
 
-fn plan_deletion(shard: &Shard, topic: &str, requested: &delete_records::Partition) -> PlannedOp {
+fn plan_deletion(
+    context: &RequestContext<'_>,
+    topic: &str,
+    requested: &delete_records::Partition,
+) -> PlannedOp {
+    let shard = context.shard;
     if requested.offset == delete_records::ONLY_LOST_RECORDS {
         // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
-        let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
+        let topic = context.topic_named(op::Delete, &image, topic)?.id;
         let partition = PartitionIndex::new(requested.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         return Ok((TopicPartition { topic, partition }, PartitionOp::AcceptLoss));
     }
-    let partition = locate(shard, topic, requested.partition_index, -1)?;
+    let partition = locate(context, op::Delete, topic, requested.partition_index, -1)?;
     if is_internal(topic) {
         // The start of the log may hold the only record of a committed offset.
         return Err(ErrorCode::InvalidTopic);

@@ -15,7 +15,10 @@ use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 
 use super::session::{FetchParams, PartitionRef};
-use crate::api::{ByOwner, Group, check_epoch, check_leader, partition_error_code, resolve};
+use crate::api::{
+    ByOwner, Group, RequestContext, check_epoch, check_leader, on, op, partition_error_code,
+    resolve,
+};
 use crate::partition::{PartitionData, PartitionError};
 use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
 
@@ -28,6 +31,15 @@ pub(super) enum ReadSource {
     Leader,
     /// The leader or a follower (KIP-392).
     AnyReplica,
+}
+
+/// Who a fetch says that it is from, and what it may read from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reader {
+    pub(super) source: ReadSource,
+    /// Whether the request has a replica ID. Followers never use this API, but the claim takes a
+    /// follower's permission, as in Kafka.
+    pub(super) claims_replica: bool,
 }
 
 /// The partitions of one fetch, validated and grouped by owning shard.
@@ -55,12 +67,13 @@ pub(super) struct ReadResults {
 impl ReadPlan {
     /// Validates the requested partitions and groups them by owning shard.
     pub(super) fn plan(
-        shard: &Shard,
+        context: &RequestContext<'_>,
         requested: &[(PartitionRef, FetchParams)],
-        source: ReadSource,
+        reader: Reader,
         rack: &str,
         size_max: ByteCount,
     ) -> Self {
+        let shard = context.shard;
         let image = shard.image();
         let mut plan = Self {
             errors: Vec::with_capacity(requested.len()),
@@ -70,7 +83,7 @@ impl ReadPlan {
             requested_size: ByteCount::ZERO,
         };
         for (slot, (key, params)) in requested.iter().enumerate() {
-            let checked = check(&image, key, *params, source, shard.node());
+            let checked = check(context, &image, key, *params, reader);
             plan.errors.push(checked.as_ref().err().copied());
             let preferred = match &checked {
                 Ok((partition, _)) if !rack.is_empty() => {
@@ -285,13 +298,22 @@ fn preferred_replica(
 
 /// Validates a requested partition against the metadata.
 fn check(
+    context: &RequestContext<'_>,
     image: &Image,
     key: &PartitionRef,
     params: FetchParams,
-    source: ReadSource,
-    node: NodeId,
+    reader: Reader,
 ) -> Result<(TopicPartition, Offset), ErrorCode> {
-    let topic = resolve(image, &key.topic.on_wire())?;
+    let (source, node) = (reader.source, context.shard.node());
+    let topic = if reader.claims_replica {
+        let allowed = context.authorize(op::ClusterAction, on::Cluster);
+        allowed.map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
+        resolve(image, &key.topic.on_wire())?
+    } else {
+        context
+            .topic(op::Read, image, &key.topic.on_wire())?
+            .into_inner()
+    };
     let partition = PartitionIndex::new(key.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let entry = topic
         .partition(partition)

@@ -11,11 +11,12 @@
 //! 3. The cache stays within its count and memory limits. When it is full, fetches are served
 //!    without a session.
 //! 4. A session is closed when an incremental fetch leaves it without partitions.
+//! 5. Only the principal that created a session can use or close it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use types::{ByteCount, ErrorCode, Monotonic, TopicId};
+use types::{ByteCount, ErrorCode, Monotonic, Principal, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
 
 /// The epoch that requests a new session.
@@ -105,6 +106,7 @@ struct Slot {
 
 #[derive(Debug)]
 struct Session {
+    owner: Principal,
     epoch: i32,
     uses_ids: bool,
     last_used: Monotonic,
@@ -151,6 +153,7 @@ pub(crate) struct SessionRequest {
     /// The session ID, or 0 for none.
     pub(crate) id: i32,
     pub(crate) epoch: i32,
+    pub(super) owner: Principal,
     /// Whether the request identifies topics by ID.
     pub(super) uses_ids: bool,
     /// The partitions listed in this request.
@@ -236,10 +239,17 @@ impl Sessions {
     /// topic names and IDs are mixed (106).
     pub(crate) fn open(
         &mut self,
-        request: SessionRequest,
+        mut request: SessionRequest,
         id_candidate: i32,
         now: Monotonic,
     ) -> Result<Plan, ErrorCode> {
+        if self
+            .by_id
+            .get(&request.id)
+            .is_some_and(|it| it.owner != request.owner)
+        {
+            request.id = NO_SESSION; // Invariant 5.
+        }
         match request.epoch {
             EPOCH_FINAL => {
                 self.remove(request.id);
@@ -248,7 +258,13 @@ impl Sessions {
             EPOCH_INITIAL => {
                 self.remove(request.id);
                 let requested = deduplicate(request.requested);
-                let id = self.create(&requested, request.uses_ids, id_candidate, now);
+                let id = self.create(
+                    &requested,
+                    request.owner,
+                    request.uses_ids,
+                    id_candidate,
+                    now,
+                );
                 Ok(Plan::full(id, requested))
             }
             _ => self.resume(request, now),
@@ -295,6 +311,7 @@ impl Sessions {
     fn create(
         &mut self,
         requested: &[(PartitionRef, FetchParams)],
+        owner: Principal,
         uses_ids: bool,
         id_candidate: i32,
         now: Monotonic,
@@ -310,6 +327,7 @@ impl Sessions {
             return NO_SESSION;
         }
         let mut session = Session {
+            owner,
             epoch: 1,
             uses_ids,
             last_used: now,
@@ -426,6 +444,7 @@ mod tests {
         SessionRequest {
             id,
             epoch,
+            owner: Principal::ANONYMOUS,
             uses_ids: false,
             requested,
             forgotten: Vec::new(),

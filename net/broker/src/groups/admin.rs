@@ -12,12 +12,12 @@ use types::ErrorCode;
 use wire::messages::{delete_groups, describe_groups, list_groups};
 
 use super::coordinators::Coordinators;
-use super::error::{code, parse};
-use super::routing::{PendingResponse, list, submit};
+use super::error::code;
+use super::routing::{PendingResponse, allowed_group, list, submit};
 use crate::api::{
-    HandlerResult, RequestContext, decode, limit_repeats, outcome, respond, respond_later,
+    HandlerResult, Op, RequestContext, decode, limit_repeats, on, op, outcome, respond,
+    respond_later,
 };
-use crate::shard::Shard;
 
 /// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
@@ -28,35 +28,35 @@ const CLASSIC: &str = "classic";
 /// The first version that returns an error for an unknown group (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
 
-/// The authorized operations on a group when there are no ACLs, one bit each. As in Kafka's
-/// `AclEntry.supportedOperations`, they are Read, Delete, Describe, DescribeConfigs and
-/// AlterConfigs.
-const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
-
 /// Handles DescribeGroups.
 pub(crate) async fn describe_groups(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: describe_groups::Request = decode(request)?;
     let version = request.version;
     let groups = limit_repeats(body.groups, String::clone);
     let mut submitted = Vec::with_capacity(groups.len());
     for group in groups {
-        let submission =
-            submit_for_group(shard, coordinators, &group, GroupRequest::Describe).await;
-        submitted.push((group, submission));
+        let submission = submit_for_group(
+            context,
+            coordinators,
+            op::Describe,
+            &group,
+            GroupRequest::Describe,
+        )
+        .await;
+        let operations = if body.include_authorized_operations {
+            context.operations(on::Group(&group))
+        } else {
+            i32::MIN
+        };
+        submitted.push((group, submission, operations));
     }
-    let operations = if body.include_authorized_operations {
-        GROUP_OPERATIONS
-    } else {
-        i32::MIN
-    };
     Ok(Reply::later(async move {
         let mut groups = Vec::with_capacity(submitted.len());
-        for (group_id, submission) in submitted {
+        for (group_id, submission, operations) in submitted {
             let result = match submission {
                 Ok(pending) => pending.response().await,
                 Err(code) => {
@@ -87,14 +87,15 @@ pub(crate) async fn describe_groups(
 
 /// Submits a request whose only argument is the group ID.
 async fn submit_for_group(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     coordinators: &Coordinators,
+    operation: impl Op,
     group: &str,
     request: impl Fn(GroupId) -> GroupRequest,
 ) -> Result<PendingResponse, ErrorCode> {
-    let group: GroupId = parse(group)?;
-    let request = request(group.clone());
-    Ok(submit(shard, coordinators, &group, request).await)
+    let group = allowed_group(context, operation, group)?;
+    let request = request(GroupId::clone(&group));
+    Ok(submit(context.shard, coordinators, &group, request).await)
 }
 
 fn described(group_id: String, group: Described, operations: i32) -> describe_groups::Group {
@@ -155,7 +156,10 @@ pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request)
     };
     let mut response = list_groups::Response::default();
     match list(shard, filters).await {
-        Ok(listed) => {
+        Ok(mut listed) => {
+            if !context.permits(op::Describe, on::Cluster) {
+                listed.retain(|it| context.permits(op::Describe, on::Group(it.group.as_str())));
+            }
             let group = |listed: coordinator::Listed| list_groups::Group {
                 group_id: listed.group.as_str().to_owned(),
                 protocol_type: listed.protocol_type.as_str().to_owned(),
@@ -176,15 +180,20 @@ pub(crate) async fn delete_groups(
     coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: delete_groups::Request = decode(request)?;
     let version = request.version;
     // Duplicate group names are ignored.
     let names: BTreeSet<String> = body.groups_names.into_iter().collect();
     let mut submitted = Vec::with_capacity(names.len());
     for group in names {
-        let submission =
-            submit_for_group(shard, coordinators, &group, GroupRequest::DeleteGroup).await;
+        let submission = submit_for_group(
+            context,
+            coordinators,
+            op::Delete,
+            &group,
+            GroupRequest::DeleteGroup,
+        )
+        .await;
         submitted.push((group, submission));
     }
     Ok(Reply::later(async move {

@@ -11,7 +11,7 @@ use super::error::parse;
 use super::routing::partition_of;
 use crate::admin::auto_create;
 use crate::api::{
-    Address, HandlerResult, RequestContext, address, decode, outcome, own_address, respond,
+    Address, HandlerResult, RequestContext, address, decode, on, op, outcome, own_address, respond,
 };
 use crate::config::OFFSETS_TOPIC;
 use crate::shard::Shard;
@@ -32,10 +32,27 @@ pub(crate) async fn find_coordinator(
     } else {
         vec![body.key]
     };
-    let prepared = prepare(shard, body.key_type).await;
+    let refusal = |key: &String| match body.key_type {
+        KEY_GROUP => context.authorize(op::Describe, on::Group(key)).err(),
+        KEY_TRANSACTION => context
+            .authorize(op::Describe, on::TransactionalId(key))
+            .err(),
+        _ => None,
+    };
+    let refusals: Vec<Option<ErrorCode>> = keys.iter().map(refusal).collect();
+    // A client that may not use any of its keys must not cause a topic to be created.
+    let prepared = if refusals.contains(&None) {
+        prepare(shard, body.key_type).await
+    } else {
+        Ok(())
+    };
     let found: Vec<Coordinator> = keys
         .into_iter()
-        .map(|key| {
+        .zip(refusals)
+        .map(|(key, refusal)| {
+            if let Some(code) = refusal {
+                return coordinator(key, Err((code, None)));
+            }
             let found = prepared.clone().and_then(|()| {
                 let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
                 if body.key_type == KEY_TRANSACTION {

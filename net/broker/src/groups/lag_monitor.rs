@@ -15,11 +15,11 @@ use std::time::Duration;
 use types::{Monotonic, NodeId, Offset, OffsetRange, PartitionIndex, TimestampMs, TopicPartition};
 use wire::Message as _;
 use wire::api::ApiKey;
-use wire::cluster::calls::Forward;
 use wire::messages::list_offsets::{self, EARLIEST, LATEST};
 
 use super::lag::{Committed, GroupLag, RemoteLog, lags};
 use super::routing::committed;
+use crate::api::Caller;
 use crate::controller::BrokerLifecycle;
 use crate::metrics::{ROWS_PER_YIELD, ShardReport};
 use crate::partition::PartitionOffset;
@@ -273,12 +273,8 @@ async fn offsets(
     let Ok(body) = request.encode(LIST_OFFSETS_VERSION) else {
         return BTreeMap::new();
     };
-    let request = Forward {
-        api_key: ApiKey::ListOffsets.wire(),
-        api_version: LIST_OFFSETS_VERSION,
-        client_id: "metrics".to_owned(),
-        body: body.into_bytes(),
-    };
+    let (key, body) = (ApiKey::ListOffsets, body.into_bytes());
+    let request = Caller::NODE.forward(key, LIST_OFFSETS_VERSION, "metrics", body);
     let broker = shard
         .try_service::<BrokerLifecycle>()
         .expect("checked by the caller");

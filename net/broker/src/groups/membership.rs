@@ -12,9 +12,9 @@ use wire::messages::{heartbeat, join_group, leave_group, sync_group};
 
 use super::coordinators::Coordinators;
 use super::error::{code, code_of, parse, parse_optional};
-use super::routing::{PendingResponse, submit};
+use super::routing::{PendingResponse, allowed_group, submit};
 use crate::api::{
-    HandlerResult, RequestContext, Requester, affinity, decode, outcome, respond, respond_later,
+    HandlerResult, RequestContext, Requester, affinity, decode, op, outcome, respond, respond_later,
 };
 
 /// The first version in which a new member must rejoin with an assigned member ID (KIP-394).
@@ -37,14 +37,20 @@ pub(crate) async fn join_group(
     let RequestContext { shard, session, .. } = *context;
     let body: join_group::Request = decode(request)?;
     let version = request.version;
-    let join = match join(&body, session, request) {
-        Ok(join) => join,
+    let group = allowed_group(context, op::Read, &body.group_id);
+    let (group, join) = match group.and_then(|group| Ok((group, join(&body, session, request)?))) {
+        Ok(parsed) => parsed,
         Err(code) => {
-            let rejected = join_error(body.member_id, code.code(), version);
+            let is_forbidden = code == ErrorCode::GroupAuthorizationFailed;
+            let member = if is_forbidden {
+                String::new()
+            } else {
+                body.member_id
+            };
+            let rejected = join_error(member, code.code(), version);
             return respond(&rejected, version, outcome([code.code()]));
         }
     };
-    let group = join.group.clone();
     let pending = submit(
         shard,
         coordinators,
@@ -168,11 +174,12 @@ pub(crate) async fn sync_group(
     let shard = context.shard;
     let body: sync_group::Request = decode(request)?;
     let version = request.version;
-    let sync = match check_protocol_fields(&body, version).and_then(|()| sync(&body)) {
-        Ok(sync) => sync,
+    let checked = check_protocol_fields(&body, version);
+    let group = checked.and_then(|()| allowed_group(context, op::Read, &body.group_id));
+    let (group, sync) = match group.and_then(|group| Ok((group, sync(&body)?))) {
+        Ok(parsed) => parsed,
         Err(code) => return respond(&sync_error(code.code()), version, outcome([code.code()])),
     };
-    let group = sync.group.clone();
     let pending = submit(shard, coordinators, &group, GroupRequest::Sync(sync)).await;
     Ok(Reply::later(async move {
         let response = match pending.response().await {
@@ -241,9 +248,9 @@ pub(crate) async fn heartbeat(
     let shard = context.shard;
     let body: heartbeat::Request = decode(request)?;
     let version = request.version;
-    let pending = match parse_heartbeat(&body) {
-        Ok(parsed) => {
-            let group = parsed.group.clone();
+    let group = allowed_group(context, op::Read, &body.group_id);
+    let pending = match group.and_then(|group| Ok((group, parse_heartbeat(&body)?))) {
+        Ok((group, parsed)) => {
             submit(shard, coordinators, &group, GroupRequest::Heartbeat(parsed)).await
         }
         Err(code) => return heartbeat_response(code.code(), version),
@@ -311,18 +318,9 @@ pub(crate) async fn leave_group(
             ..Default::default()
         }]
     };
-    let leaving = match leaving(&members) {
-        Ok(leaving) => leaving,
-        Err(code) => {
-            return respond(
-                &leave_response(code.code(), Vec::new()),
-                version,
-                outcome([code.code()]),
-            );
-        }
-    };
-    let group: GroupId = match parse(&body.group_id) {
-        Ok(group) => group,
+    let group = allowed_group(context, op::Read, &body.group_id);
+    let (group, leaving) = match group.and_then(|group| Ok((group, leaving(&members)?))) {
+        Ok(parsed) => parsed,
         Err(code) => {
             return respond(
                 &leave_response(code.code(), Vec::new()),
@@ -332,7 +330,7 @@ pub(crate) async fn leave_group(
         }
     };
     let leave = Leave {
-        group: group.clone(),
+        group: GroupId::clone(&group),
         members: leaving,
     };
     let pending = submit(shard, coordinators, &group, GroupRequest::Leave(leave)).await;

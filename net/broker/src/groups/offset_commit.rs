@@ -12,9 +12,9 @@ use wire::messages::{offset_commit, offset_delete};
 
 use super::coordinators::Coordinators;
 use super::error::{code, code_of, parse, parse_optional};
-use super::routing::submit;
+use super::routing::{allowed_group, submit};
 use crate::api::{
-    HandlerResult, RequestContext, Requester, affinity, decode, outcome, resolve, respond,
+    Access, HandlerResult, RequestContext, Requester, affinity, decode, op, outcome, respond,
     respond_later,
 };
 
@@ -34,7 +34,15 @@ pub(crate) async fn offset_commit(
     let shard = context.shard;
     let body: offset_commit::Request = decode(request)?;
     let version = request.version;
-    let (validations, offsets) = validate_commit(&shard.image(), &body, version);
+    let group = match allowed_group(context, op::Read, &body.group_id) {
+        Ok(group) => group,
+        Err(code) => {
+            let count = body.topics.iter().map(|it| it.partitions.len()).sum();
+            let response = commit_response(body.topics, vec![Err(code); count], Ok(Vec::new()));
+            return respond(&response, version, codes_of(&response));
+        }
+    };
+    let (validations, offsets) = validate_commit(context, &shard.image(), &body, version);
     if offsets.is_empty() {
         let response = commit_response(body.topics, validations, Ok(Vec::new()));
         return respond(&response, version, codes_of(&response));
@@ -47,7 +55,6 @@ pub(crate) async fn offset_commit(
             return respond(&response, version, codes_of(&response));
         }
     };
-    let group = commit.group.clone();
     let pending = submit(
         shard,
         coordinators,
@@ -99,8 +106,9 @@ fn commit(
     })
 }
 
-/// Resolves the partitions of a commit. Unknown partitions never reach the coordinator.
+/// Resolves the partitions of a commit. Unknown and forbidden partitions never reach the coordinator.
 fn validate_commit(
+    access: &Access,
     image: &Image,
     body: &offset_commit::Request,
     version: i16,
@@ -114,10 +122,10 @@ fn validate_commit(
         } else {
             TopicRef::Name(topic.name.as_str().into())
         };
-        let known = resolve(image, &named);
+        let known = access.topic(op::Read, image, &named);
         for partition in &topic.partitions {
             let offset = known.and_then(|known| {
-                let index = existing(known, partition.partition_index)?;
+                let index = existing(&known, partition.partition_index)?;
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
                 Ok(NewOffset {
                     topic: known.name.clone(),
@@ -194,13 +202,13 @@ pub(crate) async fn offset_delete(
     let shard = context.shard;
     let body: offset_delete::Request = decode(request)?;
     let version = request.version;
-    let group: GroupId = match parse(&body.group_id) {
+    let group = match allowed_group(context, op::Delete, &body.group_id) {
         Ok(group) => group,
         Err(code) => return respond(&delete_error(code.code()), version, outcome([code.code()])),
     };
-    let (validations, partitions) = validate_deletion(&shard.image(), &body);
+    let (validations, partitions) = validate_deletion(context, &shard.image(), &body);
     let delete = OffsetDelete {
-        group: group.clone(),
+        group: GroupId::clone(&group),
         partitions,
     };
     let pending = submit(
@@ -223,16 +231,17 @@ pub(crate) async fn offset_delete(
 }
 
 fn validate_deletion(
+    access: &Access,
     image: &Image,
     body: &offset_delete::Request,
 ) -> (Vec<Validation>, Vec<(TopicName, PartitionIndex)>) {
     let mut validations = Vec::new();
     let mut partitions = Vec::new();
     for topic in &body.topics {
-        let known = resolve(image, &TopicRef::Name(topic.name.as_str().into()));
+        let known = access.topic_named(op::Read, image, &topic.name);
         for partition in &topic.partitions {
             let found = known.and_then(|known| {
-                let index = existing(known, partition.partition_index)?;
+                let index = existing(&known, partition.partition_index)?;
                 Ok((known.name.clone(), index))
             });
             validations.push(found.map(|found| partitions.push(found)));

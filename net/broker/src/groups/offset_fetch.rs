@@ -21,12 +21,11 @@ use wire::messages::offset_fetch::{
 
 use super::coordinators::Coordinators;
 use super::error::{code, parse};
-use super::routing::{PendingResponse, still_coordinates, submit};
+use super::routing::{PendingResponse, allowed_group, still_coordinates, submit};
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions, limit_repeats,
-    outcome, respond_later,
+    Access, Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions,
+    limit_repeats, on, op, outcome, respond_later,
 };
-use crate::shard::Shard;
 
 /// The first version that takes several groups (KIP-709).
 const BATCHED_VERSION: i16 = 8;
@@ -62,10 +61,10 @@ pub(crate) async fn offset_fetch(
         let topics = group.topics.iter_mut().flatten();
         let lists = topics.map(|it| ((it.name.clone(), it.topic_id), &mut it.partition_indexes));
         limit_repeated_partitions(lists, &mut repeats);
-        let submission = submit_group(shard, coordinators, &group, stability, version).await;
+        let submission = submit_group(context, coordinators, &group, stability, version).await;
         submitted.push((group, submission));
     }
-    let shard = Rc::clone(shard);
+    let (shard, access) = (Rc::clone(shard), context.access.clone());
     Ok(Reply::later(async move {
         let mut fetched = Vec::with_capacity(submitted.len());
         for (group, submission) in submitted {
@@ -82,11 +81,15 @@ pub(crate) async fn offset_fetch(
         let found = fetched.iter().filter(|(_, offsets)| offsets.is_ok());
         let found = found.filter_map(|(group, _)| parse(&group.group_id).ok());
         if !still_coordinates(&shard, found).await {
-            for (_, offsets) in &mut fetched {
+            let forbidden = ErrorCode::GroupAuthorizationFailed.code();
+            for (_, offsets) in fetched
+                .iter_mut()
+                .filter(|it| it.1.as_ref().err() != Some(&forbidden))
+            {
                 *offsets = Err(code(GroupError::NotCoordinator));
             }
         }
-        let result = |(group, offsets)| result(&shard.image(), group, offsets, version);
+        let result = |(group, offsets)| result(&access, &shard.image(), group, offsets, version);
         let mut results: Vec<GroupResult> = fetched.into_iter().map(result).collect();
         let codes = outcome(results.iter().map(|group| group.error_code));
         let response = if version >= BATCHED_VERSION {
@@ -117,19 +120,20 @@ fn single(body: Body) -> Group {
 }
 
 async fn submit_group(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     coordinators: &Coordinators,
     group: &Group,
     stability: Stability,
     version: i16,
 ) -> Result<PendingResponse, ErrorCode> {
-    let id: GroupId = parse(&group.group_id)?;
+    let shard = context.shard;
+    let id = allowed_group(context, op::Describe, &group.group_id)?;
     let wanted = match &group.topics {
         None => Wanted::All,
         Some(topics) => Wanted::Topics(wanted(&shard.image(), topics, version)),
     };
     let fetch = OffsetFetch {
-        group: id.clone(),
+        group: GroupId::clone(&id),
         wanted,
         stability,
     };
@@ -162,6 +166,7 @@ fn wanted(image: &Image, topics: &[GroupTopic], version: i16) -> Vec<WantedTopic
 }
 
 fn result(
+    access: &Access,
     image: &Image,
     group: Group,
     fetched: Result<Vec<FetchedTopic>, i16>,
@@ -174,13 +179,14 @@ fn result(
     let topics = match group.topics {
         // Offsets of a deleted topic are omitted if the response needs a topic ID.
         None => (fetched.into_iter())
+            .filter(|topic| access.permits(op::Describe, on::Topic(topic.topic.as_str())))
             .filter_map(|topic| whole_topic(image, topic, version))
             .collect(),
         Some(_) if error_code != 0 && version >= GROUP_ERROR_VERSION => Vec::new(),
         Some(requested) => {
             let known = known(fetched);
             (requested.into_iter())
-                .map(|topic| requested_topic(image, topic, &known, error_code, version))
+                .map(|topic| requested_topic(access, image, topic, &known, error_code, version))
                 .collect()
         }
     };
@@ -228,6 +234,7 @@ fn known(fetched: Vec<FetchedTopic>) -> OffsetsByTopic {
 }
 
 fn requested_topic(
+    access: &Access,
     image: &Image,
     topic: GroupTopic,
     known: &OffsetsByTopic,
@@ -243,7 +250,12 @@ fn requested_topic(
         error_code = ErrorCode::UnknownTopicId.code();
         String::new()
     };
-    let offsets = known.get(&name);
+    let mut offsets = known.get(&name);
+    if error_code == 0
+        && let Err(code) = access.authorize(op::Describe, on::Topic(&name))
+    {
+        (error_code, offsets) = (code.code(), None);
+    }
     let partitions = topic.partition_indexes.into_iter();
     GroupTopicResult {
         partitions: partitions
@@ -252,7 +264,11 @@ fn requested_topic(
                 partition(index, offset, error_code)
             })
             .collect(),
-        name,
+        name: if version < TOPIC_ID_VERSION {
+            name
+        } else {
+            String::new()
+        },
         topic_id: topic.topic_id,
     }
 }

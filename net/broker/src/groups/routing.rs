@@ -6,10 +6,11 @@ use std::rc::Rc;
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
 use runtime::{Queue, Receiver, Responder};
-use types::{PartitionIndex, ShardId, TopicPartition};
+use types::{ErrorCode, PartitionIndex, ShardId, TopicPartition};
 
 use super::coordinators::Coordinators;
 use super::lag::Committed;
+use crate::api::{Access, Allowed, Op, on};
 use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
@@ -46,12 +47,22 @@ impl PendingResponse {
     }
 }
 
+/// Checks an operation on a group, and then parses its ID.
+pub(super) fn allowed_group<O: Op>(
+    access: &Access,
+    operation: O,
+    group: &str,
+) -> Result<Allowed<O, GroupId>, ErrorCode> {
+    let allowed = access.authorize(operation, on::Group(group))?;
+    allowed.parse().map_err(|_| ErrorCode::InvalidRequest)
+}
+
 /// Submits a request to a group's coordinator on any shard. On return, the request is ordered after
 /// those submitted earlier.
 pub(super) async fn submit(
     shard: &Shard,
     coordinators: &Coordinators,
-    group: &GroupId,
+    group: &Allowed<impl Op, GroupId>,
     request: Request,
 ) -> PendingResponse {
     let Some(partition) = partition_of(&shard.image(), group) else {

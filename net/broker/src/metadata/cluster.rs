@@ -7,7 +7,10 @@ use types::{ErrorCode, NodeId};
 use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
 use wire::messages::{api_versions, describe_quorum};
 
-use crate::api::{Address, HandlerResult, RequestContext, address, decode, outcome, respond};
+use crate::api::{
+    Access, Address, HandlerResult, RequestContext, address, decode, on, op, outcome, refusal_text,
+    respond,
+};
 use crate::controller::{features, members, quorum_status};
 use crate::shard::Shard;
 
@@ -16,13 +19,6 @@ const SOFTWARE_VERSION: i16 = 3;
 
 /// The maximum length of a client's software name or version.
 const SOFTWARE_LENGTH_MAX: usize = 255;
-
-/// The authorized operations on the cluster when there is no authorizer, one bit each.
-///
-/// These match Kafka's `AclEntry.supportedOperations`: create, alter, describe, cluster action,
-/// describe configs, alter configs and idempotent write.
-pub(super) const CLUSTER_OPERATIONS: i32 =
-    1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 
 /// The first version of DescribeQuorum that has node addresses and directory IDs (KIP-853).
 const NODES_VERSION: i16 = 2;
@@ -84,6 +80,15 @@ pub(super) fn controller_id(shard: &Shard) -> i32 {
     shard.controller_node.get().map_or(NO_NODE, |node| node.0)
 }
 
+/// Returns the client's authorized operations on the cluster, which are none without Describe.
+pub(super) fn cluster_operations(access: &Access) -> i32 {
+    if access.permits(op::Describe, on::Cluster) {
+        access.operations(on::Cluster)
+    } else {
+        0
+    }
+}
+
 /// Handles DescribeCluster.
 pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
@@ -104,7 +109,7 @@ pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) 
             })
             .collect();
         if body.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+            response.cluster_authorized_operations = cluster_operations(context);
         }
     } else {
         // Controllers have no endpoint of their own, so the request always arrives on a broker
@@ -152,6 +157,14 @@ pub(crate) async fn describe_quorum(
 ) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let body: describe_quorum::Request = decode(request)?;
+    if let Err(code) = context.authorize(op::Describe, on::Cluster) {
+        let response = describe_quorum::Response {
+            error_code: code.code(),
+            error_message: Some(refusal_text(code)),
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([code.code()]));
+    }
     let mut result = describe_quorum::PartitionResult {
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
         ..Default::default()

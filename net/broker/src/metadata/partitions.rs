@@ -7,10 +7,9 @@ use wire::messages::describe_topic_partitions::{
     Cursor, PartitionResult, Request as Body, Response, Topic as RequestTopic, TopicResult,
 };
 
-use super::topics::{PartitionState, TOPIC_OPERATIONS};
-use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use super::topics::PartitionState;
+use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
 use crate::config::is_internal;
-use crate::shard::Shard;
 
 /// The maximum number of partitions per page, regardless of the client's limit. This is the default
 /// of Kafka's `max.request.partition.size.limit`.
@@ -57,8 +56,8 @@ pub(crate) fn describe_topic_partitions(
         }
     };
     if body.topics.is_empty() {
-        for topic in image.topics_from(from_topic) {
-            if !page.add(shard, topic, first(topic.name.as_str())) {
+        for topic in context.topics_from(op::Describe, &image, from_topic) {
+            if !page.add(context, topic, first(topic.name.as_str())) {
                 break;
             }
         }
@@ -71,9 +70,9 @@ pub(crate) fn describe_topic_partitions(
         names.sort_unstable();
         names.dedup();
         for name in names.into_iter().filter(|&name| name >= from_topic) {
-            let fits = match image.topic_named(name) {
-                Some(topic) => page.add(shard, topic, first(name)),
-                None => page.add_unknown(name),
+            let fits = match context.topic_named(op::Describe, &image, name) {
+                Ok(topic) => page.add(context, topic, first(name)),
+                Err(code) => page.add_error(context, name, code),
             };
             if !fits {
                 break;
@@ -112,7 +111,13 @@ fn invalid_cursor_response(body: &Body) -> Option<Response> {
 
 impl Page {
     /// Adds a topic's partitions, starting at `first`. Returns `false` if they did not all fit.
-    fn add(&mut self, shard: &Shard, topic: &Topic, first: i32) -> bool {
+    fn add(
+        &mut self,
+        context: &RequestContext<'_>,
+        topic: Allowed<op::Describe, &Topic>,
+        first: i32,
+    ) -> bool {
+        let (shard, topic) = (context.shard, topic.into_inner());
         let name = topic.name.as_str();
         if self.left == 0 {
             self.next = Some(cursor(name, first));
@@ -140,7 +145,7 @@ impl Page {
             topic_id: topic.id,
             is_internal: is_internal(name),
             partitions: partitions.collect(),
-            topic_authorized_operations: TOPIC_OPERATIONS,
+            topic_authorized_operations: context.operations(on::Topic(name)),
             ..Default::default()
         });
         self.left -= taken;
@@ -151,7 +156,15 @@ impl Page {
         taken == rest
     }
 
-    fn add_unknown(&mut self, name: &str) -> bool {
+    fn add_error(&mut self, context: &RequestContext<'_>, name: &str, code: ErrorCode) -> bool {
+        if code == ErrorCode::TopicAuthorizationFailed {
+            self.topics.push(TopicResult {
+                error_code: code.code(),
+                name: Some(name.to_owned()),
+                ..Default::default()
+            });
+            return true;
+        }
         if self.left == 0 {
             self.next = Some(cursor(name, 0));
             return false;
@@ -165,7 +178,7 @@ impl Page {
         self.topics.push(TopicResult {
             error_code: code.code(),
             name: Some(name.to_owned()),
-            topic_authorized_operations: TOPIC_OPERATIONS,
+            topic_authorized_operations: context.operations(on::Topic(name)),
             ..Default::default()
         });
         true

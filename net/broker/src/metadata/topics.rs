@@ -10,22 +10,16 @@ use wire::messages::metadata::{
     AUTHORIZED_OPERATIONS_OMITTED, Broker, Partition, Request as Body, RequestTopic, Response,
     Topic,
 };
+use wire::messages::topic::TopicRef;
 
-use super::cluster::{CLUSTER_OPERATIONS, brokers, controller_id};
+use super::cluster::{brokers, cluster_operations, controller_id};
 use crate::admin::auto_create;
-use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
 use crate::config::is_internal;
 use crate::shard::Shard;
 
 /// The first version in which an unknown topic ID gets a null name instead of an empty one.
 const NULL_NAME_VERSION: i16 = 12;
-
-/// The authorized operations on a topic when there is no authorizer, one bit each.
-///
-/// These match Kafka's `AclEntry.supportedOperations`: read, write, create, delete, alter,
-/// describe, describe configs and alter configs.
-pub(super) const TOPIC_OPERATIONS: i32 =
-    1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Handles Metadata.
 pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
@@ -34,10 +28,10 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
     let version = request.version;
     let include = body.include_topic_authorized_operations;
     let topics = match requested(&body, version) {
-        None => all_topics(shard, include),
+        None => all_topics(context, include),
         Some(requested) => {
             let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
-                create_missing(shard, requested).await
+                create_missing(context, requested).await
             } else {
                 BTreeMap::new()
             };
@@ -46,7 +40,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
             for topic in requested {
                 // A topic that is requested twice is returned once.
                 if seen.insert((&topic.name, topic.topic_id)) {
-                    topics.push(one_topic(shard, topic, include, &creations));
+                    topics.push(one_topic(context, topic, include, &creations));
                 }
             }
             topics
@@ -76,7 +70,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
         controller_id: controller_id(shard),
         topics,
         cluster_authorized_operations: if body.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
+            cluster_operations(context)
         } else {
             AUTHORIZED_OPERATIONS_OMITTED
         },
@@ -96,73 +90,91 @@ fn requested(body: &Body, version: i16) -> Option<&[RequestTopic]> {
     }
 }
 
-fn all_topics(shard: &Shard, include_operations: bool) -> Vec<Topic> {
-    shard
-        .image()
-        .topics()
-        .map(|topic| known(shard, topic, include_operations))
+fn all_topics(context: &RequestContext<'_>, include_operations: bool) -> Vec<Topic> {
+    let image = context.shard.image();
+    let topics = context.topics(op::Describe, &image);
+    topics
+        .map(|topic| known(context, topic, include_operations))
         .collect()
 }
 
-/// Creates the topics that do not exist. For each, returns the error code to use if it is still
-/// missing from the image.
+/// Creates the topics that do not exist, if the client may. For each, returns the error code to use
+/// if it is still missing from the image.
 async fn create_missing<'a>(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     requested: &'a [RequestTopic],
 ) -> BTreeMap<&'a str, ErrorCode> {
+    let shard = context.shard;
     let is_missing = |name: &&str| {
-        shard.image().topic_named(name).is_none() && name.parse::<TopicName>().is_ok()
+        let found = context
+            .topic_named(op::Describe, &shard.image(), name)
+            .err();
+        found == Some(ErrorCode::UnknownTopicOrPartition)
     };
     let names = requested.iter().filter_map(|topic| topic.name.as_deref());
     let missing: BTreeSet<&str> = names.filter(is_missing).collect();
-    let missing = Vec::from_iter(missing);
-    let failures = auto_create::create(shard, &missing).await;
-    let code = |name| {
-        failures
-            .get(name)
-            .map_or(ErrorCode::LeaderNotAvailable, |it| it.0)
-    };
-    missing.into_iter().map(|name| (name, code(name))).collect()
+    let (mut codes, mut allowed) = (BTreeMap::new(), Vec::new());
+    for name in missing {
+        match context.authorize_either(op::Create, on::Topic(name)) {
+            Ok(topic) => allowed.extend(topic.parse::<TopicName>().map(|_| name)),
+            Err(code) => drop(codes.insert(name, code)),
+        }
+    }
+    let failures = auto_create::create(shard, &allowed).await;
+    for name in allowed {
+        let failure = failures.get(name).map(|it| it.0);
+        if failure.is_none() {
+            context.audit_either(
+                op::Create,
+                on::Topic(name),
+                format_args!("created topic {name} automatically"),
+            );
+        }
+        codes.insert(name, failure.unwrap_or(ErrorCode::LeaderNotAvailable));
+    }
+    codes
 }
 
 fn one_topic(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     requested: &RequestTopic,
     include_operations: bool,
     creations: &BTreeMap<&str, ErrorCode>,
 ) -> Topic {
     let Some(name) = &requested.name else {
-        return by_id(shard, requested.topic_id, include_operations);
+        return by_id(context, requested.topic_id, include_operations);
     };
-    if let Some(topic) = shard.image().topic_named(name) {
-        return known(shard, topic, include_operations);
-    }
-    let code = match creations.get(name.as_str()) {
-        Some(&code) => code,
-        None if name.parse::<TopicName>().is_err() => ErrorCode::InvalidTopic,
-        None => ErrorCode::UnknownTopicOrPartition,
+    let code = match context.topic_named(op::Describe, &context.shard.image(), name) {
+        Ok(topic) => return known(context, topic, include_operations),
+        Err(ErrorCode::UnknownTopicOrPartition) => match creations.get(name.as_str()) {
+            Some(&code) => code,
+            None if name.parse::<TopicName>().is_err() => ErrorCode::InvalidTopic,
+            None => ErrorCode::UnknownTopicOrPartition,
+        },
+        Err(code) => code,
     };
+    let include_operations = include_operations && code != ErrorCode::TopicAuthorizationFailed;
     Topic {
         error_code: code.code(),
         name: Some(name.clone()),
-        topic_authorized_operations: operations(include_operations),
+        topic_authorized_operations: operations(context, name, include_operations),
         ..Default::default()
     }
 }
 
-fn operations(include: bool) -> i32 {
+fn operations(context: &RequestContext<'_>, topic: &str, include: bool) -> i32 {
     if include {
-        TOPIC_OPERATIONS
+        context.operations(on::Topic(topic))
     } else {
         AUTHORIZED_OPERATIONS_OMITTED
     }
 }
 
-fn by_id(shard: &Shard, id: TopicId, include_operations: bool) -> Topic {
-    match shard.image().topic(id) {
-        Some(topic) => known(shard, topic, include_operations),
-        None => Topic {
-            error_code: ErrorCode::UnknownTopicId.code(),
+fn by_id(context: &RequestContext<'_>, id: TopicId, include_operations: bool) -> Topic {
+    match context.topic(op::Describe, &context.shard.image(), &TopicRef::Id(id)) {
+        Ok(topic) => known(context, topic, include_operations),
+        Err(code) => Topic {
+            error_code: code.code(),
             name: None,
             topic_id: id,
             ..Default::default()
@@ -170,7 +182,12 @@ fn by_id(shard: &Shard, id: TopicId, include_operations: bool) -> Topic {
     }
 }
 
-fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic {
+fn known(
+    context: &RequestContext<'_>,
+    topic: Allowed<op::Describe, &image::Topic>,
+    include_operations: bool,
+) -> Topic {
+    let (shard, topic) = (context.shard, topic.into_inner());
     let partitions = PartitionState::of(shard, topic).map(|state| Partition {
         error_code: state.error_code,
         partition_index: state.index,
@@ -185,7 +202,7 @@ fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic
         topic_id: topic.id,
         is_internal: is_internal(topic.name.as_str()),
         partitions: partitions.collect(),
-        topic_authorized_operations: operations(include_operations),
+        topic_authorized_operations: operations(context, topic.name.as_str(), include_operations),
         ..Default::default()
     }
 }

@@ -268,6 +268,10 @@ impl Touched {
             | Record::ProducerIdsAllocated(_)
             | Record::QuotasChanged(_)
             | Record::IncarnationsSkipped { .. }
+            | Record::AclsCreated(_)
+            | Record::AclsDeleted(_)
+            | Record::CredentialChanged(_)
+            | Record::GroupConfigsChanged(_)
             | Record::LeaderEpochsSkipped { .. } => {}
         }
     }

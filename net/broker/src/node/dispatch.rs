@@ -6,7 +6,7 @@ use server::{Reply, Request, Service, Session};
 use wire::api::ApiKey;
 
 use super::services::Services;
-use crate::api::{HandlerResult, RequestContext, cost};
+use crate::api::{Access, Caller, HandlerResult, RequestContext, cost};
 use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
 
@@ -22,7 +22,8 @@ impl Service for Handlers {
             // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
         }
-        let context = RequestContext::new(&self.shard, session, &self.services.usage);
+        let access = Access::of(&self.shard, session, request.key);
+        let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
         if context.meter.is_off() {
             return self.serve(&context, request).await;
         }
@@ -66,7 +67,7 @@ impl Handlers {
     /// Serves any API but Produce and Fetch, here or at the controller.
     async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         let _memory = cost::reserve(context.shard, &request).await;
-        let result = match controller::forward(context.shard, &request).await {
+        let result = match controller::forward(context, &request).await {
             Some(result) => result,
             None => execute(context, &self.services, &request).await,
         };
@@ -78,9 +79,11 @@ impl Handlers {
     pub(super) async fn execute_forwarded(
         &self,
         session: &Rc<Session>,
+        caller: Caller,
         request: Request,
     ) -> Option<Reply> {
-        let context = RequestContext::new(&self.shard, session, &self.services.usage);
+        let access = Access::of_caller(&self.shard, caller, request.key);
+        let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
         let result = match request.key {
             ApiKey::Produce => Box::pin(produce::produce(&context, request)).await,
             ApiKey::Fetch => return None,
@@ -130,8 +133,8 @@ async fn execute(
         ApiKey::AddRaftVoter => controller::add_raft_voter(context, request).await,
         ApiKey::RemoveRaftVoter => controller::remove_raft_voter(context, request).await,
         ApiKey::DescribeAcls => security::describe_acls(context, request),
-        ApiKey::CreateAcls => security::create_acls(context, request),
-        ApiKey::DeleteAcls => security::delete_acls(context, request),
+        ApiKey::CreateAcls => security::create_acls(context, request).await,
+        ApiKey::DeleteAcls => security::delete_acls(context, request).await,
         ApiKey::DescribeUserScramCredentials => {
             security::describe_user_scram_credentials(context, request)
         }

@@ -10,6 +10,7 @@ use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::worker::Worker;
+use crate::api::Caller;
 use crate::controller::{
     BackendFuture, ControllerDriver, PeerBackend, offset_from_wire, offset_to_wire,
 };
@@ -107,8 +108,14 @@ async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forw
         return None;
     }
     let now = runtime::now();
-    let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
-    let session = Rc::new(Session::new(unspecified, unspecified, now));
+    let caller = Caller::of_forwarded(&shard.config, &request);
+    let (peer, local) = ((caller.address, 0), ([0, 0, 0, 0], 0));
+    let session = Rc::new(Session::new(
+        SocketAddr::from(peer),
+        SocketAddr::from(local),
+        now,
+    ));
+    session.set_principal(caller.principal.clone());
     let request = Request {
         key,
         version: request.api_version,
@@ -118,7 +125,11 @@ async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forw
         is_only_in_flight: true,
         budget: ResponseBudget::of(RESPONSE_MEMORY),
     };
-    let response = match worker.handlers.execute_forwarded(&session, request).await? {
+    let response = match worker
+        .handlers
+        .execute_forwarded(&session, caller, request)
+        .await?
+    {
         Reply::Now(response) => response,
         Reply::Later(deferred) => match deferred.await {
             DeferredReply::Response(response) => response,

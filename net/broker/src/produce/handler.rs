@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use controller::Image;
 use controller::image::Topic;
 use runtime::{Either, race};
 use server::{
@@ -16,13 +17,14 @@ use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartition};
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
+use wire::messages::topic::TopicRef;
 
 use super::append::{acknowledge_each, append_each};
 use super::error::{append_code, record_errors};
 use super::sequences;
 use crate::api::{
-    Budget, ByOwner, Group, HandlerResult, LeaderHints, RequestContext, affinity, check_leader,
-    error_text, outcome, resolve, throttle_ms,
+    Access, Budget, ByOwner, Group, HandlerResult, LeaderHints, RequestContext, affinity,
+    check_leader, error_text, on, op, outcome, throttle_ms,
 };
 use crate::config::is_internal;
 use crate::partition::{Acks, AppendRejection, AppendedBatch};
@@ -57,11 +59,12 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
         shard,
         session,
         ref meter,
+        ..
     } = *context;
     let size = ByteCount::of(&request.body);
     let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
     let work = reserve_work(&view, size, &request.budget).await;
-    let (mut outcomes, by_owner) = plan(shard, session, &view, request.received)?;
+    let (mut outcomes, by_owner) = plan(context, &view, request.received)?;
     affinity::record_request(
         shard,
         session,
@@ -138,11 +141,12 @@ fn acks_all(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
 ///
 /// Fails if the request has more partitions than a cluster can have.
 fn plan(
-    shard: &Shard,
-    session: &Session,
+    context: &RequestContext<'_>,
     view: &RequestView,
     received: Monotonic,
 ) -> Result<(Vec<PartitionResponse>, ByOwner<AppendPart>), Refusal> {
+    let RequestContext { shard, session, .. } = *context;
+    let refusal = authorize_transaction(context, view).err();
     let request_code = request_error(view);
     let mut outcomes = Vec::new();
     let mut by_owner = ByOwner::new();
@@ -150,14 +154,11 @@ fn plan(
     let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
     for topic in view.topics() {
-        let resolved = resolve(&image, &topic.topic).and_then(|topic| {
-            if is_internal(topic.name.as_str()) {
-                // Only the broker writes to internal topics.
-                Err(ErrorCode::InvalidTopic)
-            } else {
-                Ok(topic)
-            }
-        });
+        let resolved = writable(context, &image, &topic.topic);
+        let forbidden = resolved
+            .err()
+            .filter(|&code| code == ErrorCode::TopicAuthorizationFailed);
+        let request_code = refusal.or(forbidden).or(request_code);
         for partition in topic.partitions {
             let slot = outcomes.len();
             if slot == CLUSTER_PARTITIONS_MAX {
@@ -203,6 +204,38 @@ fn plan(
         }
     }
     Ok((outcomes, by_owner))
+}
+
+/// Checks that the client may use the request's transactional ID, if any batch is transactional.
+fn authorize_transaction(access: &Access, view: &RequestView) -> Result<(), ErrorCode> {
+    if access.is_unrestricted() {
+        return Ok(());
+    }
+    let is_transactional = |records: bytes::Bytes| {
+        record::BatchHeader::read(&records)
+            .is_ok_and(|header| header.attributes().is_transactional())
+    };
+    let partitions = view.topics().flat_map(|topic| topic.partitions);
+    let mut batches = partitions.filter_map(|partition| partition.records);
+    match view.transactional_id() {
+        Some(id) if batches.any(is_transactional) => access
+            .authorize(op::Write, on::TransactionalId(id))
+            .map(|_| ()),
+        _ => Ok(()),
+    }
+}
+
+/// Looks up a topic that the client may write to. Only the broker writes to internal topics.
+fn writable<'a>(
+    access: &Access,
+    image: &'a Image,
+    topic: &TopicRef<'_>,
+) -> Result<&'a Topic, ErrorCode> {
+    let topic = access.topic(op::Write, image, topic)?.into_inner();
+    if is_internal(topic.name.as_str()) {
+        return Err(ErrorCode::InvalidTopic);
+    }
+    Ok(topic)
 }
 
 /// Looks up a partition and checks that this node leads it.

@@ -14,12 +14,11 @@ use runtime::Queue;
 use server::{DeferredReply, Refusal, Reply, Request, Response, Session};
 use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, ShardId, TopicId};
 use wire::Message as _;
-use wire::cluster::calls::Forward;
 use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
 use super::sequences;
-use crate::api::{LeaderHints, RequestContext, outcome, resolve};
+use crate::api::{LeaderHints, RequestContext, op, outcome, resolve};
 use crate::controller::BrokerLifecycle;
 use crate::rpc::CallError;
 use crate::shard::Shard;
@@ -53,6 +52,14 @@ pub(crate) async fn forward_to_new_leader(
     if view.acks() == 0 {
         return None; // There is no response that could name the leader.
     }
+    let is_allowed = |topic: produce::Topic<'_>| {
+        context
+            .topic(op::Write, &shard.image(), &topic.topic)
+            .is_ok()
+    };
+    if !view.topics().all(is_allowed) {
+        return None; // The client must not learn the leaders.
+    }
     let deadline = runtime::now().after(NEW_LEADER_TIMEOUT);
     loop {
         let left = deadline.since(runtime::now());
@@ -62,7 +69,7 @@ pub(crate) async fn forward_to_new_leader(
         if view.version() < produce::LEADER_VERSION {
             return None;
         }
-        let decoded = match send_to_leader(shard, leader, request).await {
+        let decoded = match send_to_leader(context, leader, request).await {
             Ok(body) => produce::Response::decode(&body, request.version).ok(),
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
             Err(_) => return None,
@@ -147,16 +154,15 @@ fn leader(image: &Image, node: NodeId, view: &RequestView) -> Leader {
 }
 
 async fn send_to_leader(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     node: NodeId,
     request: &Request,
 ) -> Result<Bytes, CallError> {
-    let request = Forward {
-        api_key: request.key.wire(),
-        api_version: request.version,
-        client_id: request.client_id.as_str().to_owned(),
-        body: with_short_timeout(request).unwrap_or_else(|| request.body.clone()),
-    };
+    let body = with_short_timeout(request).unwrap_or_else(|| request.body.clone());
+    let (shard, client_id) = (context.shard, request.client_id.as_str());
+    let request = context
+        .caller()
+        .forward(request.key, request.version, client_id, body);
     let pending = shard.run_on(ShardId(0), Queue::Latency, move |shard| async move {
         let lifecycle = shard
             .try_service::<BrokerLifecycle>()

@@ -10,16 +10,15 @@ use controller::{Reply as Controlled, Request as Control};
 use runtime::Semaphore;
 use server::{Outcome, Request};
 use types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicPartition};
-use wire::messages::topic::TopicRef;
 use wire::messages::{describe_producers, init_producer_id};
 
 use crate::api::{
     Budget, HandlerResult, PlannedOp, RequestContext, decode, execute_all,
-    limit_repeated_partitions, outcome, resolve, respond,
+    limit_repeated_partitions, on, op, outcome, respond,
 };
 use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::{Shard, ShardMesh};
+use crate::shard::ShardMesh;
 
 /// The producer ID that a client sends when it has none yet.
 const NO_PRODUCER_ID: i64 = -1;
@@ -33,7 +32,15 @@ pub(crate) async fn init_producer_id(
 ) -> HandlerResult {
     let shard = context.shard;
     let body: init_producer_id::Request = decode(request)?;
-    let allocated = if is_contradictory(&body) {
+    let allowed = match &body.transactional_id {
+        Some(id) => context
+            .authorize(op::Write, on::TransactionalId(id))
+            .map(|_| ()),
+        None => context.authorize_idempotence(),
+    };
+    let allocated = if let Err(code) = allowed {
+        Err(code)
+    } else if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
         // The response has no error message, so the reason is logged. This is the only code that
@@ -97,7 +104,7 @@ pub(crate) async fn describe_producers(
     let mut planned = Vec::new();
     for topic in &body.topics {
         for &index in &topic.partition_indexes {
-            planned.push(plan(shard, &topic.name, index));
+            planned.push(plan(context, &topic.name, index));
         }
     }
     let faults = planned.iter().map(|planned| {
@@ -139,12 +146,12 @@ pub(crate) async fn describe_producers(
     respond(&response, request.version, outcome(codes))
 }
 
-fn plan(shard: &Shard, topic: &str, index: i32) -> PlannedOp {
-    let image = shard.image();
+fn plan(context: &RequestContext<'_>, topic: &str, index: i32) -> PlannedOp {
+    let image = context.shard.image();
     if topic.parse::<types::TopicName>().is_err() {
         return Err(ErrorCode::InvalidTopic);
     }
-    let topic = resolve(&image, &TopicRef::Name(topic.into()))?;
+    let topic = context.topic_named(op::Read, &image, topic)?;
     let partition = PartitionIndex::new(index)
         .filter(|&index| topic.partition(index).is_some())
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;

@@ -85,7 +85,9 @@ impl RpcClient {
     ) -> Result<C::Response, CallError> {
         let caller = self.caller(node).await?;
         let version = caller.version();
-        let request = encode_call(call, version).map_err(|_| CallError::Malformed)?;
+        let request = encode_call(call, version).map_err(|error| CallError::Refused {
+            reason: format!("the node's release does not support the request: {error}"),
+        })?;
         let response = caller.call(request).await.map_err(|_| CallError::Lost)?;
         let response = decode_response(&response, version).map_err(|_| CallError::Malformed)?;
         Ok(response?)

@@ -338,6 +338,17 @@ message! {
         pub client_id: String [0+],
         /// The request without its header.
         pub body: Bytes [0+],
+        /// The name of the client's principal.
+        pub principal: String [1+ ignorable],
+        /// The client's IP address.
+        pub address: String [1+ ignorable],
+        /// Whether the client is a super user, or the forwarding node has no authorizer.
+        pub is_trusted: bool [1+ ignorable],
+        /// Whether the ACLs must decide. A node that speaks version 0 would not check them, so such
+        /// a request cannot be encoded for it.
+        pub is_checked: bool [1+],
+        /// The forwarding node's `allow.everyone.if.no.acl.found`.
+        pub allows_without_acls: bool [1+],
     }
 }
 

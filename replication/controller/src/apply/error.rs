@@ -81,6 +81,10 @@ pub enum ApplyError {
     QuotaOrder,
     #[error("cannot remove a quota that is not set")]
     QuotaMissing,
+    #[error("ACLs are invalid or not in order, or are created twice or deleted twice")]
+    Acls,
+    #[error("a credential is invalid, or is deleted although it does not exist")]
+    Credential,
     /// A counter would overflow.
     #[error("a counter of the image is exhausted")]
     Exhausted,

@@ -338,10 +338,7 @@ pub(crate) fn update_level(
     }
     let mut draft = Draft::new(context);
     if wanted > have {
-        // At level 1 the broker does not record which levels it supports, but it is this same
-        // process.
-        let mut brokers = context.image.brokers().filter(|_| have >= LEVEL_CLUSTER);
-        if let Some((node, broker)) = brokers.find(|(_, broker)| broker.level_max < wanted) {
+        if let Some((node, broker)) = context.image.brokers_below(wanted).next() {
             let newest = broker.level_max;
             return Err(DecideError::LevelUnsupportedByBroker { node, newest });
         }

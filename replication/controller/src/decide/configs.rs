@@ -1,4 +1,4 @@
-//! Alters topic and broker configs. Names and values are validated by the schema.
+//! Alters topic, broker and group configs. Names and values are validated by the schema.
 //!
 //! The changes to one resource are atomic, and those that have no effect are not written. Deletion
 //! is always allowed, so that a config unknown to this release can be removed.
@@ -9,12 +9,18 @@ use types::{NodeId, TopicId};
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::error::DecideError;
-use crate::image::{Configs, Image, MIN_INSYNC_REPLICAS};
-use crate::record::{ConfigScope, ConfigsChanged, Record};
+use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS};
+use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,
 };
 use crate::schema::{ConfigRefusal, ResourceKind};
+
+/// The maximum number of groups with configs.
+const CONFIGURED_GROUPS_MAX: usize = 10_000;
+
+/// The maximum length of the ID of a group with configs, in bytes.
+const GROUP_ID_LENGTH_MAX: usize = 1_024;
 
 /// A config name and its new value. `None` restores the default.
 type Change = (String, Option<String>);
@@ -45,20 +51,13 @@ pub(crate) fn alter(context: &Context<'_>, resources: &[ConfigAlteration], mode:
                 ConfigResource::Topic(name) => name.to_string(),
                 ConfigResource::Broker(node) => format!("broker {node}"),
                 ConfigResource::AllBrokers => "all brokers".to_owned(),
+                ConfigResource::Group(group) => format!("group {group}"),
             };
             Err(DecideError::DuplicateItem { name })
         } else {
-            alter_one(context, item)
+            alter_one(context, &mut draft, item)
         };
-        results.push(result.map(|record| {
-            if !record.changes.is_empty() {
-                let scope = min_isr_scope(&record);
-                draft.push(Record::ConfigsChanged(record));
-                if let Some(scope) = scope {
-                    reconcile(&mut draft, scope);
-                }
-            }
-        }));
+        results.push(result);
     }
     draft.finish(mode, Reply::AlterConfigs(results))
 }
@@ -84,37 +83,79 @@ fn reconcile(draft: &mut Draft<'_>, scope: ConfigScope) {
     draft.push_independent(records);
 }
 
-/// Validates the changes to one resource. The resources of a request are distinct, so each is
-/// checked against the unmodified image.
+/// Validates the changes to one resource and adds their records. The resources of a request are
+/// distinct, so each is checked against the unmodified image.
 fn alter_one(
     context: &Context<'_>,
+    draft: &mut Draft<'_>,
     item: &ConfigAlteration,
-) -> Result<ConfigsChanged, DecideError> {
+) -> Result<(), DecideError> {
     let resource = resolve(context.image, &item.resource);
     if resource.is_err() && matches!(item.resource, ConfigResource::Topic(_)) {
         // Like Kafka, report an invalid config in preference to an unknown topic.
         let placeholder = Resource {
             kind: ResourceKind::Topic,
-            scope: ConfigScope::Topic(TopicId::ZERO),
+            owner: Owner::Scope(ConfigScope::Topic(TopicId::ZERO)),
             configs: &NO_CONFIGS,
         };
         planned(context, &placeholder, &item.change)?;
     }
     let resource = resource?;
     let mut changes = planned(context, &resource, &item.change)?;
-    if resource.scope == ConfigScope::AllBrokers {
+    if item.resource == ConfigResource::AllBrokers {
         restore_min_isr(context, &mut changes);
     }
     changes.retain(|(name, value)| resource.configs.get(name) != value.as_ref());
+    if changes.is_empty() {
+        return Ok(());
+    }
+    match resource.owner {
+        Owner::Scope(scope) => push_changes(context, draft, scope, changes),
+        Owner::Group(group) => push_group_changes(draft, group, changes),
+    }
+}
+
+fn push_changes(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    scope: ConfigScope,
+    mut changes: Vec<Change>,
+) -> Result<(), DecideError> {
     for (name, _) in changes.iter().filter(|(_, value)| value.is_some()) {
-        let checked = context.schema.check_scope(resource.scope, name);
+        let checked = context.schema.check_scope(scope, name);
         checked.map_err(|refusal| refused(name, refusal))?;
     }
     changes.sort();
-    Ok(ConfigsChanged {
-        scope: resource.scope,
+    let record = ConfigsChanged { scope, changes };
+    let scope = min_isr_scope(&record);
+    draft.push(Record::ConfigsChanged(record));
+    if let Some(scope) = scope {
+        reconcile(draft, scope);
+    }
+    Ok(())
+}
+
+fn push_group_changes(
+    draft: &mut Draft<'_>,
+    group: &str,
+    mut changes: Vec<Change>,
+) -> Result<(), DecideError> {
+    let image = draft.image();
+    let (have, want) = (image.level(), LEVEL_TRANSACTIONS);
+    if have < want {
+        return Err(DecideError::LevelTooLow { have, want });
+    }
+    let max = CONFIGURED_GROUPS_MAX;
+    if image.group_configs(group).is_none() && image.group_configs.len() >= max {
+        return Err(DecideError::TooManyConfiguredGroups { max });
+    }
+    changes.sort();
+    let group = group.to_owned();
+    draft.push(Record::GroupConfigsChanged(GroupConfigsChanged {
+        group,
         changes,
-    })
+    }));
+    Ok(())
 }
 
 /// Replaces a deletion of the cluster-wide `min.insync.replicas` with the value from the
@@ -144,11 +185,18 @@ static NO_CONFIGS: Configs = Configs::new();
 /// An existing resource and its current configs.
 struct Resource<'a> {
     kind: ResourceKind,
-    scope: ConfigScope,
+    owner: Owner<'a>,
     configs: &'a Configs,
 }
 
-fn resolve<'a>(image: &'a Image, wanted: &ConfigResource) -> Result<Resource<'a>, DecideError> {
+/// Where the image keeps a resource's configs.
+#[derive(Clone, Copy)]
+enum Owner<'a> {
+    Scope(ConfigScope),
+    Group(&'a str),
+}
+
+fn resolve<'a>(image: &'a Image, wanted: &'a ConfigResource) -> Result<Resource<'a>, DecideError> {
     match wanted {
         ConfigResource::Topic(name) => {
             let Some(topic) = image.topic_named(name.as_str()) else {
@@ -157,7 +205,7 @@ fn resolve<'a>(image: &'a Image, wanted: &ConfigResource) -> Result<Resource<'a>
             };
             Ok(Resource {
                 kind: ResourceKind::Topic,
-                scope: ConfigScope::Topic(topic.id),
+                owner: Owner::Scope(ConfigScope::Topic(topic.id)),
                 configs: &topic.configs,
             })
         }
@@ -165,14 +213,24 @@ fn resolve<'a>(image: &'a Image, wanted: &ConfigResource) -> Result<Resource<'a>
             check_broker(image, node)?;
             Ok(Resource {
                 kind: ResourceKind::Broker,
-                scope: ConfigScope::Broker(node),
+                owner: Owner::Scope(ConfigScope::Broker(node)),
                 configs: image.broker_configs(node).unwrap_or(&NO_CONFIGS),
             })
         }
         ConfigResource::AllBrokers => Ok(Resource {
             kind: ResourceKind::Broker,
-            scope: ConfigScope::AllBrokers,
+            owner: Owner::Scope(ConfigScope::AllBrokers),
             configs: image.all_brokers_configs(),
+        }),
+        ConfigResource::Group(group) if (1..=GROUP_ID_LENGTH_MAX).contains(&group.len()) => {
+            Ok(Resource {
+                kind: ResourceKind::Group,
+                owner: Owner::Group(group),
+                configs: image.group_configs(group).unwrap_or(&NO_CONFIGS),
+            })
+        }
+        ConfigResource::Group(_) => Err(DecideError::GroupIdLength {
+            max: GROUP_ID_LENGTH_MAX,
         }),
     }
 }

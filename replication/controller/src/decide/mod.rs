@@ -17,6 +17,7 @@ pub(crate) mod reassignments;
 mod reconcile;
 #[cfg(test)]
 mod scaling_tests;
+pub(crate) mod security;
 pub(crate) mod topics;
 
 pub(crate) use draft::Context;

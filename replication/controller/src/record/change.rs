@@ -6,7 +6,11 @@ use types::{
     Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
 };
 
-use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, Partition};
+use crate::acl::Acl;
+use crate::credential::CredentialChange;
+use crate::image::{
+    Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_SECURITY, LEVEL_TRANSACTIONS, Partition,
+};
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
 /// One atomic change to the image.
@@ -50,6 +54,12 @@ pub enum Record {
         /// The initial leader epoch of partitions created from now on.
         next: LeaderEpoch,
     },
+    /// ACLs that did not exist were created. They are in ascending order.
+    AclsCreated(Vec<Arc<Acl>>),
+    /// Existing ACLs were deleted. They are in ascending order.
+    AclsDeleted(Vec<Arc<Acl>>),
+    CredentialChanged(CredentialChange),
+    GroupConfigsChanged(GroupConfigsChanged),
 }
 
 impl Record {
@@ -61,6 +71,10 @@ impl Record {
             | Self::BrokerChanged(_)
             | Self::BrokerUnregistered { .. } => LEVEL_CLUSTER,
             Self::LeaderEpochsSkipped { .. } => LEVEL_EPOCHS,
+            Self::AclsCreated(_) | Self::AclsDeleted(_) | Self::CredentialChanged(_) => {
+                LEVEL_SECURITY
+            }
+            Self::GroupConfigsChanged(_) => LEVEL_TRANSACTIONS,
             Self::LevelRaised { .. }
             | Self::TopicCreated(_)
             | Self::TopicDeleted { .. }
@@ -111,6 +125,13 @@ pub enum ConfigScope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigsChanged {
     pub scope: ConfigScope,
+    /// The new values, sorted by name. `None` restores the default.
+    pub changes: Vec<(String, Option<String>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupConfigsChanged {
+    pub group: String,
     /// The new values, sorted by name. `None` restores the default.
     pub changes: Vec<(String, Option<String>)>,
 }

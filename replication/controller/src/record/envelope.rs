@@ -4,6 +4,7 @@ use types::limits::METADATA_RECORD_SIZE_MAX;
 use types::{Incarnation, LeaderEpoch, TopicId};
 
 use crate::archive::broker::BrokerV1;
+use crate::archive::security::{self, CredentialChangeV1};
 use crate::archive::{self, FieldError};
 use crate::image::LEVEL_CLUSTER;
 use crate::record::change::Record;
@@ -54,6 +55,10 @@ mod kind {
     pub(super) const BROKER_CHANGED: u16 = 11;
     pub(super) const BROKER_UNREGISTERED: u16 = 12;
     pub(super) const LEADER_EPOCHS_SKIPPED: u16 = 13;
+    pub(super) const ACLS_CREATED: u16 = 14;
+    pub(super) const ACLS_DELETED: u16 = 15;
+    pub(super) const CREDENTIAL_CHANGED: u16 = 16;
+    pub(super) const GROUP_CONFIGS_CHANGED: u16 = 17;
 }
 
 impl Record {
@@ -95,6 +100,20 @@ impl Record {
             Self::LeaderEpochsSkipped { next } => {
                 archive::write(&stored::LeaderEpochsSkippedV1 { next: next.get() })
             }
+            Self::AclsCreated(acls) | Self::AclsDeleted(acls) => {
+                archive::write(&security::stored_acls(acls))
+            }
+            Self::CredentialChanged(change) => {
+                let credential = change.credential.as_ref();
+                archive::write(&CredentialChangeV1::new(
+                    &change.user,
+                    change.mechanism,
+                    credential,
+                ))
+            }
+            Self::GroupConfigsChanged(record) => {
+                archive::write(&stored::GroupConfigsChangedV1::from(record))
+            }
         };
         let mut bytes = Vec::with_capacity(ENVELOPE_SIZE + archive.len());
         bytes.extend_from_slice(&kind.to_le_bytes());
@@ -123,6 +142,10 @@ impl Record {
             Self::BrokerChanged(_) => (kind::BROKER_CHANGED, 1),
             Self::BrokerUnregistered { .. } => (kind::BROKER_UNREGISTERED, 1),
             Self::LeaderEpochsSkipped { .. } => (kind::LEADER_EPOCHS_SKIPPED, 1),
+            Self::AclsCreated(_) => (kind::ACLS_CREATED, 1),
+            Self::AclsDeleted(_) => (kind::ACLS_DELETED, 1),
+            Self::CredentialChanged(_) => (kind::CREDENTIAL_CHANGED, 1),
+            Self::GroupConfigsChanged(_) => (kind::GROUP_CONFIGS_CHANGED, 1),
         }
     }
 
@@ -200,6 +223,14 @@ impl Record {
                 let next = LeaderEpoch::new(next).ok_or(FieldError { field: "next" })?;
                 Self::LeaderEpochsSkipped { next }
             }
+            (kind::ACLS_CREATED, 1) => Self::AclsCreated(security::acls(archive::read(bytes)?)?),
+            (kind::ACLS_DELETED, 1) => Self::AclsDeleted(security::acls(archive::read(bytes)?)?),
+            (kind::CREDENTIAL_CHANGED, 1) => {
+                Self::CredentialChanged(archive::read::<CredentialChangeV1>(bytes)?.try_into()?)
+            }
+            (kind::GROUP_CONFIGS_CHANGED, 1) => Self::GroupConfigsChanged(
+                archive::read::<stored::GroupConfigsChangedV1>(bytes)?.into(),
+            ),
             _ => return Err(ArchiveError::UnknownKind),
         })
     }

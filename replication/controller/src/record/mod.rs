@@ -10,7 +10,7 @@ mod envelope;
 mod stored;
 
 pub use change::{
-    BrokerChanged, ConfigScope, ConfigsChanged, PartitionChanged, PartitionsAdded,
-    ProducerIdsAllocated, QuotasChanged, Record, TopicCreated,
+    BrokerChanged, ConfigScope, ConfigsChanged, GroupConfigsChanged, PartitionChanged,
+    PartitionsAdded, ProducerIdsAllocated, QuotasChanged, Record, TopicCreated,
 };
 pub use envelope::DecodeError;

@@ -18,8 +18,8 @@ use crate::archive::{
 use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER};
 use crate::quota::{QuotaKind, QuotaValue};
 use crate::record::change::{
-    BrokerChanged, ConfigScope, ConfigsChanged, PartitionChanged, PartitionsAdded,
-    ProducerIdsAllocated, QuotasChanged, Record, TopicCreated,
+    BrokerChanged, ConfigScope, ConfigsChanged, GroupConfigsChanged, PartitionChanged,
+    PartitionsAdded, ProducerIdsAllocated, QuotasChanged, Record, TopicCreated,
 };
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -102,6 +102,12 @@ pub(crate) enum ConfigScopeV1 {
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ConfigsChangedV1 {
     pub(crate) scope: ConfigScopeV1,
+    pub(crate) changes: Vec<(String, Option<String>)>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct GroupConfigsChangedV1 {
+    pub(crate) group: String,
     pub(crate) changes: Vec<(String, Option<String>)>,
 }
 
@@ -323,6 +329,24 @@ impl From<ConfigsChangedV1> for ConfigsChanged {
         };
         Self {
             scope,
+            changes: stored.changes,
+        }
+    }
+}
+
+impl From<&GroupConfigsChanged> for GroupConfigsChangedV1 {
+    fn from(record: &GroupConfigsChanged) -> Self {
+        Self {
+            group: record.group.clone(),
+            changes: record.changes.clone(),
+        }
+    }
+}
+
+impl From<GroupConfigsChangedV1> for GroupConfigsChanged {
+    fn from(stored: GroupConfigsChangedV1) -> Self {
+        Self {
+            group: stored.group,
             changes: stored.changes,
         }
     }

@@ -6,11 +6,21 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::archive::broker::{BrokerV1, BrokerV2};
 use crate::archive::partition::{PartitionV2, ReassignmentV1, ReplicaStateV1, ReplicaV1};
+use crate::archive::security::{AclV1, CredentialChangeV1};
 use crate::archive::{FieldError, QuotaEntityV1};
 use crate::image::Broker;
 
 /// Config names and values, sorted by name.
 pub(super) type ConfigsV1 = Vec<(String, String)>;
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) struct ImageV6 {
+    pub(super) base: ImageV5,
+    pub(super) acls: Vec<AclV1>,
+    pub(super) credentials: Vec<CredentialChangeV1>,
+    pub(super) has_had_credentials: bool,
+    pub(super) group_configs: Vec<(String, ConfigsV1)>,
+}
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct ImageV5 {

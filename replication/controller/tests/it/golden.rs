@@ -7,14 +7,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use controller::credential::{CredentialChange, ScramMechanism};
 use controller::image::{
     Broker, BrokerEpoch, DirectoryId, Endpoint, Partition, PartitionEpoch, Reassignment, Replica,
     ReplicaState, Run,
 };
 use controller::quota::{EntityName, QuotaEntity, QuotaKind, QuotaValue};
 use controller::record::{
-    BrokerChanged, ConfigScope, ConfigsChanged, PartitionChanged, PartitionsAdded,
-    ProducerIdsAllocated, QuotasChanged, TopicCreated,
+    BrokerChanged, ConfigScope, ConfigsChanged, GroupConfigsChanged, PartitionChanged,
+    PartitionsAdded, ProducerIdsAllocated, QuotasChanged, TopicCreated,
 };
 use controller::{ApplyError, Image, Record, snapshot};
 use types::{
@@ -22,6 +23,7 @@ use types::{
     TopicPartition,
 };
 
+use crate::security::{acl, credential};
 use crate::support::name;
 
 fn topic() -> TopicId {
@@ -287,6 +289,50 @@ pub(crate) fn epoch_image() -> Image {
     image
 }
 
+/// The records that levels 4 and 5 add.
+pub(crate) fn security_records() -> Vec<(&'static str, Record)> {
+    let acls = [
+        "Allow User:alice * Read orders",
+        "Deny User:* 10.0.0.1 All orders.+",
+    ];
+    let acls = acls.map(|text| Arc::new(acl(text)));
+    let bob = credential("bob", ScramMechanism::Sha256);
+    let deletion = CredentialChange {
+        credential: None,
+        ..bob.clone()
+    };
+    let configs = GroupConfigsChanged {
+        group: "billing".to_owned(),
+        changes: vec![(
+            "consumer.session.timeout.ms".to_owned(),
+            Some("50000".to_owned()),
+        )],
+    };
+    vec![
+        ("level_raised_to_5.v1", Record::LevelRaised { level: 5 }),
+        ("acls_created.v1", Record::AclsCreated(acls.to_vec())),
+        ("acls_deleted.v1", Record::AclsDeleted(acls[..1].to_vec())),
+        ("credential_set_sha_256.v1", Record::CredentialChanged(bob)),
+        (
+            "credential_set_sha_512.v1",
+            Record::CredentialChanged(credential("alice", ScramMechanism::Sha512)),
+        ),
+        ("credential_deleted.v1", Record::CredentialChanged(deletion)),
+        (
+            "group_configs_changed.v1",
+            Record::GroupConfigsChanged(configs),
+        ),
+    ]
+}
+
+pub(crate) fn security_image() -> Image {
+    let mut image = epoch_image();
+    for (_, record) in security_records() {
+        image.apply(&record).unwrap();
+    }
+    image
+}
+
 fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let path = folder.join(file);
@@ -299,7 +345,14 @@ fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
 
 #[test]
 fn records_match_their_golden_files() {
-    for (kind, record) in [records(), cluster_records(), epoch_records()].concat() {
+    for (kind, record) in [
+        records(),
+        cluster_records(),
+        epoch_records(),
+        security_records(),
+    ]
+    .concat()
+    {
         let fresh = record.encode();
         let kept = golden(&format!("{kind}.record"), &fresh);
         assert_eq!(fresh, kept, "{kind}");
@@ -314,6 +367,7 @@ fn snapshots_match_their_golden_files() {
         ("image.v3.snapshot", image()),
         ("image.v4.snapshot", cluster_image()),
         ("image.v5.snapshot", epoch_image()),
+        ("image.v6.snapshot", security_image()),
     ] {
         let fresh = snapshot::encode(&image);
         let kept = golden(file, &fresh);

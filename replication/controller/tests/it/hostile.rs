@@ -5,13 +5,17 @@ use controller::snapshot::SnapshotError;
 use controller::{Record, snapshot};
 use proptest::prelude::*;
 
-use crate::golden::{cluster_image, cluster_records, epoch_image, epoch_records, image, records};
+use crate::golden::{
+    cluster_image, cluster_records, epoch_image, epoch_records, image, records, security_image,
+    security_records,
+};
 
 fn all_records() -> impl Iterator<Item = (&'static str, Record)> {
     records()
         .into_iter()
         .chain(cluster_records())
         .chain(epoch_records())
+        .chain(security_records())
 }
 
 #[test]
@@ -43,7 +47,7 @@ fn every_bit_flip_gives_an_error_or_a_record() {
 
 #[test]
 fn truncated_and_corrupt_snapshots_never_panic() {
-    for image in [image(), cluster_image(), epoch_image()] {
+    for image in [image(), cluster_image(), epoch_image(), security_image()] {
         let good = snapshot::encode(&image);
         for length in 0..good.len() {
             assert!(snapshot::decode(&good[..length]).is_err());
@@ -80,10 +84,10 @@ fn unknown_kinds_and_versions_are_reported_as_such() {
         })
     ));
     let mut bytes = snapshot::encode(&image());
-    bytes[8] = 6;
+    bytes[8] = 7;
     assert!(matches!(
         snapshot::decode(&bytes),
-        Err(SnapshotError::UnknownVersion { version: 6 })
+        Err(SnapshotError::UnknownVersion { version: 7 })
     ));
     bytes[0] = b'x';
     assert!(matches!(
@@ -104,14 +108,14 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..300),
-        kind in 0..13_u8,
+        kind in 0..18_u8,
     ) {
         drop(Record::decode(&bytes));
         if bytes.len() >= 4 {
             bytes[..4].copy_from_slice(&[kind, 0, 1, 0]);
             drop(Record::decode(&bytes));
         }
-        for version in 1..=4 {
+        for version in 1..=6 {
             let mut header = b"rr-image\0\0\0\0\0\0\0\0".to_vec();
             header[8] = version;
             header.extend_from_slice(&bytes);

@@ -1,0 +1,201 @@
+//! The client behind a request, in a form that can go to another shard or node.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use bytes::Bytes;
+use controller::Image;
+use controller::acl::{Operation, Ruling, Subject};
+use types::Principal;
+use wire::api::ApiKey;
+use wire::cluster::calls::Forward;
+
+use super::on::Resource;
+use super::op::Op;
+use crate::config::NodeConfig;
+
+/// What the settings of the node that a client is connected to say about that client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// The client is a super user, or the node has no authorizer.
+    Trusted,
+    /// The ACLs decide.
+    Checked { allows_without_acls: bool },
+}
+
+/// A client's principal and address, and its standing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Caller {
+    pub(crate) principal: Principal,
+    pub(crate) address: IpAddr,
+    pub(super) standing: Standing,
+}
+
+impl Caller {
+    /// The node itself, and any client of a node without security settings. No login yields it on
+    /// a node with an authorizer, because it is trusted without being a super user.
+    pub(crate) const NODE: Self = Self {
+        principal: Principal::ANONYMOUS,
+        address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        standing: Standing::Trusted,
+    };
+
+    /// Describes a client of this node.
+    pub(crate) fn of(config: &NodeConfig, principal: Principal, address: IpAddr) -> Self {
+        let standing = if !config.has_authorizer() || is_super_user(config, &principal) {
+            Standing::Trusted
+        } else {
+            Standing::Checked {
+                allows_without_acls: config.allows_without_acls,
+            }
+        };
+        Self {
+            principal,
+            address: address.to_canonical(),
+            standing,
+        }
+    }
+
+    /// Describes the client of a request that another node has forwarded. An older release does
+    /// not say who that is, so its clients are anonymous.
+    pub(crate) fn of_forwarded(config: &NodeConfig, request: &Forward) -> Self {
+        let address = request.address.parse().unwrap_or(Self::NODE.address);
+        let standing = if request.is_checked {
+            Standing::Checked {
+                allows_without_acls: request.allows_without_acls,
+            }
+        } else if request.is_trusted {
+            Standing::Trusted
+        } else {
+            return Self::of(config, Principal::ANONYMOUS, address);
+        };
+        Self {
+            principal: Principal::user(&request.principal),
+            address,
+            standing,
+        }
+    }
+
+    /// Wraps a request of this client for another node.
+    pub(crate) fn forward(
+        &self,
+        key: ApiKey,
+        version: i16,
+        client_id: &str,
+        body: Bytes,
+    ) -> Forward {
+        Forward {
+            api_key: key.wire(),
+            api_version: version,
+            client_id: client_id.to_owned(),
+            body,
+            principal: self.principal.name().to_owned(),
+            address: self.address.to_string(),
+            is_trusted: self.is_trusted(),
+            is_checked: !self.is_trusted(),
+            allows_without_acls: self.standing
+                == Standing::Checked {
+                    allows_without_acls: true,
+                },
+        }
+    }
+
+    /// Returns whether every request of this client is allowed.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.standing == Standing::Trusted
+    }
+
+    /// Returns whether an operation is allowed. A refusal is not audited.
+    pub(crate) fn permits<O: Op>(&self, image: &Image, _: O, resource: impl Resource) -> bool {
+        self.is_trusted() || self.accepts(self.ruling(image, O::OPERATION, resource))
+    }
+
+    pub(super) fn ruling<'a, R: Resource>(
+        &self,
+        image: &'a Image,
+        operation: Operation,
+        resource: R,
+    ) -> Ruling<'a> {
+        image
+            .acls()
+            .decide(self.subject(), operation, (R::TYPE, resource.name()))
+    }
+
+    pub(super) fn subject(&self) -> Subject<'_> {
+        Subject {
+            user: self.principal.name(),
+            address: self.address,
+        }
+    }
+
+    /// Returns whether a ruling lets this client proceed.
+    pub(super) fn accepts(&self, ruling: Ruling<'_>) -> bool {
+        match (self.standing, ruling) {
+            (Standing::Trusted, _) | (_, Ruling::Allowed(_)) => true,
+            (
+                Standing::Checked {
+                    allows_without_acls,
+                },
+                Ruling::NoAcls,
+            ) => allows_without_acls,
+            (_, Ruling::Denied(_) | Ruling::NotAllowed) => false,
+        }
+    }
+}
+
+fn is_super_user(config: &NodeConfig, principal: &Principal) -> bool {
+    let mut listed = config.super_users.iter().flat_map(|it| it.split(';'));
+    listed.any(|it| it.trim().strip_prefix("User:") == Some(principal.name()))
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::cluster::{decode, encode};
+
+    use super::*;
+
+    const ON: &str =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+    fn caller(settings: &[&str], name: &str) -> Caller {
+        let config = NodeConfig::parse("", settings).unwrap();
+        Caller::of(&config, Principal::user(name), [10, 0, 0, 7].into())
+    }
+
+    /// Returns the caller as a node with an authorizer and no super users sees it.
+    fn forwarded(caller: &Caller, version: i16) -> Option<Caller> {
+        let request = caller.forward(ApiKey::CreateTopics, 7, "", Bytes::new());
+        let bytes = encode(&request, version).ok()?.into_bytes();
+        let (request, _) = decode(&bytes, version).unwrap();
+        Some(Caller::of_forwarded(
+            &NodeConfig::parse("", &[ON]).unwrap(),
+            &request,
+        ))
+    }
+
+    #[test]
+    fn super_users_are_separated_by_semicolons_and_match_exactly() {
+        let settings = [ON, "super.users=User:admin; User:CN=a,O=b;Group:ops;User:*"];
+        let is_super = |name| caller(&settings, name).is_trusted();
+        assert!(is_super("admin") && is_super("CN=a,O=b"));
+        assert!(!is_super("Admin") && !is_super("ops") && !is_super("ANONYMOUS"));
+    }
+
+    #[test]
+    fn a_forwarded_request_keeps_its_principal_address_and_standing() {
+        let open = [ON, "allow.everyone.if.no.acl.found=true"];
+        for settings in [&[][..], &[ON], &open, &[ON, "super.users=User:alice"]] {
+            let caller = caller(settings, "alice");
+            assert_eq!(forwarded(&caller, 1), Some(caller));
+        }
+        assert_eq!(forwarded(&Caller::NODE, 1), Some(Caller::NODE));
+    }
+
+    #[test]
+    fn version_0_carries_only_trusted_requests_and_they_arrive_as_anonymous() {
+        assert_eq!(forwarded(&caller(&[ON], "alice"), 0), None);
+        let admin = caller(&[ON, "super.users=User:admin"], "admin");
+        let arrived = forwarded(&admin, 0).unwrap();
+        assert_eq!(arrived.principal, Principal::ANONYMOUS);
+        assert!(!arrived.is_trusted());
+    }
+}

@@ -1,0 +1,87 @@
+//! Raises the metadata level when a feature that needs a higher one is first used.
+//!
+//! An upgraded cluster keeps its level until then, so that it can still be downgraded.
+
+use std::rc::Rc;
+
+use controller::image::LEVEL_FEATURE;
+use types::{ErrorCode, NodeId};
+use wire::messages::update_features as update;
+
+use super::driver::CONTROLLER_WAIT;
+use super::{features, forwarding};
+use crate::rpc::PeerWarnings;
+use crate::shard::Shard;
+
+/// The reason why the metadata level is too low for a request. The client may retry.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LevelError {
+    #[error(
+        "this needs metadata level {level}, and features.auto.finalize is false: run `riverrun cluster upgrade`"
+    )]
+    Manual { level: u16 },
+    #[error("this needs metadata level {level}, which node {node} does not support: upgrade it")]
+    NodeBehind { level: u16, node: NodeId },
+    #[error("this needs metadata level {level}, which could not be set: {reason}")]
+    NotRaised { level: u16, reason: String },
+}
+
+impl LevelError {
+    /// The error code, which is retriable in every client.
+    pub(crate) const CODE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+}
+
+/// Logs why the level cannot rise, because most responses have no room for a message.
+struct Warnings(PeerWarnings);
+
+/// Makes sure that this shard's image has at least `level`, and raises the level if necessary.
+pub(crate) async fn require_level(shard: &Shard, level: u16) -> Result<(), LevelError> {
+    if shard.image().level() >= level {
+        return Ok(());
+    }
+    let raised = Box::pin(raise(shard, level)).await;
+    raised.inspect_err(|error| {
+        if shard.try_service::<Warnings>().is_none() {
+            let warnings = PeerWarnings::new("a request needs a higher metadata level");
+            shard.register(Rc::new(Warnings(warnings)));
+        }
+        shard
+            .service::<Warnings>()
+            .0
+            .warn(&shard.node(), error.to_string());
+    })
+}
+
+async fn raise(shard: &Shard, level: u16) -> Result<(), LevelError> {
+    if !shard.config.auto_finalizes {
+        return Err(LevelError::Manual { level });
+    }
+    // The controller checks this too, but it may run the older release.
+    let behind = shard.image().brokers_below(level).map(|it| it.0).next();
+    if let Some(node) = behind {
+        return Err(LevelError::NodeBehind { level, node });
+    }
+    let body = update::Request {
+        feature_updates: vec![update::Update {
+            feature: LEVEL_FEATURE.to_owned(),
+            max_version_level: level.cast_signed(),
+            upgrade_type: update::UPGRADE,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let deadline = runtime::now().after(CONTROLLER_WAIT);
+    let reason = match forwarding::update_features(shard, &body, deadline).await {
+        Some(response) => response.error_message,
+        None => features::update_all(shard, &body, deadline)
+            .await
+            .err()
+            .map(|it| it.1),
+    };
+    // A concurrent request may have raised it further, in which case this one has failed.
+    if shard.image().level() >= level {
+        return Ok(());
+    }
+    let reason = reason.unwrap_or_else(|| "this node has not seen the change yet".to_owned());
+    Err(LevelError::NotRaised { level, reason })
+}

@@ -1,0 +1,285 @@
+//! All ACLs of a cluster, indexed so that a decision takes a few binary searches and allocates
+//! nothing.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::binding::{Acl, Clients, WILDCARD};
+use super::filter::{AclFilter, PatternFilter};
+use super::kinds::{Operation, PatternType, Permission, ResourceType};
+
+/// The maximum number of ACLs in a cluster.
+pub const ACLS_MAX: usize = 100_000;
+
+/// The maximum number of ACLs that one request creates or deletes.
+pub const REQUEST_ACLS_MAX: usize = 10_000;
+
+const USER_PREFIX: &str = "User:";
+
+/// The client whose request is decided.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The principal's name, without `User:`.
+    pub user: &'a str,
+    pub address: IpAddr,
+}
+
+/// What the ACLs say about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ruling<'a> {
+    /// This ACL allows the request, and none denies it.
+    Allowed(&'a Acl),
+    Denied(&'a Acl),
+    /// The resource has ACLs, but none of them applies to the request.
+    NotAllowed,
+    /// No ACL, for any principal, matches the resource.
+    NoAcls,
+}
+
+/// The ACLs of one pattern, sorted and never empty.
+type Entries = Vec<Arc<Acl>>;
+
+/// The patterns of one resource type.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Patterns {
+    literal: BTreeMap<Box<str>, Entries>,
+    prefixed: BTreeMap<Box<str>, Entries>,
+}
+
+/// A set of ACLs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acls {
+    by_type: [Patterns; ResourceType::ALL.len()],
+    length: usize,
+}
+
+impl Acls {
+    pub fn len(&self) -> usize {
+        self.length
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.length == 0
+    }
+
+    /// Returns every ACL, in ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
+        self.by_type.iter().flat_map(Patterns::all).flatten()
+    }
+
+    pub fn contains(&self, acl: &Acl) -> bool {
+        let entries = self.patterns(acl.resource_type).of(acl.pattern_type);
+        let entries = entries.get(acl.name.as_str());
+        entries.is_some_and(|entries| search(entries, acl).is_ok())
+    }
+
+    /// Adds an ACL, and returns whether it is new.
+    pub fn insert(&mut self, acl: Arc<Acl>) -> bool {
+        let patterns = self.by_type[acl.resource_type as usize].of_mut(acl.pattern_type);
+        let entries = patterns.entry(acl.name.as_str().into()).or_default();
+        let Err(index) = search(entries, &acl) else {
+            return false;
+        };
+        entries.insert(index, acl);
+        self.length += 1;
+        true
+    }
+
+    /// Removes an ACL, and returns whether it was there.
+    pub fn remove(&mut self, acl: &Acl) -> bool {
+        let patterns = self.by_type[acl.resource_type as usize].of_mut(acl.pattern_type);
+        let Some(entries) = patterns.get_mut(acl.name.as_str()) else {
+            return false;
+        };
+        let Ok(index) = search(entries, acl) else {
+            return false;
+        };
+        entries.remove(index);
+        if entries.is_empty() {
+            patterns.remove(acl.name.as_str());
+        }
+        self.length -= 1;
+        true
+    }
+
+    /// Returns the ACLs that a filter selects. Those with the same pattern are adjacent.
+    pub fn matching<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a Arc<Acl>> {
+        self.candidates(filter).filter(|acl| filter.matches(acl))
+    }
+
+    /// Returns a superset of the ACLs that a filter selects. It is small if the filter has a name.
+    pub(crate) fn candidates<'a>(
+        &'a self,
+        filter: &'a AclFilter,
+    ) -> impl Iterator<Item = &'a Arc<Acl>> {
+        let kinds = ResourceType::ALL.iter().copied();
+        let kinds = kinds.filter(|&kind| filter.resource_type.is_none_or(|it| it == kind));
+        let entries = kinds.flat_map(|kind| -> Box<dyn Iterator<Item = &'a Entries> + 'a> {
+            let patterns = self.patterns(kind);
+            match (filter.name.as_deref(), filter.pattern) {
+                (None, _) => Box::new(patterns.all()),
+                (Some(name), PatternFilter::Match) => Box::new(patterns.applying_to(name)),
+                (Some(name), _) => {
+                    let named = [patterns.literal.get(name), patterns.prefixed.get(name)];
+                    Box::new(named.into_iter().flatten())
+                }
+            }
+        });
+        entries.flatten()
+    }
+
+    /// Decides an operation on one resource. A Deny wins over any Allow.
+    pub fn decide<'a>(
+        &'a self,
+        subject: Subject<'_>,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+    ) -> Ruling<'a> {
+        let mut ruling = Ruling::NoAcls;
+        for entries in self.patterns(kind).applying_to(name) {
+            if matches!(ruling, Ruling::NoAcls) {
+                ruling = Ruling::NotAllowed;
+            }
+            for acl in applying(entries, subject, operation) {
+                match (acl.permission, ruling) {
+                    (Permission::Deny, _) => return Ruling::Denied(acl),
+                    (Permission::Allow, Ruling::NotAllowed) => ruling = Ruling::Allowed(acl),
+                    (Permission::Allow, _) => {}
+                }
+            }
+        }
+        ruling
+    }
+
+    /// Decides whether an operation is allowed on at least one possible resource of a type, which
+    /// takes an Allow that no single Deny covers. This visits every pattern of the type.
+    ///
+    /// Returns [`Ruling::NoAcls`] if there is no such Allow and some names have no ACLs.
+    pub fn decide_any<'a>(
+        &'a self,
+        subject: Subject<'_>,
+        operation: Operation,
+        kind: ResourceType,
+    ) -> Ruling<'a> {
+        let patterns = self.patterns(kind);
+        let find = |entries: &'a Entries, permission: Permission| {
+            applying(entries, subject, operation).find(|acl| acl.permission == permission)
+        };
+        let wildcard = patterns.literal.get(WILDCARD);
+        if let Some(acl) = wildcard.and_then(|entries| find(entries, Permission::Deny)) {
+            return Ruling::Denied(acl);
+        }
+        let denies = |entries: &'a Entries| find(entries, Permission::Deny).is_some();
+        let is_covered = |acl: &Acl| match acl.pattern_type {
+            PatternType::Literal if acl.name == WILDCARD => false,
+            PatternType::Literal => patterns.applying_to(&acl.name).any(denies),
+            PatternType::Prefixed => patterns.prefixes_of(&acl.name).any(denies),
+        };
+        let mut allows = patterns
+            .all()
+            .filter_map(|entries| find(entries, Permission::Allow));
+        match allows.find(|acl| !is_covered(acl)) {
+            Some(acl) => Ruling::Allowed(acl),
+            None if wildcard.is_some() => Ruling::NotAllowed,
+            None => Ruling::NoAcls,
+        }
+    }
+
+    fn patterns(&self, kind: ResourceType) -> &Patterns {
+        &self.by_type[kind as usize]
+    }
+}
+
+impl Patterns {
+    fn of(&self, kind: PatternType) -> &BTreeMap<Box<str>, Entries> {
+        match kind {
+            PatternType::Literal => &self.literal,
+            PatternType::Prefixed => &self.prefixed,
+        }
+    }
+
+    fn of_mut(&mut self, kind: PatternType) -> &mut BTreeMap<Box<str>, Entries> {
+        match kind {
+            PatternType::Literal => &mut self.literal,
+            PatternType::Prefixed => &mut self.prefixed,
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Entries> {
+        self.literal.values().chain(self.prefixed.values())
+    }
+
+    /// Returns the patterns that match a resource, the most specific first.
+    fn applying_to<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Entries> {
+        let own = self.literal.get(name).filter(|_| name != WILDCARD);
+        let wildcard = self.literal.get(WILDCARD);
+        own.into_iter()
+            .chain(self.prefixes_of(name))
+            .chain(wildcard)
+    }
+
+    /// Returns the prefixed patterns that match a name, the longest first.
+    ///
+    /// A prefix of the name sorts before it, and so does everything between the two, which shares
+    /// that prefix. Each search therefore either finds a match or shortens the name to the part that
+    /// it has in common with its predecessor.
+    fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Entries> {
+        let mut rest = name;
+        std::iter::from_fn(move || {
+            while !rest.is_empty() {
+                let up_to = (Bound::Unbounded, Bound::Included(rest));
+                let (prefix, entries) = self.prefixed.range::<str, _>(up_to).next_back()?;
+                let pairs = prefix.bytes().zip(rest.bytes());
+                let common = pairs.take_while(|(left, right)| left == right).count();
+                let is_match = common == prefix.len();
+                let length = common.saturating_sub(usize::from(is_match));
+                rest = &rest[..rest.floor_char_boundary(length)];
+                if is_match {
+                    return Some(entries);
+                }
+            }
+            None
+        })
+    }
+}
+
+fn search(entries: &[Arc<Acl>], acl: &Acl) -> Result<usize, usize> {
+    entries.binary_search_by(|it| it.as_ref().cmp(acl))
+}
+
+/// Returns the ACLs of one pattern that apply to a subject and an operation.
+fn applying<'a>(
+    entries: &'a [Arc<Acl>],
+    subject: Subject<'_>,
+    operation: Operation,
+) -> impl Iterator<Item = &'a Acl> {
+    let hosts = [Clients::At(subject.address.to_canonical()), Clients::All];
+    let of_users = [subject.user, WILDCARD].into_iter().map(move |user| {
+        equal_range(entries, |acl| {
+            match acl.principal.strip_prefix(USER_PREFIX) {
+                Some(name) => name.cmp(user),
+                None => acl.principal.as_str().cmp(USER_PREFIX),
+            }
+        })
+    });
+    of_users
+        .flat_map(move |own| hosts.map(|host| equal_range(own, |acl| acl.host.clients.cmp(&host))))
+        .flatten()
+        .map(Arc::as_ref)
+        .filter(move |acl| acl.operation.covers(acl.permission, operation))
+}
+
+/// Returns the entries that compare as equal. The end is found by doubling, because most ranges are
+/// short.
+fn equal_range(entries: &[Arc<Acl>], compare: impl Fn(&Acl) -> std::cmp::Ordering) -> &[Arc<Acl>] {
+    let rest = &entries[entries.partition_point(|acl| compare(acl).is_lt())..];
+    let mut end = 1;
+    while rest.get(end - 1).is_some_and(|acl| compare(acl).is_eq()) {
+        end *= 2;
+    }
+    let start = end / 2;
+    let unsure = &rest[start..(end - 1).min(rest.len())];
+    &rest[..start + unsure.partition_point(|acl| compare(acl).is_eq())]
+}
