@@ -1,0 +1,135 @@
+//! Parses the value of `sasl.jaas.config`: `class flag option="value" ...;`.
+//!
+//! The syntax is that of Java's `StreamTokenizer`, with both kinds of quotes and of comments.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::str::Chars;
+
+use types::Secret;
+
+const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+
+/// One login module with its options.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Entry {
+    pub class: String,
+    pub options: BTreeMap<String, Secret>,
+}
+
+/// A syntax error. It quotes nothing, because any part of a malformed value may be a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("it does not start with the class of a login module")]
+    NoClass,
+    #[error("the class must be followed by required, requisite, sufficient or optional")]
+    NoFlag,
+    /// Holds the number of the option, counted from 1.
+    #[error("option {0} is not of the form name=\"value\"")]
+    Option(usize),
+    #[error("a quote is not closed")]
+    OpenQuote,
+    #[error("it does not end with a semicolon")]
+    NoSemicolon,
+    #[error("it has more than one login module")]
+    SeveralModules,
+}
+
+enum Token {
+    Text(String),
+    Equals,
+    Semicolon,
+}
+
+/// Parses a value that has exactly one login module.
+pub fn parse(text: &str) -> Result<Entry, Error> {
+    let mut tokens = tokens(text)?.into_iter();
+    let Some(Token::Text(class)) = tokens.next() else {
+        return Err(Error::NoClass);
+    };
+    match tokens.next() {
+        Some(Token::Text(flag)) if FLAGS.iter().any(|it| flag.eq_ignore_ascii_case(it)) => {}
+        _ => return Err(Error::NoFlag),
+    }
+    let mut options = BTreeMap::new();
+    for number in 1.. {
+        let name = match tokens.next().ok_or(Error::NoSemicolon)? {
+            Token::Semicolon => break,
+            Token::Text(name) => name,
+            Token::Equals => return Err(Error::Option(number)),
+        };
+        let (Some(Token::Equals), Some(Token::Text(value))) = (tokens.next(), tokens.next()) else {
+            return Err(Error::Option(number));
+        };
+        options.insert(name, Secret::new(value));
+    }
+    match tokens.next() {
+        Some(_) => Err(Error::SeveralModules),
+        None => Ok(Entry { class, options }),
+    }
+}
+
+/// Quotes an option's value so that [`parse`] reads it back unchanged.
+pub fn quote(value: &str) -> String {
+    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
+    let escaped = escaped.replace('\n', "\\n").replace('\r', "\\r");
+    format!("\"{escaped}\"")
+}
+
+fn tokens(text: &str) -> Result<Vec<Token>, Error> {
+    let mut chars = text.chars().peekable();
+    let mut tokens = Vec::new();
+    while let Some(first) = chars.next() {
+        match (first, chars.peek()) {
+            (..=' ', _) => {}
+            ('=', _) => tokens.push(Token::Equals),
+            (';', _) => tokens.push(Token::Semicolon),
+            ('"' | '\'', _) => tokens.push(Token::Text(quoted(&mut chars, first)?)),
+            ('/', Some('/')) => while chars.next_if(|it| !matches!(it, '\n' | '\r')).is_some() {},
+            ('/', Some('*')) => {
+                chars.next();
+                while let Some(it) = chars.next()
+                    && (it != '*' || chars.next_if_eq(&'/').is_none())
+                {}
+            }
+            _ => {
+                let mut word = String::from(first);
+                let is_part = |it: &char| !matches!(it, '\0'..=' ' | '=' | ';' | '"' | '\'');
+                word.extend(std::iter::from_fn(|| chars.next_if(is_part)));
+                tokens.push(Token::Text(word));
+            }
+        }
+    }
+    Ok(tokens)
+}
+
+/// Reads and unescapes text up to the closing quote.
+fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, Error> {
+    let mut text = String::new();
+    loop {
+        text.push(match chars.next().ok_or(Error::OpenQuote)? {
+            it if it == quote => return Ok(text),
+            '\\' => match chars.next().ok_or(Error::OpenQuote)? {
+                'a' => '\u{7}',
+                'b' => '\u{8}',
+                'f' => '\u{c}',
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                'v' => '\u{b}',
+                first @ '0'..='7' => octal(chars, first),
+                other => other,
+            },
+            other => other,
+        });
+    }
+}
+
+/// Reads the rest of an octal escape, whose value is at most 255.
+fn octal(chars: &mut Peekable<Chars<'_>>, first: char) -> char {
+    let more = if first <= '3' { 2 } else { 1 };
+    let rest = std::iter::from_fn(|| chars.next_if(|it| it.is_digit(8))).take(more);
+    let digits = std::iter::once(first).chain(rest);
+    let code = digits.fold(0, |code, it| code * 8 + it.to_digit(8).unwrap_or(0));
+    char::from_u32(code).expect("the code is below 256")
+}
