@@ -73,6 +73,26 @@ impl fmt::Display for RequestSummary {
     }
 }
 
+/// The reason that SASL ends a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// The client was rejected, which is already in the audit log.
+    #[error("the client failed to authenticate")]
+    Failed,
+    #[error("the client closed the connection before it had authenticated")]
+    Closed,
+    #[error("the client has not authenticated with SASL; check its security.protocol")]
+    Unexpected(RequestSummary),
+    #[error("the client sent too many requests before it had authenticated")]
+    TooManyFrames,
+    #[error("the client's address has had too many failed logins")]
+    TooManyAttempts,
+    #[error("the client's SASL session has expired, and it did not authenticate again")]
+    Expired,
+    #[error("the client did not finish its re-authentication in time")]
+    RenewalTimedOut,
+}
+
 /// The reason a connection ended other than by a clean close from the client.
 ///
 /// The caller does not need to act on it. The connection has already been closed, counted and
@@ -121,6 +141,8 @@ pub enum Error {
     /// The connection reached a limit before the client had authenticated.
     #[error(transparent)]
     Unauthenticated(Ended),
+    #[error(transparent)]
+    Login(#[from] LoginError),
     #[error("the connection failed")]
     Io(#[from] io::Error),
     /// The server shut down before this connection's responses had been sent.
@@ -129,6 +151,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Converts an error from reading a frame.
+    pub(crate) fn of_frame(error: io::Error) -> Self {
+        let invalid = error.get_ref().and_then(|cause| cause.downcast_ref());
+        match invalid {
+            Some(&invalid) => Self::FrameLength(invalid),
+            None => Self::Io(error),
+        }
+    }
+
     /// Returns the metric label for this error.
     pub fn label(&self) -> &'static str {
         match self {
@@ -146,6 +177,9 @@ impl Error {
             Self::Tls(_) => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",
+            Self::Login(LoginError::Expired) => "session_expired",
+            Self::Login(LoginError::TooManyAttempts) => "authentication_throttled",
+            Self::Login(_) => "authentication_failed",
             Self::Io(_) => "io",
             Self::Shutdown => "shutdown",
         }
@@ -155,7 +189,9 @@ impl Error {
     pub fn request(&self) -> Option<RequestSummary> {
         match self {
             Self::Header { request, .. } => *request,
-            Self::Refused { request, .. } => Some(*request),
+            Self::Refused { request, .. } | Self::Login(LoginError::Unexpected(request)) => {
+                Some(*request)
+            }
             _ => None,
         }
     }
@@ -170,6 +206,7 @@ impl Error {
             | Self::Tls(_)
             | Self::Unauthenticated(_)
             | Self::Refused { .. } => true,
+            Self::Login(error) => !matches!(error, LoginError::Failed | LoginError::Closed),
             Self::Idle | Self::HalfClosed | Self::Io(_) | Self::Shutdown => false,
         }
     }

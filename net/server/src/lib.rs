@@ -43,8 +43,11 @@
 //! 7. On a secured [`Endpoint`], a connection has limited time and memory until it has
 //!    authenticated (`unauthenticated.rs`). Its TLS handshake precedes both halves
 //!    (`handshake.rs`).
+//! 8. On a SASL listener, the service sees only ApiVersions before the client has authenticated,
+//!    and nothing after its session has expired (`login.rs`).
 
 mod admission;
+mod authenticator;
 mod connection;
 mod endpoint;
 mod error;
@@ -52,6 +55,7 @@ mod first_batches;
 mod handshake;
 mod listener;
 mod liveness;
+mod login;
 mod memory;
 mod metrics;
 mod options;
@@ -68,8 +72,9 @@ mod window;
 mod writing;
 
 pub use admission::{ConnectionBounds, ConnectionPermit};
+pub use authenticator::{Authenticator, LoginFuture, LoginPolicy};
 pub use endpoint::{Encryption, Endpoint};
-pub use error::{Error, Refusal, RequestSummary};
+pub use error::{Error, LoginError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
 pub use handshake::handshake;
 pub use listener::{Acceptor, AcceptorMetrics};

@@ -4,38 +4,40 @@
 //! the frame, and then calls the service. When the server drains, an incomplete frame is abandoned.
 //! A call runs to completion unless the connection is aborted.
 
-use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, FrameReader};
-use types::{ByteCount, ErrorCode, Monotonic, ShardId};
-use wire::Message;
+use types::{ByteCount, Monotonic, ShardId};
 use wire::api::{Api, ApiKey};
 use wire::header::{HeaderError, RequestHeader};
-use wire::messages::api_versions;
 use wire::primitive::{Reader, Text};
 
 use crate::connection::{Connection, Pending};
-use crate::error::{Error, RequestSummary};
+use crate::error::{Error, LoginError, RequestSummary};
 use crate::liveness::Reading;
+use crate::login::{self, LoginEnd};
 use crate::memory::{Account, Charge};
 use crate::reservation::ResponseBudget;
-use crate::service::{Outcome, Reply, Request, Response, Service};
+use crate::service::{Outcome, Reply, Request, Service};
 use crate::session::Session;
 
 /// Responses up to this size are not charged while they are queued in the window.
 const UNCHARGED_MAX: ByteCount = ByteCount::kib(1);
 
+/// The part of a SaslHandshake that is kept. It fits the longest client ID and mechanism name.
+const SASL_SIZE_MAX: usize = 65 * 1024;
+
 /// The longest single sleep. A mute can be unbounded, but a timer cannot.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// Whether to keep reading after a request.
-#[derive(PartialEq, Eq)]
 enum Next {
     Read,
+    /// The frame is a SASL request, which the service does not see.
+    Authenticate(Bytes),
     Stop,
 }
 
@@ -56,6 +58,13 @@ pub(crate) async fn read_requests<S: Service>(
     connection: &Rc<Connection<S>>,
     reader: &mut FrameReader,
 ) -> Result<ReadEnd, Error> {
+    let session = &connection.session;
+    if session.endpoint().needs_login
+        && session.login().is_none()
+        && Box::pin(login::authenticate(connection, reader)).await? == LoginEnd::Abandoned
+    {
+        return Ok(ReadEnd::Stopped);
+    }
     loop {
         let next = {
             let frame = pin!(next_frame(connection, reader));
@@ -72,8 +81,14 @@ pub(crate) async fn read_requests<S: Service>(
         let Some((frame, charge)) = frame? else {
             return Ok(ReadEnd::ByClient);
         };
-        if dispatch(connection, frame, charge).await? == Next::Stop {
-            return Ok(ReadEnd::Stopped);
+        match dispatch(connection, frame, charge).await? {
+            Next::Read => {}
+            Next::Authenticate(frame) => {
+                if Box::pin(login::renew(connection, reader, frame)).await? == LoginEnd::Abandoned {
+                    return Ok(ReadEnd::Stopped);
+                }
+            }
+            Next::Stop => return Ok(ReadEnd::Stopped),
         }
         connection.liveness.reading.set(Reading::Serving);
         if let Some(shard) = connection.session.moves_to() {
@@ -97,7 +112,7 @@ async fn next_frame<S>(
         });
     }
     let announced = reader.announced_size(options.frame_max).await;
-    let Some(length) = announced.map_err(frame_error)? else {
+    let Some(length) = announced.map_err(Error::of_frame)? else {
         return Ok(None);
     };
     liveness.reading.set(Reading::Serving);
@@ -115,7 +130,10 @@ async fn next_frame<S>(
             length,
         });
     }
-    let frame = reader.frame(options.frame_max).await.map_err(frame_error)?;
+    let frame = reader
+        .frame(options.frame_max)
+        .await
+        .map_err(Error::of_frame)?;
     liveness.reading.set(Reading::Serving);
     Ok(frame.map(|frame| (frame, charge)))
 }
@@ -140,25 +158,16 @@ async fn dispatch<S: Service>(
 ) -> Result<Next, Error> {
     let (shared, session) = (&connection.shared, &connection.session);
     let received = runtime::now();
-    let summary = RequestSummary::of(&frame);
     let (header, body) = match RequestHeader::parse(&frame) {
         Ok(parsed) => parsed,
-        Err(HeaderError::UnknownVersion {
-            key: ApiKey::ApiVersions,
-            correlation_id,
-            ..
-        }) => {
-            queue_unsupported_version(connection, correlation_id, received, charge);
-            return Ok(Next::Read);
-        }
-        Err(cause) => {
-            session.note_request(client_id(&frame).as_deref());
-            return Err(Error::Header {
-                request: summary,
-                cause,
-            });
-        }
+        Err(cause) => return reject_header(connection, &frame, cause, charge),
     };
+    if matches!(header.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
+        return Ok(login_frame(&frame));
+    }
+    if session.has_expired(received) {
+        return Err(LoginError::Expired.into());
+    }
     session.note_request(header.client_id.as_deref());
     let api = header.key.api();
     let frame_size = ByteCount::of(&frame);
@@ -208,6 +217,35 @@ async fn dispatch<S: Service>(
     Ok(next)
 }
 
+/// Handles a frame with an invalid header. Only ApiVersions gets a response.
+#[cold]
+fn reject_header<S>(
+    connection: &Connection<S>,
+    frame: &Bytes,
+    cause: HeaderError,
+    charge: Charge,
+) -> Result<Next, Error> {
+    if let HeaderError::UnknownVersion {
+        key: ApiKey::ApiVersions,
+        correlation_id,
+        ..
+    } = cause
+    {
+        queue_unsupported_version(connection, correlation_id, runtime::now(), charge);
+        return Ok(Next::Read);
+    }
+    connection.session.note_request(client_id(frame).as_deref());
+    let request = RequestSummary::of(frame);
+    Err(Error::Header { request, cause })
+}
+
+/// Copies a SASL request out of its block, because its memory is no longer charged.
+fn login_frame(frame: &Bytes) -> Next {
+    Next::Authenticate(Bytes::copy_from_slice(
+        &frame[..frame.len().min(SASL_SIZE_MAX)],
+    ))
+}
+
 /// Waits until the connection has no responses queued. This applies backpressure to the client that
 /// causes the memory pressure before it affects the others.
 async fn drain<S>(connection: &Connection<S>) {
@@ -215,11 +253,7 @@ async fn drain<S>(connection: &Connection<S>) {
     connection.window.wait_until_below(1).await;
 }
 
-/// Responds to an ApiVersions request of an unsupported version, so that the client can retry with
-/// a lower one.
-///
-/// As specified in KIP-511, the response is version 0 with error 35, and lists only the supported
-/// versions of ApiVersions.
+/// Responds to an ApiVersions request of an unsupported version.
 fn queue_unsupported_version<S>(
     connection: &Connection<S>,
     correlation_id: i32,
@@ -227,17 +261,13 @@ fn queue_unsupported_version<S>(
     charge: Charge,
 ) {
     const API: &Api = ApiKey::ApiVersions.api();
-    let body = api_versions::Response::unsupported_version().encode(0);
-    let body = body.expect("version 0 can encode every field that is set");
-    let response =
-        Response::from(body).with_outcome(Outcome::Failed(ErrorCode::UnsupportedVersion.code()));
     connection.window.push(Pending {
         api: API,
         version: 0,
         correlation_id,
         header_size: 0,
         received,
-        reply: Reply::Now(response),
+        reply: Reply::Now(login::unsupported_version()),
         charge,
         queued_charge: None,
     });
@@ -249,12 +279,4 @@ fn client_id(frame: &Bytes) -> Option<Text> {
     let mut reader = Reader::new(frame, ByteCount::ZERO);
     reader.bytes(RequestSummary::SIZE).ok()?;
     reader.nullable_text(false).ok().flatten()
-}
-
-fn frame_error(error: io::Error) -> Error {
-    let invalid = error.get_ref().and_then(|cause| cause.downcast_ref());
-    match invalid {
-        Some(&invalid) => Error::FrameLength(invalid),
-        None => Error::Io(error),
-    }
 }

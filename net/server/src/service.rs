@@ -31,6 +31,7 @@ use wire::api::ApiKey;
 use wire::frame::Part;
 use wire::primitive::Writer;
 
+use crate::authenticator::Authenticator;
 use crate::error::Refusal;
 use crate::reservation::ResponseBudget;
 use crate::session::Session;
@@ -43,6 +44,11 @@ pub trait Service: 'static {
     /// The future is embedded in the task of every connection, even an idle one, so box any large
     /// state that is not on the hot path.
     fn call(&self, session: &Rc<Session>, request: Request) -> impl Future<Output = Reply>;
+
+    /// Returns what checks SASL credentials. Without it, no client of a SASL listener is served.
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        None
+    }
 }
 
 /// A request whose header has been parsed, and whose API key and version are supported.
@@ -95,6 +101,8 @@ pub struct Response {
     body: Body,
     outcome: Outcome,
     has_leading_throttle_time: bool,
+    /// Whether the frame has no response header.
+    pub(crate) is_bare: bool,
 }
 
 /// The result of a request, for metrics.
@@ -122,6 +130,15 @@ impl Response {
             body: Body::Many(chunks),
             outcome: Outcome::Served,
             has_leading_throttle_time: false,
+            is_bare: false,
+        }
+    }
+
+    /// Creates a frame without a header, for SASL after version 0 of the handshake.
+    pub(crate) fn bare(token: Bytes) -> Self {
+        Self {
+            is_bare: true,
+            ..Self::from(token)
         }
     }
 
@@ -195,6 +212,7 @@ impl From<Bytes> for Response {
             body: Body::One(Chunk::Memory(body)),
             outcome: Outcome::Served,
             has_leading_throttle_time: false,
+            is_bare: false,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use sasl::Mechanism;
 use types::{ClientId, Monotonic, Principal, ShardId};
 
 use crate::endpoint::Endpoint;
@@ -28,6 +29,7 @@ pub struct Session {
     opened: Monotonic,
     endpoint: Option<Arc<Endpoint>>,
     principal: RefCell<Principal>,
+    login: Cell<Option<Login>>,
     client_id: RefCell<ClientId>,
     client_id_raw: RefCell<String>,
     software: RefCell<Option<ClientSoftware>>,
@@ -39,6 +41,15 @@ pub struct Session {
     moves: Cell<u32>,
     rejected_batches: RefCell<RejectedBatches>,
     first_batches: RefCell<FirstBatches>,
+}
+
+/// The result of a SASL authentication.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Login {
+    pub(crate) mechanism: Mechanism,
+    pub(crate) expires: Option<Monotonic>,
+    /// The start of the latest re-authentication.
+    pub(crate) renewed: Option<Monotonic>,
 }
 
 /// Consecutive requests that were served entirely by the same remote shard.
@@ -57,6 +68,7 @@ impl Session {
             opened,
             endpoint: None,
             principal: RefCell::default(),
+            login: Cell::new(None),
             client_id: RefCell::new(ClientId::sanitised("")),
             client_id_raw: RefCell::new(String::new()),
             software: RefCell::new(None),
@@ -112,6 +124,20 @@ impl Session {
     /// Records the result of a successful authentication.
     pub fn set_principal(&self, principal: Principal) {
         *self.principal.borrow_mut() = principal;
+    }
+
+    pub(crate) fn login(&self) -> Option<Login> {
+        self.login.get()
+    }
+
+    pub(crate) fn set_login(&self, login: Login) {
+        self.login.set(Some(login));
+    }
+
+    /// Returns whether the client must authenticate again before its next request.
+    pub(crate) fn has_expired(&self, now: Monotonic) -> bool {
+        let expires = self.login.get().and_then(|login| login.expires);
+        expires.is_some_and(|end| now >= end)
     }
 
     /// Returns the number of requests read, including the current one.

@@ -222,7 +222,14 @@ impl<S> WritingHalf<S> {
             since: runtime::coarse_now(),
             queued,
         });
+        let mut encrypted = None;
+        let size = self.writer.encryption_memory();
+        if size > ByteCount::ZERO {
+            let charge = self.connection.shared.budget.open(Account::Responses);
+            encrypted.insert(charge).add(size);
+        }
         self.writer.flush().await?;
+        drop(encrypted);
         liveness.writing.set(Writing::Idle {
             since: runtime::coarse_now(),
         });
@@ -262,6 +269,9 @@ impl Head {
         let length =
             i32::try_from(self.length(response)).expect("a response is smaller than 2 GiB");
         buffer.put_i32(length);
+        if response.is_bare {
+            return;
+        }
         buffer.put_i32(self.correlation_id);
         if self.flexible {
             buffer.put_u8(0); // No tagged fields.
@@ -269,7 +279,8 @@ impl Head {
     }
 
     fn length(&self, response: &Response) -> u64 {
-        4 + u64::from(self.flexible) + response.size().0
+        let header = 4 + u64::from(self.flexible);
+        response.size().0 + if response.is_bare { 0 } else { header }
     }
 }
 
