@@ -72,6 +72,21 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// One side rejected the other during the TLS handshake.
+    #[error("the TLS handshake with {address} failed")]
+    Tls {
+        address: String,
+        #[source]
+        source: io::Error,
+    },
+    /// One side rejected the other during SASL authentication.
+    #[error("authentication with {mechanism} failed: {reason}")]
+    Authentication {
+        mechanism: sasl::Mechanism,
+        reason: String,
+    },
+    #[error("cannot get an OAuth token")]
+    Token(#[source] io::Error),
     /// A connection failed. Requests in flight may or may not have been executed.
     #[error("the connection to {address} failed")]
     Broken {

@@ -11,10 +11,14 @@ pub mod connection;
 pub mod consumer;
 mod error;
 pub mod group;
+pub mod login;
 pub mod metadata;
 mod partitioner;
 pub mod producer;
+pub mod properties;
 pub mod request;
+pub mod security;
 
 pub use error::{BrokerError, Error, RecordsFault};
 pub use partitioner::{Partitioner, murmur2};
+pub use properties::ConfigError;

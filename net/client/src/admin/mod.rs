@@ -14,6 +14,7 @@ mod quotas;
 mod reassignments;
 mod results;
 mod topics;
+mod users;
 
 pub use cluster::{
     DescribedBroker, DescribedCluster, Feature, LogDirectory, cluster_described, describe_cluster,
@@ -49,4 +50,7 @@ pub(crate) use results::{assigned_partitions, by_topic, milliseconds};
 pub use topics::{
     CreatedTopic, NewTopic, create_partitions, create_topics, delete_topics, partitions_created,
     topics_created, topics_deleted,
+};
+pub use users::{
+    Users, credential_altered, delete_credential, describe_users, set_credential, users_described,
 };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -9,9 +10,12 @@ use types::{Monotonic, NodeId, TimestampMs};
 use wire::Call;
 use wire::api::ApiKey;
 
-use super::link::{Incoming, Link, LinkId};
-use crate::connection::{ClientResponse, Negotiation, Outgoing};
+use super::link::{Incoming, Link, LinkId, Relay};
+use super::socket::Socket;
+use crate::connection::{ClientResponse, Connection, Negotiation, Outgoing};
 use crate::error::Error;
+use crate::login::LoginStep;
+use crate::security::Security;
 
 /// The capacity of the inbox shared by all links. A reader thread blocks while it is full.
 const INBOX_FRAMES_MAX: usize = 256;
@@ -20,7 +24,10 @@ const INBOX_FRAMES_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     pub client_id: String,
-    /// The time allowed for connecting, including version negotiation.
+    pub security: Security,
+    /// If this is set, the client opens no connections of its own.
+    pub relay: Option<Arc<dyn Relay>>,
+    /// The time allowed for connecting, including version negotiation and authentication.
     pub connect_timeout: Duration,
     /// The time to wait for a response.
     pub request_timeout: Duration,
@@ -38,6 +45,8 @@ impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
             client_id: "riverrun".to_owned(),
+            security: Security::default(),
+            relay: None,
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_mins(1),
             topic_timeout: Duration::from_secs(30),
@@ -139,10 +148,14 @@ impl Exchange {
     ) -> Result<C::Response, Error> {
         let id = self.send(key, message, version_max)?;
         let until = self.now().after(self.options.request_timeout);
+        self.await_response(id, until)?.decode::<C>()
+    }
+
+    fn await_response(&mut self, id: CallId, until: Monotonic) -> Result<ClientResponse, Error> {
         loop {
             if let Some(event) = self.take_event(id) {
                 return match event {
-                    Event::Response(_, response) => response.decode::<C>(),
+                    Event::Response(_, response) => Ok(response),
                     Event::Failed(_, error) => Err(error),
                 };
             }
@@ -160,7 +173,7 @@ impl Exchange {
         message: &C,
         version_max: i16,
     ) -> Result<CallId, Error> {
-        let link = self.link(key)?;
+        let link = self.authenticated_link(key)?;
         let outgoing = link.connection.request_at_most(message, version_max)?;
         let id = self.transmit(key, &outgoing)?;
         self.in_flight.insert(id, self.clock.now());
@@ -174,7 +187,7 @@ impl Exchange {
         message: &C,
         version_max: i16,
     ) -> Result<(), Error> {
-        let link = self.link(key)?;
+        let link = self.authenticated_link(key)?;
         let outgoing = link
             .connection
             .request_without_response(message, version_max)?;
@@ -288,6 +301,57 @@ impl Exchange {
         self.links.get_mut(&key).ok_or(Error::NotConnected)
     }
 
+    /// Returns a link, after authenticating again if its session is about to end.
+    fn authenticated_link(&mut self, key: LinkKey) -> Result<&mut Link, Error> {
+        if self.link(key)?.renew_at.is_some_and(|at| at <= self.now()) {
+            // The responses to earlier requests come first, and may take their full time.
+            self.authenticate(key, self.now().after(self.options.request_timeout))?;
+        }
+        self.link(key)
+    }
+
+    /// Authenticates on a link if the options ask for it. A failure closes the link.
+    fn authenticate(&mut self, key: LinkKey, until: Monotonic) -> Result<(), Error> {
+        let result = self.run_login(key, until);
+        if result.is_err()
+            && let Some(link) = self.links.get(&key)
+        {
+            let aborted = link.broken(io::ErrorKind::ConnectionAborted.into());
+            self.close(key, aborted);
+        }
+        result
+    }
+
+    fn run_login(&mut self, key: LinkKey, until: Monotonic) -> Result<(), Error> {
+        let Some(mut login) = self.options.security.login()? else {
+            return Ok(());
+        };
+        let mut request = login.start(&mut self.link(key)?.connection)?;
+        loop {
+            let id = self.transmit(key, &request)?;
+            self.in_flight.insert(id, self.now());
+            let response = self.await_response(id, until);
+            // After a timeout, nobody is waiting for an event for this request.
+            self.in_flight.remove(&id);
+            let response = response?;
+            let now = self.now();
+            let Some(link) = self.links.get_mut(&key) else {
+                // A broker closes the connection right after it has reported a failure.
+                return match login.advance(&mut Connection::new(""), &response) {
+                    Err(error @ Error::Authentication { .. }) => Err(error),
+                    _ => Err(Error::NotConnected),
+                };
+            };
+            match login.advance(&mut link.connection, &response)? {
+                LoginStep::Send(next) => request = next,
+                LoginStep::Done { renew_after } => {
+                    link.renew_at = renew_after.map(|after| now.after(after));
+                    return Ok(());
+                }
+            }
+        }
+    }
+
     fn transmit(&mut self, key: LinkKey, outgoing: &Outgoing) -> Result<CallId, Error> {
         let link = self.link(key)?;
         let id = CallId {
@@ -302,16 +366,27 @@ impl Exchange {
         Ok(id)
     }
 
-    /// Opens a link and negotiates API versions.
+    /// Opens a link, negotiates API versions and authenticates.
     pub(super) fn open(&mut self, key: LinkKey, address: &str) -> Result<(), Error> {
         let limit = self.options.connect_timeout;
         let until = self.now().after(limit);
         let id = LinkId(self.link_next);
         self.link_next += 1;
-        let client_id = self.options.client_id.clone();
-        let mut link = Link::open((id, address), &client_id, limit, &self.sender)?;
+        let (name, client_id) = ((id, address), &self.options.client_id);
+        let mut link = if let Some(relay) = self.options.relay.clone() {
+            Link::relayed(name, (relay, key), client_id, &self.sender)
+        } else {
+            let socket = Socket::connect(address, &self.options.security, limit)?;
+            Link::open(name, socket, client_id, &self.sender)?
+        };
         let request = link.connection.start_negotiation()?;
-        link.send(&request)?;
+        link.send(&request).map_err(|error| match error {
+            // No request has been sent, so another node may be tried.
+            Error::Broken { address, source } if self.options.relay.is_some() => {
+                Error::Unreachable { address, source }
+            }
+            other => other,
+        })?;
         loop {
             let what = "version negotiation";
             let left = self.left(until).ok_or(Error::TimedOut { what, limit })?;
@@ -328,7 +403,7 @@ impl Exchange {
             }
         }
         self.links.insert(key, link);
-        Ok(())
+        self.authenticate(key, until)
     }
 }
 

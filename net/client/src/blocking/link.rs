@@ -1,14 +1,15 @@
 //! A TCP connection to one broker. The owner writes to it, and a dedicated thread reads from it.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::net::Shutdown;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread;
-use std::time::Duration;
 
 use bytes::Bytes;
-use types::ByteCount;
+use types::{ByteCount, Monotonic, NodeId};
 
+use super::socket::Socket;
 use crate::connection::{Connection, Outgoing};
 use crate::error::Error;
 
@@ -22,49 +23,90 @@ pub(super) struct LinkId(pub(super) u64);
 /// A message from a reader thread, with either a frame or the error that ended the stream.
 pub(super) type Incoming = (LinkId, io::Result<Bytes>);
 
+/// Carries requests to brokers in place of the client's own connections.
+pub trait Relay: std::fmt::Debug + Send + Sync {
+    /// Sends a request to a node, or to any if there is none, and waits for the response. Neither
+    /// frame has a length prefix.
+    fn call(&self, node: Option<NodeId>, frame: Bytes) -> io::Result<Bytes>;
+}
+
+#[derive(Debug)]
+enum Transport {
+    Socket(Socket),
+    Relay(Arc<dyn Relay>, Option<NodeId>, SyncSender<Incoming>),
+}
+
 /// A socket and its protocol state. Dropping it closes the socket and stops the reader thread.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) id: LinkId,
     pub(super) address: String,
     pub(super) connection: Connection,
-    stream: TcpStream,
+    /// The time from which a request must be preceded by another authentication.
+    pub(super) renew_at: Option<Monotonic>,
+    transport: Transport,
 }
 
 impl Link {
-    /// Connects to the first reachable address that the host name resolves to.
+    /// Starts the reader thread of a connected socket.
     pub(super) fn open(
         (id, address): (LinkId, &str),
+        stream: Socket,
         client_id: &str,
-        timeout: Duration,
         inbox: &SyncSender<Incoming>,
     ) -> Result<Self, Error> {
         let unreachable = |source| Error::Unreachable {
             address: address.to_owned(),
             source,
         };
-        let stream = dial(address, timeout).map_err(unreachable)?;
-        stream.set_nodelay(true).map_err(unreachable)?;
-        // A broker that accepts no data for this long is considered dead.
-        stream
-            .set_write_timeout(Some(timeout))
-            .map_err(unreachable)?;
         let reading = stream.try_clone().map_err(unreachable)?;
         let inbox = inbox.clone();
         let builder = thread::Builder::new().name("client-read".to_owned());
         let reader = builder.spawn(move || read_frames(reading, id, &inbox));
         reader.map_err(unreachable)?;
-        Ok(Self {
+        Ok(Self::new(
+            (id, address),
+            client_id,
+            Transport::Socket(stream),
+        ))
+    }
+
+    /// Creates a link to `node` through a relay.
+    pub(super) fn relayed(
+        name: (LinkId, &str),
+        (relay, node): (Arc<dyn Relay>, Option<NodeId>),
+        client_id: &str,
+        inbox: &SyncSender<Incoming>,
+    ) -> Self {
+        Self::new(
+            name,
+            client_id,
+            Transport::Relay(relay, node, inbox.clone()),
+        )
+    }
+
+    fn new((id, address): (LinkId, &str), client_id: &str, transport: Transport) -> Self {
+        Self {
             id,
             address: address.to_owned(),
             connection: Connection::new(client_id),
-            stream,
-        })
+            renew_at: None,
+            transport,
+        }
     }
 
     /// Writes a request and returns once the kernel has accepted all of it.
     pub(super) fn send(&mut self, outgoing: &Outgoing) -> Result<(), Error> {
-        let written = write_all(&mut self.stream, &outgoing.pieces);
+        let written = match &mut self.transport {
+            Transport::Socket(socket) => write_all(socket, &outgoing.pieces),
+            Transport::Relay(relay, node, inbox) => {
+                let frame = Bytes::from(outgoing.pieces.concat()).slice(wire::frame::LENGTH_SIZE..);
+                relay.call(*node, frame).and_then(|response| {
+                    let queued = inbox.try_send((self.id, Ok(response)));
+                    queued.map_err(|_| io::Error::other("too many responses are unread"))
+                })
+            }
+        };
         written.map_err(|source| self.broken(source))
     }
 
@@ -79,24 +121,15 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // Wake the reader thread. An error means that the socket is already closed.
-        let _already_closed = self.stream.shutdown(Shutdown::Both);
-    }
-}
-
-fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    for resolved in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&resolved, timeout) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
+        if let Transport::Socket(socket) = &self.transport {
+            // Wake the reader thread. An error means that the socket is already closed.
+            let _already_closed = socket.tcp().shutdown(Shutdown::Both);
         }
     }
-    Err(failure)
 }
 
 /// Writes all pieces, coalescing small ones so that a small request fits in one packet.
-fn write_all(stream: &mut TcpStream, pieces: &[Bytes]) -> io::Result<()> {
+fn write_all(stream: &mut Socket, pieces: &[Bytes]) -> io::Result<()> {
     const JOINED_SIZE_MAX: usize = 64 * 1024;
     let mut joined = Vec::new();
     for piece in pieces {
@@ -114,7 +147,7 @@ fn write_all(stream: &mut TcpStream, pieces: &[Bytes]) -> io::Result<()> {
 }
 
 /// Forwards frames to the inbox until the socket closes or fails, or the receiver is dropped.
-fn read_frames(mut stream: TcpStream, id: LinkId, inbox: &SyncSender<Incoming>) {
+fn read_frames(mut stream: Socket, id: LinkId, inbox: &SyncSender<Incoming>) {
     loop {
         let frame = read_frame(&mut stream);
         let is_last = frame.is_err();

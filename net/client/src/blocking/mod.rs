@@ -21,10 +21,14 @@ mod group_consumer;
 mod groups;
 mod link;
 mod producer;
+mod socket;
+mod users;
 
 pub use admin::Admin;
 pub use cluster::{Cluster, Peer};
 pub use consumer::Consumer;
 pub use exchange::{CallId, ClusterOptions, Event, wall_clock};
 pub use group_consumer::GroupConsumer;
+pub use link::Relay;
 pub use producer::Producer;
+pub use socket::Socket;

@@ -1,0 +1,115 @@
+//! A blocking HTTP client for identity providers. It follows no redirects and uses no proxy.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use types::Secret;
+use ureq::http::Response;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::{Agent, Body};
+
+use crate::error::{Error, explain};
+use crate::settings::Settings;
+use crate::stores::{StoreContents, Trusted};
+
+/// The time limit for a whole request.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The maximum size of a response's body, in bytes.
+const BODY_SIZE_MAX: u64 = 1 << 20;
+
+pub fn is_http_url(url: &str) -> bool {
+    has_scheme(url, "http://") || has_scheme(url, "https://")
+}
+
+/// Returns the path of a URL such as `file:/a` or `file:///a`.
+pub fn file_of_url(url: &str) -> Option<PathBuf> {
+    let path = url
+        .get("file:".len()..)
+        .filter(|_| has_scheme(url, "file:"))?;
+    let path = path.strip_prefix("//localhost/").map_or_else(
+        || path.strip_prefix("//").unwrap_or(path).to_owned(),
+        |rest| format!("/{rest}"),
+    );
+    Some(path.replace("%20", " ").into())
+}
+
+fn has_scheme(url: &str, scheme: &str) -> bool {
+    (url.get(..scheme.len())).is_some_and(|start| start.eq_ignore_ascii_case(scheme))
+}
+
+/// A client for one URL. It is cheap to clone.
+#[derive(Clone)]
+pub struct HttpClient {
+    agent: Agent,
+    url: Arc<str>,
+}
+
+impl HttpClient {
+    /// For HTTPS, this reads the trust store, or the system's authorities if there is none. The
+    /// host name is always verified.
+    pub fn new(url: &str, settings: &Settings) -> Result<Self, Error> {
+        let mut roots = Vec::new();
+        if has_scheme(url, "https://") {
+            let certificates = match &settings.truststore {
+                Some(store) => {
+                    let trusted =
+                        Trusted::parse(store, &StoreContents::read(settings)?.truststore)?;
+                    trusted.certificates.into_iter().map(|it| it.der).collect()
+                }
+                None => rustls_native_certs::load_native_certs().certs,
+            };
+            roots.extend(
+                certificates
+                    .iter()
+                    .map(|it| Certificate::from_der(it).to_owned()),
+            );
+        }
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(settings.provider())
+            .root_certs(RootCerts::Specific(Arc::new(roots)));
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .timeout_global(Some(TIMEOUT))
+            .max_redirects(0)
+            .max_idle_connections(0)
+            .http_status_as_error(false)
+            .proxy(None);
+        Ok(Self {
+            agent: config.build().into(),
+            url: url.into(),
+        })
+    }
+
+    /// Returns the body of a response with status 200.
+    pub fn get(&self) -> io::Result<Vec<u8>> {
+        body(self.agent.get(&*self.url).call())
+    }
+
+    /// Posts a form with an `Authorization` header, and returns the body like [`Self::get`].
+    pub fn post_form(&self, authorization: &Secret, form: &[(&str, &str)]) -> io::Result<Vec<u8>> {
+        let request = self.agent.post(&*self.url);
+        let request = request.header("authorization", authorization.expose());
+        body(request.send_form(form.iter().copied()))
+    }
+}
+
+/// Leaves out the URL, which may contain a password.
+impl std::fmt::Debug for HttpClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("HttpClient")
+    }
+}
+
+fn body(response: Result<Response<Body>, ureq::Error>) -> io::Result<Vec<u8>> {
+    let to_io = |error: ureq::Error| explain(error.into_io());
+    let mut response = response.map_err(to_io)?;
+    if response.status() != 200 {
+        let reason = format!("the server responded with status {}", response.status());
+        return Err(io::Error::other(reason));
+    }
+    let body = response.body_mut().with_config().limit(BODY_SIZE_MAX);
+    body.read_to_vec().map_err(to_io)
+}
