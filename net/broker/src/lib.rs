@@ -21,6 +21,6 @@ pub mod partition;
 mod produce;
 mod replication;
 pub mod rpc;
-mod security;
+pub mod security;
 pub mod shard;
 mod transactions;

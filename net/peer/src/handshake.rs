@@ -1,17 +1,17 @@
 //! Both sides of the handshake that authenticates two nodes with the cluster's shared secret.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
-use hmac::{Hmac, Mac as _};
-use runtime::{Accepted, Chunk, ChunkWriter, Connection, Either, FrameReader, race};
-use sha2::Sha256;
+use runtime::{Accepted, Chunk, ChunkWriter, Connection, Either, FrameReader, Pacer, race};
 use types::{ByteCount, NodeId, ShardId};
 use wire::api::VersionRange;
 use wire::cluster::{Challenge, Hello, Proof, VERSION_MAX, VERSION_MIN, Verdict, decode, encode};
 use wire::schema::Structure;
+
+use crate::secret::{Secret, Side};
 
 /// A failure to connect to another node. Both sides log its `Display` text.
 #[derive(Debug, thiserror::Error)]
@@ -52,10 +52,35 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The maximum size of a handshake frame.
 const HANDSHAKE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
-const SUPPORTED_VERSIONS: VersionRange = VersionRange {
-    min: VERSION_MIN,
-    max: VERSION_MAX,
-};
+/// The first protocol version that can encrypt.
+pub const ENCRYPTED_VERSION: i16 = 1;
+
+/// The flag with which a greeting asks for records to be encrypted.
+const ENCRYPT_RECORDS: u8 = 1;
+
+/// What a node requires of its connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// Whether versions before [`ENCRYPTED_VERSION`] are refused.
+    pub requires_encryption: bool,
+    /// Whether connections for [`Purpose::Replication`] are encrypted even if the peer does not ask
+    /// for it. The others always are.
+    pub encrypts_records: bool,
+}
+
+impl Policy {
+    fn versions(self) -> VersionRange {
+        VersionRange {
+            min: if self.requires_encryption { ENCRYPTED_VERSION } else { VERSION_MIN },
+            max: VERSION_MAX,
+        }
+    }
+
+    fn encrypts(self, version: i16, purpose: Purpose, peer_asks: bool) -> bool {
+        version >= ENCRYPTED_VERSION
+            && (purpose != Purpose::Replication || self.encrypts_records || peer_asks)
+    }
+}
 
 /// The identity that a node presents in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,15 +169,17 @@ pub async fn dial(
     address: SocketAddr,
     own: &Identity,
     secret: &Secret,
+    policy: Policy,
     purpose: Purpose,
     shard: ShardId,
 ) -> Result<Connected, Error> {
     with_timeout(async {
         let connection = runtime::connect(address).await?;
-        let mut handshake = Handshake::new(connection)?;
+        let mut handshake = Handshake::new(connection, secret, Side::Dialer)?;
+        let versions = policy.versions();
         let hello = Hello {
-            version_min: SUPPORTED_VERSIONS.min,
-            version_max: SUPPORTED_VERSIONS.max,
+            version_min: versions.min,
+            version_max: versions.max,
             node_id: own.node.0,
             cluster_id: own.cluster.unwrap_or_default(),
             shards: own.shards.into(),
@@ -160,35 +187,33 @@ pub async fn dial(
             shard: shard.0.into(),
             nonce: runtime::random_bytes(),
         };
-        let sent = handshake.send(&hello).await?;
-        let (challenge, received) = handshake.receive::<Challenge>().await?;
+        handshake.send_greeting(&hello, policy).await?;
+        let (challenge, peer_asks) = handshake.receive_greeting::<Challenge>().await?;
         let peer = identity(challenge.node_id, challenge.cluster_id, challenge.shards);
         if let Some(reason) = challenge.refusal {
             return Err(Error::Refused { reason });
         }
-        let (peer_proof, _) = handshake.receive::<Proof>().await?;
-        let transcript = [sent, received];
-        if !secret.accepts(Side::Listener, &transcript, &peer_proof.proof) {
-            // Send an empty proof. The peer learns that the secrets differ, but nothing about ours.
-            handshake.send(&Proof::default()).await?;
+        let version = challenge.version;
+        if !versions.contains(version) {
+            return Err(Error::NoCommonVersion { node: peer.node });
+        }
+        if policy.encrypts(version, purpose, peer_asks) {
+            handshake.encrypt(None, |_| {}).await?;
+        }
+        if !handshake.exchange_proofs(version).await? {
             // Wait for the verdict, because closing with unread data could reset the connection and
             // lose the proof.
             let _verdict = handshake.receive::<Verdict>().await;
             return Err(Error::SecretMismatch);
         }
-        let proof = secret.prove(Side::Dialer, &transcript);
-        handshake.send(&Proof { proof }).await?;
         let verdict = handshake.receive::<Verdict>().await;
         // Check only now, so that the peer also detects the mismatch and closes the connection.
         check(own, &peer)?;
-        if !SUPPORTED_VERSIONS.contains(challenge.version) {
-            return Err(Error::NoCommonVersion { node: peer.node });
-        }
-        match verdict?.0.refusal {
+        match verdict?.refusal {
             Some(reason) => Err(Error::Refused { reason }),
             None => Ok(Connected {
                 peer,
-                version: challenge.version,
+                version,
                 reader: handshake.reader,
                 writer: handshake.writer,
             }),
@@ -199,38 +224,46 @@ pub async fn dial(
 
 /// Performs the server side of the handshake. On failure, sends the reason if possible and closes
 /// the connection.
-pub async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
+///
+/// The TLS handshake is computed in `pacer`, and `holds` is told about its memory.
+pub async fn admit(
+    accepted: Accepted,
+    own: &Identity,
+    secret: &Secret,
+    policy: Policy,
+    pacer: &Pacer,
+    holds: impl FnMut(ByteCount),
+) -> Result<Admitted, Error> {
     with_timeout(async {
         let connection = accepted.into_connection()?;
-        let mut handshake = Handshake::new(connection)?;
-        let (hello, received) = handshake.receive::<Hello>().await?;
+        let mut handshake = Handshake::new(connection, secret, Side::Listener)?;
+        let (hello, peer_asks) = handshake.receive_greeting::<Hello>().await?;
         let peer = identity(hello.node_id, hello.cluster_id, hello.shards);
         let range = VersionRange {
             min: hello.version_min,
             max: hello.version_max,
         };
         let (version, purpose) = (
-            SUPPORTED_VERSIONS.highest_common(range),
+            policy.versions().highest_common(range),
             Purpose::from_code(hello.purpose),
         );
         let unsupported = Error::NoCommonVersion { node: peer.node };
         let challenge = Challenge {
-            version: version.unwrap_or(SUPPORTED_VERSIONS.max),
+            version: version.unwrap_or(VERSION_MAX),
             node_id: own.node.0,
             cluster_id: own.cluster.unwrap_or_default(),
             shards: own.shards.into(),
             nonce: runtime::random_bytes(),
             refusal: (version.is_none() || purpose.is_none()).then(|| unsupported.to_string()),
         };
-        let sent = handshake.send(&challenge).await?;
+        handshake.send_greeting(&challenge, policy).await?;
         let (Some(version), Some(purpose)) = (version, purpose) else {
             return Err(unsupported);
         };
-        let transcript = [received, sent];
-        let proof = secret.prove(Side::Listener, &transcript);
-        handshake.send(&Proof { proof }).await?;
-        let (peer_proof, _) = handshake.receive::<Proof>().await?;
-        let checked = if secret.accepts(Side::Dialer, &transcript, &peer_proof.proof) {
+        if policy.encrypts(version, purpose, peer_asks) {
+            handshake.encrypt(Some(pacer), holds).await?;
+        }
+        let checked = if handshake.exchange_proofs(version).await? {
             check(own, &peer)
         } else {
             Err(Error::SecretMismatch)
@@ -278,80 +311,105 @@ fn check(own: &Identity, peer: &Identity) -> Result<(), Error> {
 }
 
 /// A connection during its handshake.
-struct Handshake {
+struct Handshake<'a> {
     reader: FrameReader,
     writer: ChunkWriter,
+    secret: &'a Secret,
+    side: Side,
+    /// What the proofs cover: both greetings, and then both public keys if there are any.
+    transcript: Vec<Bytes>,
 }
 
-impl Handshake {
-    fn new(connection: Connection) -> Result<Self, Error> {
+impl<'a> Handshake<'a> {
+    fn new(connection: Connection, secret: &'a Secret, side: Side) -> Result<Self, Error> {
         connection.set_dead_peer_timeout(SILENCE_MAX)?;
         let (reader, writer) = connection.split();
-        Ok(Self { reader, writer })
+        Ok(Self {
+            reader,
+            writer,
+            secret,
+            side,
+            transcript: Vec::new(),
+        })
     }
 
-    /// Sends `message` and returns its encoded bytes, which both sides include in their proofs.
-    async fn send<M: Structure>(&mut self, message: &M) -> Result<Bytes, Error> {
-        let body = encode(message, VERSION_MIN)
-            .expect("handshake messages are encodable in the lowest version");
-        let body = body.into_bytes();
-        queue_frame(&mut self.writer, [Chunk::Memory(body.clone())]);
-        self.writer.flush().await?;
-        Ok(body)
+    /// Sends [`Hello`] or [`Challenge`]. A byte of flags follows, which version 0 ignores.
+    async fn send_greeting<M: Structure>(&mut self, message: &M, policy: Policy) -> io::Result<()> {
+        let flags = if policy.encrypts_records { ENCRYPT_RECORDS } else { 0 };
+        let body = Bytes::from([&encoded(message)[..], &[flags]].concat());
+        self.transcript.push(body.clone());
+        self.send_frame(body).await
     }
 
-    async fn receive<M: Structure>(&mut self) -> Result<(M, Bytes), Error> {
-        let frame = self.reader.frame(HANDSHAKE_SIZE_MAX).await;
-        let frame = frame.map_err(|_| Error::NotAPeer)?.ok_or(Error::NotAPeer)?;
-        let (message, _) = decode(&frame, VERSION_MIN)?;
-        Ok((message, frame))
-    }
-}
-
-/// The shared secret that a node must know to join the cluster. `Debug` does not print it.
-#[derive(Clone)]
-pub struct Secret(Vec<u8>);
-
-/// The side that makes a proof. It is part of the HMAC input, which prevents reflection attacks.
-#[derive(Clone, Copy, Debug)]
-enum Side {
-    Dialer,
-    Listener,
-}
-
-impl Secret {
-    pub fn new(text: &str) -> Self {
-        Self(text.as_bytes().to_vec())
+    /// Returns the peer's greeting, and whether it asks for records to be encrypted.
+    async fn receive_greeting<M: Structure>(&mut self) -> Result<(M, bool), Error> {
+        let frame = self.receive_frame().await?;
+        let (message, flags) = decode(&frame, VERSION_MIN)?;
+        self.transcript.push(frame);
+        Ok((message, flags.first().is_some_and(|it| it & ENCRYPT_RECORDS != 0)))
     }
 
-    /// Computes the proof of the secret for one handshake.
-    fn prove(&self, side: Side, transcript: &[Bytes]) -> Bytes {
-        let proof = self.mac(side, transcript).finalize().into_bytes();
-        Bytes::copy_from_slice(&proof)
-    }
-
-    /// Verifies the peer's proof in constant time.
-    fn accepts(&self, side: Side, transcript: &[Bytes], proof: &[u8]) -> bool {
-        self.mac(side, transcript).verify_slice(proof).is_ok()
-    }
-
-    fn mac(&self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key may have any length");
-        mac.update(match side {
-            Side::Dialer => b"riverrun dials",
-            Side::Listener => b"riverrun listens",
+    /// Starts TLS. Whoever relays between two sessions must use a key of their own in each, so the
+    /// two nodes end up with different transcripts.
+    async fn encrypt(
+        &mut self,
+        pacer: Option<&Pacer>,
+        holds: impl FnMut(ByteCount),
+    ) -> Result<(), Error> {
+        let (cipher, own) = self.secret.cipher(self.side)?;
+        runtime::paced_handshake(&mut self.reader, &mut self.writer, cipher, pacer, holds).await?;
+        let peer = self.reader.peer_credential().ok_or(Error::NotAPeer)?.into();
+        self.transcript.extend(match self.side {
+            Side::Dialer => [own, peer],
+            Side::Listener => [peer, own],
         });
-        for part in transcript {
-            let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
-            mac.update(&length.to_be_bytes());
-            mac.update(part);
+        Ok(())
+    }
+
+    /// Returns whether the peer knows the secret.
+    ///
+    /// The dialer proves it first, so that a stranger who connects gets nothing to test guesses
+    /// against. In version 0, the listener does.
+    async fn exchange_proofs(&mut self, version: i16) -> Result<bool, Error> {
+        let (other, is_first) = match self.side {
+            Side::Dialer => (Side::Listener, version >= ENCRYPTED_VERSION),
+            Side::Listener => (Side::Dialer, version < ENCRYPTED_VERSION),
+        };
+        let own = Proof {
+            proof: self.secret.prove(self.side, &self.transcript),
+        };
+        if is_first {
+            self.send(&own).await?;
         }
-        mac
+        let received: Proof = self.receive().await?;
+        let is_valid = self.secret.accepts(other, &self.transcript, &received.proof);
+        if !is_first {
+            // From an empty proof, the peer learns that the secrets differ, but nothing about ours.
+            self.send(&if is_valid { own } else { Proof::default() }).await?;
+        }
+        Ok(is_valid)
+    }
+
+    async fn send<M: Structure>(&mut self, message: &M) -> io::Result<()> {
+        self.send_frame(encoded(message)).await
+    }
+
+    async fn receive<M: Structure>(&mut self) -> Result<M, Error> {
+        Ok(decode(&self.receive_frame().await?, VERSION_MIN)?.0)
+    }
+
+    async fn send_frame(&mut self, body: Bytes) -> io::Result<()> {
+        queue_frame(&mut self.writer, [Chunk::Memory(body)]);
+        self.writer.flush().await
+    }
+
+    async fn receive_frame(&mut self) -> Result<Bytes, Error> {
+        let frame = self.reader.frame(HANDSHAKE_SIZE_MAX).await;
+        frame.map_err(|_| Error::NotAPeer)?.ok_or(Error::NotAPeer)
     }
 }
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
+fn encoded<M: Structure>(message: &M) -> Bytes {
+    let body = encode(message, VERSION_MIN);
+    body.expect("the lowest version can encode the handshake").into_bytes()
 }

@@ -1,24 +1,29 @@
-//! Authenticated connections and RPCs between the nodes of a cluster.
+//! Authenticated, encrypted connections and RPCs between the nodes of a cluster.
 //!
 //! ```text
 //! connecting node                                listening node
 //!   dial ── Hello: node, cluster, purpose ─────────► admit
-//!        ◄─ Challenge, proof of the secret ──────────
+//!        ◄─ Challenge ───────────────────────────────
+//!        ◄─ TLS 1.3 with a key that each node made ─►
 //!        ── proof of the secret ────────────────────►
-//!        ◄─ Verdict ─────────────────────────────────
+//!        ◄─ proof of the secret, Verdict ────────────
 //!   then length-prefixed frames, whose content depends on the purpose
 //! ```
 //!
-//! Each node proves that it knows the cluster's shared secret with an HMAC over the handshake,
-//! which includes a nonce from each side. The traffic is not encrypted.
+//! Each node proves that it knows the cluster's shared secret with an HMAC over both greetings,
+//! which have a nonce each, and both public keys. Replication skips TLS unless a node asks for it.
+//! Version 0 has no TLS, and its listener sends the first proof.
 //!
 //! Start at [`dial`] and [`admit`]. [`Caller`] and [`serve_calls`] run RPCs over the resulting
 //! connection.
 
 mod calls;
 mod handshake;
+mod secret;
 
 pub use calls::{Caller, Lost, Service, serve_calls};
 pub use handshake::{
-    Admitted, Connected, Error, Identity, Purpose, Secret, admit, dial, queue_frame,
+    Admitted, Connected, ENCRYPTED_VERSION, Error, Identity, Policy, Purpose, admit, dial,
+    queue_frame,
 };
+pub use secret::Secret;

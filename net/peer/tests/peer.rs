@@ -4,9 +4,17 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use peer::{Admitted, Caller, Connected, Error, Identity, Purpose, Secret, Service, admit, dial};
-use runtime::{Chunk, Listener, Queue};
-use types::{NodeId, ShardId};
+use peer::{
+    Admitted, Caller, Connected, Error, Identity, Policy, Purpose, Secret, Service, dial,
+    queue_frame,
+};
+use runtime::{Accepted, Chunk, ChunkWriter, FrameReader, Listener, Pacer, Queue};
+use types::{ByteCount, NodeId, ShardId};
+use wire::cluster::{Challenge, Hello, Proof, decode, encode};
+
+async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
+    peer::admit(accepted, own, secret, Policy::default(), &Pacer::new(), |_| {}).await
+}
 
 fn node(node: i32, cluster: u8) -> Identity {
     Identity {
@@ -29,8 +37,8 @@ async fn handshake(
         let accepted = listener.accept().await.expect("the dialer connects");
         admit(accepted, &listening, &secret).await
     });
-    let dialer_secret = Secret::new(dialer_secret);
-    let connected = dial(address, &dialer, &dialer_secret, Purpose::Calls, ShardId(1)).await;
+    let (dialer_secret, policy) = (Secret::new(dialer_secret), Policy::default());
+    let connected = dial(address, &dialer, &dialer_secret, policy, Purpose::Calls, ShardId(1)).await;
     (connected, admitted.await)
 }
 
@@ -101,6 +109,129 @@ runtime::both_backends!(other_protocols_are_rejected, |_| async {
         assert!(matches!(admitted, Err(Error::NotAPeer)), "{admitted:?}");
         drop(stranger);
     }
+});
+
+type Halves = (FrameReader, ChunkWriter);
+type Ends = (Result<Connected, Error>, Result<Admitted, Error>);
+
+/// Connects two nodes with the same secret through `relay`, which gets its connections to the
+/// dialer and to the listener.
+async fn relayed<F: Future<Output = ()> + 'static>(
+    policies: [Policy; 2],
+    purpose: Purpose,
+    relay: impl FnOnce(Halves, Halves) -> F + 'static,
+) -> Ends {
+    let bind = || Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port is free");
+    let (front, back) = (bind(), bind());
+    let (address, target) = (front.local_addr(), back.local_addr());
+    let _relay = runtime::spawn(Queue::Latency, async move {
+        let dialer = front.accept().await.and_then(Accepted::into_connection);
+        let listener = runtime::connect(target).await.expect("it listens");
+        relay(dialer.expect("it connects").split(), listener.split()).await;
+    });
+    let admitted = runtime::spawn(Queue::Latency, async move {
+        let accepted = back.accept().await.expect("the relay connects");
+        let (own, secret) = (node(2, 7), Secret::new("s"));
+        peer::admit(accepted, &own, &secret, policies[1], &Pacer::new(), |_| {}).await
+    });
+    let (own, secret) = (node(1, 7), Secret::new("s"));
+    let connected = dial(address, &own, &secret, policies[0], purpose, ShardId(0)).await;
+    (connected, admitted.await)
+}
+
+/// Copies bytes in both directions, and keeps both connections open.
+async fn pass_on(mut one: Halves, mut other: Halves) {
+    let copy = async |from: &mut FrameReader, to: &mut ChunkWriter| {
+        while let Ok(Some(bytes)) = from.bytes().await {
+            to.queue(Chunk::Memory(bytes));
+            let _closed = to.flush().await;
+        }
+    };
+    let both = [copy(&mut one.0, &mut other.1), copy(&mut other.0, &mut one.1)];
+    runtime::join_all(both.into()).await;
+}
+
+async fn receive(from: &mut Halves) -> Bytes {
+    let frame = from.0.frame(ByteCount::kib(4)).await;
+    frame.ok().flatten().expect("the node sends a frame")
+}
+
+async fn send(to: &mut Halves, frame: Bytes) {
+    queue_frame(&mut to.1, [Chunk::Memory(frame)]);
+    to.1.flush().await.expect("the node reads");
+}
+
+const PLAIN: Policy = Policy {
+    requires_encryption: false,
+    encrypts_records: false,
+};
+const STRICT: Policy = Policy {
+    requires_encryption: true,
+    encrypts_records: true,
+};
+
+runtime::both_backends!(only_records_can_go_unencrypted, |_| async {
+    for (policies, purpose, want) in [
+        ([PLAIN, PLAIN], Purpose::Quorum, true),
+        ([PLAIN, PLAIN], Purpose::Calls, true),
+        ([PLAIN, PLAIN], Purpose::Replication, false),
+        ([STRICT, PLAIN], Purpose::Replication, true),
+        ([PLAIN, STRICT], Purpose::Replication, true),
+    ] {
+        let (connected, admitted) = relayed(policies, purpose, pass_on).await;
+        for end in [connected.unwrap(), admitted.unwrap().into_connected().unwrap()] {
+            assert_eq!(end.reader.peer_credential().is_some(), want, "{purpose:?}");
+        }
+    }
+});
+
+runtime::both_backends!(a_relay_that_decrypts_is_detected, |_| async {
+    let relay = |mut dialer: Halves, mut listener: Halves| async move {
+        send(&mut listener, receive(&mut dialer).await).await;
+        send(&mut dialer, receive(&mut listener).await).await;
+        let key = tls::NodeKey::generate().unwrap();
+        for (end, real) in [(&mut dialer, key.server()), (&mut listener, key.client())] {
+            let cipher = runtime::simulated_cipher([9; 32]).unwrap_or_else(|| real.unwrap());
+            runtime::handshake(&mut end.0, &mut end.1, cipher).await.unwrap();
+        }
+        pass_on(dialer, listener).await;
+    };
+    let ends = relayed([PLAIN, PLAIN], Purpose::Calls, relay).await;
+    let mismatch = matches!(ends, (Err(Error::SecretMismatch), Err(Error::SecretMismatch)));
+    assert!(mismatch, "{ends:?}");
+});
+
+runtime::both_backends!(a_relay_cannot_force_the_unencrypted_version, |_| async {
+    let relay = |mut dialer: Halves, mut listener: Halves| async move {
+        let (mut hello, _) = decode::<Hello>(&receive(&mut dialer).await, 0).unwrap();
+        hello.version_max = 0;
+        send(&mut listener, encode(&hello, 0).unwrap().into_bytes()).await;
+        pass_on(dialer, listener).await;
+    };
+    let ends = relayed([PLAIN, PLAIN], Purpose::Calls, relay).await;
+    let mismatch = matches!(ends, (Err(Error::SecretMismatch), Err(Error::SecretMismatch)));
+    assert!(mismatch, "{ends:?}");
+    let (_, admitted) = relayed([PLAIN, STRICT], Purpose::Calls, relay).await;
+    assert!(matches!(admitted, Err(Error::NoCommonVersion { .. })));
+});
+
+runtime::both_backends!(a_stranger_gets_no_proof, |_| async {
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let mut stranger = runtime::connect(listener.local_addr()).await.unwrap().split();
+    let _admitting = runtime::spawn(Queue::Latency, async move {
+        let admitted = admit(listener.accept().await.unwrap(), &node(1, 0), &Secret::new("s")).await;
+        assert!(matches!(admitted, Err(Error::SecretMismatch)));
+    });
+    let hello = Hello {
+        version_max: 1,
+        purpose: 2,
+        ..Hello::default()
+    };
+    send(&mut stranger, encode(&hello, 0).unwrap().into_bytes()).await;
+    decode::<Challenge>(&receive(&mut stranger).await, 0).unwrap();
+    send(&mut stranger, encode(&Proof::default(), 0).unwrap().into_bytes()).await;
+    let (received, _) = decode::<Proof>(&receive(&mut stranger).await, 0).unwrap();
+    assert!(received.proof.is_empty());
 });
 
 /// An echo service that responds to shorter requests sooner.

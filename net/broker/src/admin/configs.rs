@@ -25,7 +25,7 @@ use crate::api::{
     refusal_text, respond,
 };
 use crate::config::{
-    ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
+    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
 };
 use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
@@ -72,7 +72,7 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         .as_deref()
         .filter(|keys| !keys.is_empty());
     let wanted =
-        |entry: &ConfigEntry| keys.is_none_or(|keys| keys.iter().any(|key| key == entry.name));
+        |entry: &ConfigEntry| keys.is_none_or(|keys| keys.iter().any(|key| *key == entry.name));
     result.configs = entries
         .into_iter()
         .filter(wanted)
@@ -126,16 +126,18 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
     } else {
         Vec::new()
     };
+    let is_sensitive = entry.kind == ConfigType::Password;
     ConfigResult {
-        name: entry.name.to_owned(),
+        name: entry.name.into_owned(),
+        is_sensitive,
         value: entry.value,
         read_only: entry.read_only,
         config_source: entry.source.code(),
         synonyms: synonyms
             .into_iter()
             .map(|synonym| Synonym {
-                name: synonym.name.to_owned(),
-                value: Some(synonym.value),
+                name: synonym.name.into_owned(),
+                value: (!is_sensitive).then_some(synonym.value),
                 source: synonym.source.code(),
             })
             .collect(),
@@ -156,7 +158,7 @@ pub(super) fn describe_created_topic(
     describe_topic(&shard.config, &shard.image(), set)
         .into_iter()
         .map(|entry| create_topics::ConfigResult {
-            name: entry.name.to_owned(),
+            name: entry.name.into_owned(),
             value: entry.value,
             read_only: entry.read_only,
             config_source: entry.source.code(),

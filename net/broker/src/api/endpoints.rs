@@ -79,8 +79,8 @@ pub(crate) fn address(
     session: &Session,
     (node, broker): (NodeId, &Broker),
 ) -> Address {
-    let listener = shard.config.listener_at(session.local().port());
-    let own = broker.endpoints.iter().find(|it| it.listener == listener);
+    let listener = &shard.config.listen[session.endpoint().index].name;
+    let own = broker.endpoints.iter().find(|it| it.listener == *listener);
     // During a rolling rename of listeners, other brokers may use different names.
     let any = || broker.endpoints.first().filter(|_| node != shard.node());
     match own.or_else(any) {

@@ -31,7 +31,7 @@ pub enum InvalidAddress {
     )]
     MissingHost { port: u16 },
     /// The protocol is not `PLAINTEXT`.
-    #[error("{protocol} is not supported; use host:port, for connections without TLS and SASL")]
+    #[error("{protocol} is not supported; use host:port")]
     Protocol { protocol: String },
     /// A wildcard address cannot be advertised.
     #[error(

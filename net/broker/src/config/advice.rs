@@ -1,7 +1,7 @@
 //! Suggests replacements for unknown keys, such as Kafka's keys, topic configs, and keys in another
 //! unit.
 
-use super::kafka_names::{self, Equivalent, NO_ENCRYPTION};
+use super::kafka_names::{self, Equivalent, PROTOCOLS_DOC};
 use super::key::{Key, nearest};
 use super::kind::{Kind, Unit};
 use super::{node, topic_keys};
@@ -31,10 +31,7 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "metadata.log.",
         "the first data directory stores the metadata",
     ),
-    ("ssl.", "there is no TLS yet"),
-    ("sasl.", "there is no SASL yet"),
-    ("security.", "there is no TLS and no SASL yet"),
-    ("listener.name.", "there is no TLS and no SASL yet"),
+    ("listener.name.", "only TLS and SASL can be set for one listener"),
     ("transaction", "there are no transactions yet"),
     (
         "replica.",
@@ -115,7 +112,7 @@ pub(super) fn no_effect(name: &str) -> Option<String> {
         Equivalent::Shards => {
             Some("there is one thread per core; `cores` sets the number of cores")
         }
-        Equivalent::Protocols => Some(NO_ENCRYPTION),
+        Equivalent::Protocols => Some(PROTOCOLS_DOC),
         Equivalent::Fixed { why, .. } => Some(why),
         Equivalent::Key(_) | Equivalent::Listener(_) => None,
     };

@@ -1,22 +1,24 @@
 //! Builds the entries of a DescribeConfigs response.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use controller::Image;
 use controller::image::Configs;
 
 use super::broker_keys;
-use super::kafka_names::{Equivalent, KAFKA_NAMES, KafkaName, NO_ENCRYPTION, listeners};
+use super::kafka_names::{Equivalent, KAFKA_NAMES, KafkaName, PROTOCOLS_DOC, listeners};
 use super::kept_keys::is_topic_only;
 use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
+use super::security::{self, SecurityKey};
 use super::topic_keys::{self, TOPIC_KEYS};
 
-/// One config of a resource. No config holds a secret, so none is marked as sensitive.
+/// One config of a resource. One of type [`ConfigType::Password`] has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigEntry {
-    pub(crate) name: &'static str,
+    pub(crate) name: Cow<'static, str>,
     /// The effective value, if there is one.
     pub(crate) value: Option<String>,
     /// The source of the effective value.
@@ -33,7 +35,7 @@ pub(crate) struct ConfigEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigSynonym {
     /// The name of the config in that source.
-    pub(crate) name: &'static str,
+    pub(crate) name: Cow<'static, str>,
     pub(crate) value: String,
     pub(crate) source: ConfigSource,
 }
@@ -61,13 +63,49 @@ pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> 
         .map(|row| dynamic_entry(row.name, &row.key, &layers(row, None, node, image)));
     let aliases = KAFKA_NAMES.iter().map(|row| kafka_alias(row, node, shards));
     let own = node::keys().map(describe);
-    own.chain(at_runtime).chain(aliases).collect()
+    let entries = own.chain(at_runtime).chain(aliases);
+    entries.chain(security_entries(node)).collect()
+}
+
+/// Describes every security key, and every setting of one that has a prefix.
+fn security_entries(node: &NodeConfig) -> impl Iterator<Item = ConfigEntry> {
+    let entry = |name: &str, row: &SecurityKey, source, value: Option<&str>| ConfigEntry {
+        name: name.to_owned().into(),
+        value: value.map(str::to_owned),
+        source,
+        kind: if row.is_secret {
+            ConfigType::Password
+        } else {
+            ConfigType::of(row.key.kind)
+        },
+        read_only: true,
+        synonyms: Vec::from_iter((source == ConfigSource::File || value.is_some()).then(|| {
+            ConfigSynonym {
+                name: name.to_owned().into(),
+                value: value.unwrap_or_default().to_owned(),
+                source,
+            }
+        })),
+        documentation: row.key.doc,
+    };
+    let mut entries = BTreeMap::new();
+    for row in security::keys() {
+        let Key { name, default, .. } = row.key;
+        entries.insert(name.to_owned(), entry(name, row, ConfigSource::Default, default));
+    }
+    for (name, row, value) in node.security.given() {
+        let has_prefix = name.len() > row.key.name.len();
+        let name = if has_prefix { name } else { row.key.name };
+        entries.insert(name.to_owned(), entry(name, row, ConfigSource::File, value));
+    }
+    entries.retain(|name, _| KAFKA_NAMES.iter().all(|row| row.name != name));
+    entries.into_values()
 }
 
 /// Describes the loggers of this node, which all share one level.
 pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
     vec![ConfigEntry {
-        name: "root",
+        name: "root".into(),
         value: Some(node.log_level.to_ascii_uppercase()),
         source: ConfigSource::Logger,
         kind: ConfigType::Unknown,
@@ -99,12 +137,12 @@ pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
 
 fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
     let synonym = |layer: &Layer<'_>| ConfigSynonym {
-        name: layer.name,
+        name: layer.name.into(),
         value: layer.value.to_owned(),
         source: layer.source,
     };
     ConfigEntry {
-        name,
+        name: name.into(),
         value: layers.first().map(|layer| layer.value.to_owned()),
         source: layers
             .first()
@@ -144,17 +182,15 @@ fn kafka_alias(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
             entry
         }
         Equivalent::Protocols => {
-            let protocols = node
-                .listen
-                .iter()
-                .map(|it| format!("{}:PLAINTEXT", it.name));
+            let listeners = node.security.listeners().iter();
+            let protocols = listeners.map(|it| format!("{}:{}", it.name, it.protocol.name()));
             let protocols = protocols.collect::<Vec<_>>().join(",");
-            computed(row.name, ConfigType::String, protocols, NO_ENCRYPTION)
+            computed(row.name, ConfigType::String, protocols, PROTOCOLS_DOC)
         }
         Equivalent::Fixed { kind, value, why } => computed(row.name, kind, value.to_owned(), why),
     };
     ConfigEntry {
-        name: row.name,
+        name: row.name.into(),
         ..described
     }
 }
@@ -168,13 +204,13 @@ fn computed(
 ) -> ConfigEntry {
     let source = ConfigSource::Default;
     ConfigEntry {
-        name,
+        name: name.into(),
         value: Some(value.clone()),
         source,
         kind,
         read_only: true,
         synonyms: vec![ConfigSynonym {
-            name,
+            name: name.into(),
             value,
             source,
         }],

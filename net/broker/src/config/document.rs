@@ -1,7 +1,7 @@
 //! Formats the descriptions of keys for `riverrun config explain`.
 
-use super::key::{Key, UnknownKey, nearest};
-use super::{advice, broker_keys, node, topic_keys};
+use super::key::{Key, UnknownKey, nearest, normalized};
+use super::{advice, broker_keys, node, security, topic_keys};
 
 /// Explains a node key, topic config or broker config. Fails if the name is unknown.
 pub fn explain(name: &str) -> Result<String, UnknownKey> {
@@ -21,11 +21,15 @@ pub fn explain(name: &str) -> Result<String, UnknownKey> {
     if let Some(row) = broker_keys::find(name) {
         return Ok(format!("{name} (broker config)\n") + &details(&row.key, "at once"));
     }
+    if let Some((_, row)) = security::find(&normalized(name)) {
+        return Ok(format!("{name}\n") + &details(&row.key, "at a restart"));
+    }
     if let Some(advice) = advice::instead(name, "") {
         return Ok(format!("{name} (not a key of riverrun)\n  {advice}\n"));
     }
     let names = node::keys()
         .map(|key| key.name)
+        .chain(security::keys().map(|row| row.key.name))
         .chain(topic_keys::rows().map(|row| row.name));
     let nearest = nearest(name, names);
     let name = name.to_owned();

@@ -6,130 +6,45 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
+use std::ops::{Deref, DerefMut, Range};
 
-use controller::ConfigRefusal;
 use toml::de::{DeTable, DeValue};
 
 use super::advice;
+pub use super::error::{EncodingError, Ignored, Location, NodeConfigError};
 use super::key::{Key, UnknownKey};
-use super::kind::{InvalidValue, Kind, Unit};
+pub(super) use super::key::{normalized, unquoted};
+use super::kind::Kind;
 use super::node::{self, NodeConfig};
-
-/// The location at which a key was set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Location {
-    /// A line of the file, counted from 1.
-    Line(usize),
-    /// An environment variable.
-    Environment,
-    /// A `--set` argument.
-    Setting,
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Line(line) => write!(f, "line {line}"),
-            Self::Environment => f.write_str("environment"),
-            Self::Setting => f.write_str("--set"),
-        }
-    }
-}
-
-/// An error in the configuration.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum NodeConfigError {
-    /// The file's encoding is invalid or unsupported.
-    #[error(transparent)]
-    Encoding(#[from] EncodingError),
-    /// The file is not valid TOML.
-    #[error("line {line}: {}", .error.message())]
-    Syntax {
-        /// The line number, counted from 1.
-        line: usize,
-        /// The parser's error. It is part of the message, so it is not also exposed as the source.
-        error: Box<toml::de::Error>,
-    },
-    /// The key is unknown.
-    #[error("{location}: {unknown}")]
-    Unknown {
-        location: Location,
-        unknown: UnknownKey,
-    },
-    /// The key is unknown, but there is a known replacement or a reason to remove it.
-    #[error("{location}: riverrun has no key {name}; {advice}")]
-    Foreign {
-        location: Location,
-        name: String,
-        /// The suggested fix.
-        advice: String,
-    },
-    /// The file sets the same key twice.
-    #[error("{location}: {key} is already set on {first}")]
-    Duplicate {
-        location: Location,
-        key: &'static str,
-        /// The location of the first occurrence.
-        first: Location,
-    },
-    /// The value is invalid for the key.
-    #[error("{location}: {key} = {typed}: {refusal}{}", format_hint(*.unit, .refusal))]
-    Refused {
-        location: Location,
-        key: &'static str,
-        /// The value as it was typed.
-        typed: String,
-        refusal: InvalidValue,
-        /// The key's unit, used to suggest a valid format.
-        unit: Unit,
-    },
-    /// A list was given for a single-valued key, or a list is nested in another.
-    #[error("{location}: {key} takes {}", if *.is_list { "a list of values" } else { "one value, not a list" })]
-    Nested {
-        location: Location,
-        key: &'static str,
-        /// Whether the key takes a list.
-        is_list: bool,
-    },
-    /// The file requires a security feature that is not supported.
-    #[error("{location}: {name} = {typed}: {why}")]
-    UnsupportedSecurity {
-        location: Location,
-        name: String,
-        typed: String,
-        why: String,
-    },
-    /// An advertised address refers to a listener that does not exist.
-    #[error("advertised = {name}://...: listen has no listener called {name}; it has {known}")]
-    NoListener {
-        name: String,
-        /// The names of the configured listeners.
-        known: String,
-    },
-    /// A setting is not of the form `key=value`.
-    #[error("--set expects key=value, found {text:?}")]
-    NotKeyValue { text: String },
-}
-
-/// Returns a hint about the accepted formats if a number could not be parsed.
-fn format_hint(unit: Unit, refusal: &InvalidValue) -> &'static str {
-    match (refusal, unit) {
-        (InvalidValue::Config(ConfigRefusal::NotANumber { .. }), Unit::Bytes) => {
-            "; use bytes, or a size such as 256MiB or 1.5GB"
-        }
-        (InvalidValue::Config(ConfigRefusal::NotANumber { .. }), Unit::Milliseconds) => {
-            "; use milliseconds, or a time such as 7d or 90s"
-        }
-        (InvalidValue::Config(ConfigRefusal::NotANumber { .. }), Unit::Minutes) => {
-            "; use minutes, or a time such as 7d or 36h"
-        }
-        _ => "",
-    }
-}
+use super::security::{self, GivenSecurity, is_security_name};
 
 /// The explicitly set values, by key, in Kafka's text format.
-pub(super) type Given = BTreeMap<&'static str, String>;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Given {
+    keys: BTreeMap<&'static str, String>,
+    /// These are checked last, because their meaning depends on the listeners.
+    pub(super) security: GivenSecurity,
+}
+
+impl Given {
+    pub(super) fn new() -> Self {
+        Self::default()
+    }
+}
+
+impl Deref for Given {
+    type Target = BTreeMap<&'static str, String>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.keys
+    }
+}
+
+impl DerefMut for Given {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.keys
+    }
+}
 
 impl NodeConfig {
     /// Decodes a configuration file and parses it with [`NodeConfig::parse`].
@@ -149,7 +64,8 @@ impl NodeConfig {
 
     /// Builds a configuration from individually valid values, and checks that they are consistent.
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
-        let config = Self::from_given(given);
+        let mut config = Self::from_given(given.keys);
+        config.security = given.security.check(&config.listen)?;
         let is_known = |name: &str| config.listen.iter().any(|it| it.name == name);
         if let Some(advertised) = config.advertised.iter().find(|it| !is_known(&it.name)) {
             let known: Vec<&str> = config.listen.iter().map(|it| it.name.as_str()).collect();
@@ -168,6 +84,12 @@ pub(super) fn settings<S: AsRef<str>>(
     settings: &[S],
 ) -> Result<(), NodeConfigError> {
     for setting in settings {
+        if let Some((name, value)) = setting.as_ref().split_once('=')
+            && is_security_name(&normalized(name.trim()))
+        {
+            given.security.set(Location::Setting, name.trim(), value);
+            continue;
+        }
         let (name, text) = read_setting(setting.as_ref())?;
         given.insert(name, text);
     }
@@ -181,6 +103,10 @@ pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     let (mut given, mut locations) = (Given::new(), BTreeMap::new());
     for leaf in leaves(document.get_ref()) {
         let location = Location::Line(line(&toml, leaf.position));
+        if is_security_name(&normalized(&leaf.name)) {
+            read_security(&mut given, location, &leaf, &toml)?;
+            continue;
+        }
         let key = find(location, &leaf.name, leaf.value)?;
         let text = check(location, key, &text(location, key, leaf.value)?)?;
         if let Some(first) = locations.insert(key.name, location) {
@@ -196,6 +122,33 @@ pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     Ok(given)
 }
 
+/// Records a security setting. A password that looks like a number keeps its spelling.
+fn read_security(
+    given: &mut Given,
+    location: Location,
+    leaf: &Leaf<'_>,
+    toml: &str,
+) -> Result<(), NodeConfigError> {
+    let error = |why: String| NodeConfigError::Security {
+        location,
+        name: leaf.name.clone(),
+        why,
+    };
+    let value = match leaf.value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Array(items) => {
+            let items: Option<Vec<_>> = items.iter().map(|it| scalar(it.get_ref())).collect();
+            items.map(|items| items.join(","))
+        }
+        _ => toml.get(leaf.span.clone()).map(str::to_owned),
+    };
+    let value = value.ok_or_else(|| error("a list cannot contain another".to_owned()))?;
+    match given.security.set(location, &leaf.name, &value) {
+        Some(first) => Err(error(format!("it is already set on {first}"))),
+        None => Ok(()),
+    }
+}
+
 /// Parses one `key=value` setting from the command line.
 fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError> {
     let Some((name, text)) = setting.split_once('=') else {
@@ -208,17 +161,11 @@ fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError
     Ok((key.name, check(Location::Setting, key, text)?))
 }
 
-/// Strips surrounding quotes, which TOML needs but `--set` does not.
-pub(super) fn unquoted(text: &str) -> &str {
-    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or_else(|| inside('\'')).unwrap_or(text)
-}
-
 /// Adds the missing quotes to a file's values, fixing one parse error at a time.
 fn with_quotes(toml: &str) -> Result<Cow<'_, str>, NodeConfigError> {
     let mut toml = Cow::Borrowed(toml);
     // The loop is bounded: a file with more unquoted values than there are keys is invalid anyway.
-    for _ in node::keys() {
+    for _ in 0..node::keys().count() + security::keys().count() {
         let Err(error) = DeTable::parse(&toml) else {
             break;
         };
@@ -236,11 +183,6 @@ fn syntax(toml: &str, error: toml::de::Error) -> NodeConfigError {
         line: line(toml, error.span().map_or(0, |span| span.start)),
         error: Box::new(error),
     }
-}
-
-/// Converts a key name to lower case, with dots as separators.
-pub(super) fn normalized(name: &str) -> String {
-    name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
 fn find(
@@ -280,6 +222,8 @@ pub(super) fn check(location: Location, key: &Key, typed: &str) -> Result<String
 struct Leaf<'a> {
     name: String,
     position: usize,
+    /// The position of the value.
+    span: Range<usize>,
     value: &'a DeValue<'a>,
 }
 
@@ -290,11 +234,13 @@ fn leaves<'a>(document: &'a DeTable<'a>) -> Vec<Leaf<'a>> {
     while let Some((prefix, table)) = tables.pop() {
         for (key, value) in table {
             let name = format!("{prefix}{}", key.get_ref());
+            let span = value.span();
             match value.get_ref() {
                 DeValue::Table(inner) => tables.push((format!("{name}."), inner)),
                 value => leaves.push(Leaf {
                     name,
                     position: key.span().start,
+                    span,
                     value,
                 }),
             }
@@ -376,23 +322,6 @@ fn is_bare(character: char) -> bool {
     character.is_alphanumeric() || " ./:_-+*,;@%$~#()&=".contains(character)
 }
 
-/// An error in the encoding of a configuration file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EncodingError {
-    /// The file contains invalid UTF-8.
-    #[error("line {line} is not UTF-8: save the file as UTF-8")]
-    NotUtf8 {
-        /// The line of the first invalid byte, counted from 1.
-        line: usize,
-    },
-    /// The file has a UTF-16 byte-order mark but is not valid UTF-16.
-    #[error("the file is not valid UTF-16: save it as UTF-8")]
-    InvalidUtf16,
-    /// The file contains NUL characters, as UTF-32 or UTF-16 without a byte-order mark does.
-    #[error("the file looks like UTF-16 or UTF-32: save it as UTF-8")]
-    Wide,
-}
-
 /// Decodes a file as UTF-8 or UTF-16, and strips its byte-order mark.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
@@ -422,25 +351,6 @@ fn utf8(bytes: &[u8]) -> Result<String, EncodingError> {
             let line = 1 + before.filter(|&&byte| byte == b'\n').count();
             Err(EncodingError::NotUtf8 { line })
         }
-    }
-}
-
-/// A setting that was accepted but has no effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ignored {
-    pub location: Location,
-    /// The name of the property or environment variable.
-    pub name: String,
-    pub why: String,
-}
-
-impl fmt::Display for Ignored {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {} has no effect: {}",
-            self.location, self.name, self.why
-        )
     }
 }
 

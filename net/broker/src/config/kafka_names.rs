@@ -30,8 +30,7 @@ pub(super) enum Equivalent {
     },
 }
 
-/// The reason why every listener uses `PLAINTEXT`.
-pub(super) const NO_ENCRYPTION: &str = "There is no TLS or SASL yet.";
+pub(super) const PROTOCOLS_DOC: &str = "The security protocol of each client listener.";
 
 pub(super) fn find(name: &str) -> Option<&'static KafkaName> {
     KAFKA_NAMES.iter().find(|row| row.name == name)
@@ -121,7 +120,7 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         "security.inter.broker.protocol",
         ConfigType::String,
         PLAINTEXT,
-        NO_ENCRYPTION,
+        "Nodes encrypt their own connections and authenticate with `cluster.secret.file`.",
     ),
 ];
 

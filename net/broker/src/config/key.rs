@@ -44,6 +44,17 @@ impl Key {
     }
 }
 
+/// Strips surrounding quotes, which TOML needs but `--set` does not.
+pub(super) fn unquoted(text: &str) -> &str {
+    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(text)
+}
+
+/// Converts a key name to lower case, with dots as separators.
+pub(super) fn normalized(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
+}
+
 /// Returns the name with the closest spelling to `wanted`, if at most a third of it (or two
 /// characters) differs.
 pub(super) fn nearest(
@@ -90,6 +101,8 @@ pub(crate) enum ConfigType {
     Double = 6,
     /// A comma-separated list.
     List = 7,
+    /// A secret, whose value is never returned.
+    Password = 9,
 }
 
 impl ConfigType {

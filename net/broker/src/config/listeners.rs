@@ -10,7 +10,7 @@ use types::limits::BROKER_ENDPOINTS_MAX;
 use super::address::{Address, AddressUse, InvalidAddress, PLAINTEXT};
 
 /// Unsupported protocols, which must not be mistaken for listener names.
-const PROTOCOLS: &[&str] = &["SSL", "SASL_PLAINTEXT", "SASL_SSL", "HTTP", "HTTPS", "TCP"];
+const PROTOCOLS: &[&str] = &["HTTP", "HTTPS", "TCP"];
 
 /// A named address for client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,7 @@ pub(super) fn parse(
                 let name = listener.name;
                 return Err(InvalidListeners::Repeated { name });
             }
-            // Ports must be distinct, because the port identifies a connection's listener.
-            if purpose == AddressUse::Listen && known.address.port() == port {
+            if purpose == AddressUse::Listen && port != 0 && known.address.port() == port {
                 return Err(InvalidListeners::SamePort { port });
             }
         }
@@ -103,6 +102,7 @@ mod tests {
     fn listeners_have_names_if_there_are_several() {
         for (text, want) in [
             ("h:1", "h:1"),
+            ("h:0,ssl://h:0", "h:0,SSL://h:0"),
             (" plaintext://h:1 ", "h:1"),
             (
                 "0.0.0.0:1, outside://0.0.0.0:2",
@@ -124,7 +124,6 @@ mod tests {
             ("", "expected an address"),
             ("h:1,", "expected an address"),
             ("1", "the host is missing; use host:1"),
-            ("SSL://h:1", "SSL is not supported"),
             ("https://h:1", "HTTPS is not supported"),
             ("a b://h:1", "is not a valid listener name"),
             ("://h:1", "is not a valid listener name"),

@@ -11,6 +11,7 @@ mod broker_keys;
 mod describe;
 mod document;
 mod engine;
+mod error;
 mod file;
 mod kafka_names;
 mod kept_keys;
@@ -26,6 +27,7 @@ mod quantity;
 #[cfg(test)]
 mod reference_doc;
 mod schema;
+mod security;
 mod server_properties;
 mod sources;
 #[cfg(test)]
@@ -42,6 +44,7 @@ pub(crate) use describe::{
 };
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};
+pub(crate) use key::ConfigType;
 pub use kafka_names::is_kafka_alias;
 pub use key::UnknownKey;
 pub use kind::{InvalidValue, Unit};
@@ -51,6 +54,7 @@ pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub use quantity::duration;
 pub(crate) use schema::Schema;
+pub use security::{ListenerSecurity, Protocol, Scope, Security};
 pub use sources::{ConfigText, VARIABLE_PREFIX};
 pub use topic::OFFSETS_TOPIC;
 pub(crate) use topic::{TopicConfig, is_internal};

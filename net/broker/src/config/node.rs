@@ -9,10 +9,11 @@ use types::limits::{
 };
 use types::{ByteCount, NodeId};
 
-use super::address::{Address, AddressUse, PLAINTEXT};
+use super::address::{Address, AddressUse};
 use super::key::Key;
 use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
+use super::security::Security;
 use super::topic_keys::TOPIC_KEYS;
 use super::voters::Voter;
 
@@ -77,6 +78,8 @@ macro_rules! node_keys {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct NodeConfig {
             $($(#[doc = $doc])+ pub $field: $type,)+
+            /// The settings of TLS and SASL.
+            pub security: Security,
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
             pub(super) pool_scale: u64,
@@ -89,6 +92,7 @@ macro_rules! node_keys {
                 let value = |name| value(&given, name);
                 Self {
                     $($field: Setting::from_value(value($name)),)+
+                    security: Security::default(),
                     pool_scale: FULL_SCALE,
                     given,
                 }
@@ -128,6 +132,9 @@ node_keys! {
     /// each other. Required if `quorum.voters` is set.
     cluster_secret_file: Option<PathBuf> = "cluster.secret.file",
         Kind::Paths { count_max: 1 }, None, None;
+    /// Whether records are encrypted when they are replicated to or from this node. If not set, they
+    /// are if the node has a TLS listener. All other traffic between nodes is always encrypted.
+    cluster_encrypts_records: Option<bool> = "cluster.encrypt.records", Kind::Boolean, None, None;
     /// If the controller receives no heartbeat from a broker for this long, it fences the broker
     /// and elects new leaders for its partitions.
     session_timeout: Duration = "broker.session.timeout.ms",
@@ -343,16 +350,6 @@ impl NodeConfig {
         (first, others)
     }
 
-    /// Returns the name of the listener that is bound to `port`.
-    pub(crate) fn listener_at(&self, port: u16) -> &str {
-        let with = |port| self.listen.iter().find(|it| it.address.port() == port);
-        // A port that is not configured must be the one that the kernel chose for port 0.
-        let listener = with(port)
-            .or_else(|| with(0))
-            .or_else(|| self.listen.first());
-        listener.map_or(PLAINTEXT, |it| &it.name)
-    }
-
     /// Returns whether this node enforces ACLs.
     pub fn has_authorizer(&self) -> bool {
         !self.authorizer_class.is_empty()
@@ -372,7 +369,9 @@ impl NodeConfig {
 impl Default for NodeConfig {
     /// Returns the configuration with no keys set, which `riverrun dev` starts from.
     fn default() -> Self {
-        Self::from_given(BTreeMap::new())
+        let mut config = Self::from_given(BTreeMap::new());
+        config.security = Security::plaintext(&config.listen);
+        config
     }
 }
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use super::document::default_text;
-use super::kafka_names::{Equivalent, KAFKA_NAMES, NO_ENCRYPTION};
+use super::kafka_names::{Equivalent, KAFKA_NAMES, PROTOCOLS_DOC};
 use super::key::Key;
-use super::{broker_keys, node, topic_keys};
+use super::{broker_keys, node, security, topic_keys};
 
 /// Renders the contents of docs/config.md.
 fn markdown() -> String {
@@ -13,6 +13,11 @@ fn markdown() -> String {
     for key in node::keys() {
         let default = default_text(key).replace("(not set)", "not set");
         text += &line(key.name, key, &default);
+    }
+    text += SECURITY;
+    for row in security::keys() {
+        let default = default_text(&row.key).replace("(not set)", "not set");
+        text += &line(row.key.name, &row.key, &default);
     }
     text += TOPICS;
     for row in topic_keys::rows() {
@@ -35,7 +40,7 @@ fn markdown() -> String {
         let equivalent = match row.equivalent {
             Equivalent::Key(key) | Equivalent::Listener(key) => format!("`{key}`"),
             Equivalent::Shards => "The number of shards.".to_owned(),
-            Equivalent::Protocols => format!("`PLAINTEXT` for each listener. {NO_ENCRYPTION}"),
+            Equivalent::Protocols => PROTOCOLS_DOC.to_owned(),
             Equivalent::Fixed { value: "", why, .. } => format!("Empty. {why}"),
             Equivalent::Fixed { value, why, .. } => format!("`{value}`. {why}"),
         };
@@ -63,7 +68,7 @@ Durations and sizes can have units, both here and in `riverrun config set`: `7d`
 key that riverrun does not have, the error message suggests what to use instead.
 
 A file whose name ends in `.properties` is read as Kafka's `server.properties`. Its keys are translated, and those that have
-no effect are logged. A file that requires TLS, SASL or access control is rejected, because riverrun does not support them yet.
+no effect are logged. A security setting that riverrun does not support stops the start.
 
 ## Listeners
 
@@ -79,6 +84,17 @@ advertised = \"inside://node-1:9092, outside://broker.example.com:9094\"
 ## Node keys
 
 `riverrun config explain KEY` prints the same descriptions.
+
+| key | default | range | unit | description |
+|---|---|---|---|---|
+";
+
+const SECURITY: &str = "
+## TLS and SASL keys
+
+[security.md](security.md) shows how to use these keys. The prefix `listener.name.NAME.` sets a key for one listener, and
+`listener.name.NAME.MECHANISM.` sets it for one SASL mechanism of that listener. The prefix `admin.` sets an `ssl.` key for
+the admin port. Passwords, keys and JAAS entries are read verbatim and never shown. Requests cannot change any of these keys.
 
 | key | default | range | unit | description |
 |---|---|---|---|---|

@@ -1,8 +1,7 @@
 //! Reads an unmodified Kafka `server.properties`. Properties are translated to riverrun's keys, and
 //! those without an effect are listed with a reason.
 //!
-//! Security settings are never ignored: a file that requires encryption or access control is
-//! rejected.
+//! Security settings are passed on verbatim, to be checked together with those from other sources.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +9,16 @@ use super::address::PLAINTEXT;
 use super::file::{Given, Ignored, Location, NodeConfigError, check, normalized, unquoted};
 use super::kafka_names::{Equivalent, KAFKA_NAMES};
 use super::properties::{self, Property};
+use super::security::is_security_name;
 use super::{advice, node};
-
-/// Kafka's security protocols other than `PLAINTEXT`.
-const PROTOCOLS: &[&str] = &["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 /// Translates a file, and returns the resulting values and the ignored properties.
 pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
-    let properties = properties::parse(text).into_iter().map(|mut property| {
+    let (mut given, mut properties) = (Given::new(), properties::parse(text));
+    for it in properties.extract_if(.., |it| is_security_name(&normalized(&it.name))) {
+        given.security.set(Location::Line(it.line), &it.name, &it.value);
+    }
+    let properties = properties.into_iter().map(|mut property| {
         // Kafka would keep quotes and the spaces inside them, but they are never intended.
         property.value = unquoted(&property.value).trim().to_owned();
         (normalized(&property.name), property)
@@ -25,7 +26,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
     let mut reader = Reader {
         // As in Java, the last occurrence of a name wins.
         properties: properties.collect(),
-        given: Given::new(),
+        given,
         ignored: Vec::new(),
     };
     reader.listeners()?;
@@ -98,11 +99,6 @@ impl Reader {
     /// voters has their addresses.
     fn listeners(&mut self) -> Result<(), NodeConfigError> {
         let controllers = self.take_words("controller.listener.names");
-        let protocols = self.take_words("listener.security.protocol.map");
-        let protocols: BTreeMap<_, _> = protocols
-            .iter()
-            .filter_map(|it| it.split_once(':'))
-            .collect();
         if !self.properties.contains_key("listeners") {
             // Use Kafka's default.
             self.given.insert("listen", "0.0.0.0:9092".to_owned());
@@ -121,14 +117,7 @@ impl Reader {
                 if controllers.contains(&listener) {
                     continue;
                 }
-                let protocol = *protocols.get(&*listener).unwrap_or(&&*listener);
-                if PROTOCOLS.contains(&protocol) {
-                    let why = format!(
-                        "there is no {protocol} yet; use PLAINTEXT if clients may connect without it"
-                    );
-                    return Err(unsupported_security(&property, why));
-                }
-                if protocol != PLAINTEXT {
+                if !self.given.security.has_protocol(&listener) {
                     let why = format!(
                         "{listener} is neither in listener.security.protocol.map nor in controller.listener.names"
                     );
@@ -366,14 +355,6 @@ log.retention.check.interval.ms=300000
             assert!(ignored[0].why.contains(want), "{text}: {}", ignored[0].why);
         }
         for (text, want) in [
-            (
-                "listeners=SSL://:1",
-                "line 1: listeners = SSL://:1: there is no SSL yet",
-            ),
-            (
-                "\nlisteners=A://:1\nlistener.security.protocol.map=A:SASL_SSL",
-                "line 2: listeners = A://:1: there is no SASL_SSL yet",
-            ),
             ("authorizer.class.name=x.Y", "StandardAuthorizer"),
             (
                 "controller.quorum.bootstrap.servers=a:1,b:1",

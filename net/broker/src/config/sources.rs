@@ -3,6 +3,7 @@
 
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::node::{self, NodeConfig};
+use super::security::is_security_name;
 use super::{advice, server_properties};
 
 /// The prefix of environment variables that set keys.
@@ -47,7 +48,9 @@ impl NodeConfig {
             apply_variable(variable, value, &mut given, &mut ignored)?;
         }
         file::settings(&mut given, settings)?;
-        Ok((Self::from_checked(given)?, ignored))
+        let config = Self::from_checked(given)?;
+        ignored.extend_from_slice(config.security.ignored());
+        Ok((config, ignored))
     }
 }
 
@@ -63,7 +66,12 @@ fn apply_variable(
         return Ok(());
     };
     let name = name.to_ascii_lowercase().replace('_', ".");
-    if let Some(key) = node::find(&name) {
+    let is_of_service = name.split('.').any(|word| ["service", "port"].contains(&word));
+    if is_security_name(&name) && !is_of_service {
+        if !value.trim().is_empty() {
+            given.security.set(Location::Environment, &name, value);
+        }
+    } else if let Some(key) = node::find(&name) {
         if !value.trim().is_empty() {
             given.insert(key.name, file::check(Location::Environment, key, value)?);
         }

@@ -1,10 +1,13 @@
 //! The listener for connections from other nodes, which is separate from the client listeners.
 
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Buf as _;
 use peer::{Admitted, Connected, Error, Purpose};
-use runtime::{Accepted, Listener, Queue, Semaphore, TaskGroup};
+use runtime::{Accepted, Either, Listener, Pacer, Queue, Semaphore, TaskGroup, race};
+use server::{Ticket, Unauthenticated};
 use types::{ByteCount, VoterId};
 
 use super::quorum::MessageQueue;
@@ -14,6 +17,12 @@ use crate::rpc::{Dialer, PeerWarnings};
 
 /// The connection limit. Each shard of each node needs a few connections.
 const CONNECTIONS_MAX: u64 = 4_096;
+
+/// The limits on connections that have not proved the secret yet. The oldest is closed to make
+/// room, so strangers cannot use up the connections of nodes.
+const HANDSHAKES_MAX: usize = 1_024;
+const HANDSHAKE_MEMORY_MAX: ByteCount = ByteCount::mib(16);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum size of a Raft message, plus the sender's ID.
 const MESSAGE_SIZE_MAX: ByteCount = ByteCount(quorum::MESSAGE_SIZE_MAX.0 + 8);
@@ -31,6 +40,8 @@ pub(crate) struct NodeListener<S> {
     inbox: Rc<MessageQueue>,
     shards: S,
     connections: TaskGroup,
+    handshakes: Unauthenticated,
+    pacer: Pacer,
     rejections: PeerWarnings,
 }
 
@@ -47,12 +58,20 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             inbox,
             shards,
             connections: TaskGroup::new(),
+            handshakes: Unauthenticated::new(HANDSHAKE_MEMORY_MAX, HANDSHAKE_TIMEOUT),
+            pacer: Pacer::new(),
             rejections: PeerWarnings::new("refused another node"),
         })
     }
 
     /// Accepts connections until the listener fails.
     pub(crate) async fn serve(self: Rc<Self>, listener: Listener) {
+        if self.dialer.settings().secret.is_short() {
+            tracing::warn!(
+                "the cluster secret has fewer than 32 characters and could be guessed: generate \
+                 one with `openssl rand -hex 32`"
+            );
+        }
         let permits = Semaphore::new(CONNECTIONS_MAX);
         loop {
             let permit = permits.acquire(1).await;
@@ -63,10 +82,13 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                     return;
                 }
             };
-            let node = Rc::clone(&self);
+            if self.handshakes.count() >= HANDSHAKES_MAX {
+                self.handshakes.evict_oldest();
+            }
+            let (node, ticket) = (Rc::clone(&self), self.handshakes.enter());
             self.connections.spawn(Queue::Latency, async move {
                 let address = accepted.peer_addr();
-                if let Err(error) = node.handle_connection(accepted).await {
+                if let Err(error) = node.handle_connection(accepted, ticket).await {
                     node.rejections.warn(&address, with_causes(&error));
                 }
                 drop(permit);
@@ -74,9 +96,18 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
         }
     }
 
-    async fn handle_connection(&self, accepted: Accepted) -> Result<(), Error> {
+    async fn handle_connection(&self, accepted: Accepted, ticket: Ticket) -> Result<(), Error> {
         let (identity, secret) = (self.dialer.identity(), &self.dialer.settings().secret);
-        let admitted = peer::admit(accepted, &identity, secret).await?;
+        let admitted = {
+            let (policy, holds) = (self.dialer.policy(), |size| ticket.charge(size));
+            let admitting = peer::admit(accepted, &identity, secret, policy, &self.pacer, holds);
+            match race(pin!(ticket.ended()), Box::pin(admitting)).await {
+                Either::Left(_) => return Err(Error::TimedOut),
+                Either::Right(admitted) => admitted?,
+            }
+        };
+        drop(ticket);
+        self.dialer.note_version(admitted.peer.node, admitted.version);
         match admitted.purpose {
             Purpose::Quorum => self.receive(admitted.into_connected()?).await,
             Purpose::Calls => {

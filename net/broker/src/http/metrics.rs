@@ -10,6 +10,7 @@ use crate::metrics::{
     Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
 };
 use crate::replication::write_replication_metrics;
+use crate::security::write_security_metrics;
 use crate::shard::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
 };
@@ -29,6 +30,7 @@ pub(super) async fn render(
     write_disk_metrics(&mut page, node);
     write_shard_metrics(&mut page, reports);
     write_connection_metrics(&mut page, reports, acceptor);
+    write_security_metrics(&mut page, reports);
     write_fetch_metrics(&mut page, reports);
     write_request_metrics(&mut page, reports);
     write_quota_metrics(&mut page, reports);

@@ -13,6 +13,7 @@ use crate::fetch::FETCH_METRICS;
 use crate::groups::GROUP_METRICS;
 use crate::metrics::{Family, NodeReport, PROCESS_METRICS};
 use crate::replication::REPLICATION_METRICS;
+use crate::security::SECURITY_METRICS;
 use crate::shard::SHARD_METRICS;
 
 const INTRODUCTION: &str = "\
@@ -43,6 +44,8 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `directory` | the path of the data directory |
 | `api` | the Kafka API, such as `Produce` |
 | `error` | the name of the Kafka error code |
+| `listener` | the name of a listener, or `admin` for the admin port |
+| `store` | `keystore` or `truststore` |
 | `pool` | the [memory pool](limits.md#memory) |
 | `state` | the state of the brokers |
 | `quota` | the quota type, such as `producer_byte_rate` |
@@ -58,6 +61,9 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
 | `unknown_key`, `unknown_version` | the client used an API or version that riverrun does not support |
 | `refused` | the client sent an invalid request |
+| `tls` | the TLS handshake failed, or no mapping rule matched the certificate |
+| `authentication_timeout` | the client had not finished its handshake and login after 10 seconds |
+| `evicted` | the client had not authenticated when the node ran out of connections or of memory for logins |
 | `shutdown` | the node stopped before the client had read its responses |
 
 If the client was at fault, the node logs a warning with the client's address, its client ID and the request.
@@ -98,6 +104,7 @@ fn families() -> Vec<Family> {
         GROUP_METRICS,
         PROCESS_METRICS,
         REPLICATION_METRICS,
+        SECURITY_METRICS,
         SHARD_METRICS,
     ]
     .concat();

@@ -28,6 +28,9 @@ pub struct ShardReport {
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
     /// The times that a task blocked the shard.
     pub(crate) stalls: runtime::Stalls,
+    /// The listener, the kind of store, and the Unix time at which its first certificate expires.
+    /// Only shard 0 has these.
+    pub(crate) expiries: Vec<(String, &'static str, i64)>,
     /// The partitions that are online.
     pub(crate) partitions: Vec<PartitionReport>,
     /// The faults of partitions, both online and offline.

@@ -4,6 +4,7 @@ mod apply;
 pub mod descriptors;
 mod directories;
 mod dispatch;
+mod endpoints;
 mod join;
 mod mesh;
 mod peer_handler;

@@ -11,6 +11,7 @@ use crate::config::NodeConfig;
 use crate::controller::{ControlError, ExitReason, MetadataError};
 use crate::http::ConsoleRequest;
 use crate::rpc::{CallError, ClusterSettings};
+use crate::security::CertificateError;
 
 /// The startup parameters of a node, shared by its shards.
 pub struct Plan {
@@ -74,6 +75,11 @@ pub enum StartError {
         #[source]
         source: std::io::Error,
     },
+    #[error(transparent)]
+    Certificates(#[from] CertificateError),
+    /// The SASL settings of a listener cannot be used.
+    #[error("{0}")]
+    Security(String),
     #[error("cannot resolve {address}")]
     Unresolved { address: String },
     #[error(transparent)]

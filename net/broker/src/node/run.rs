@@ -36,7 +36,7 @@ use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
 use super::plan::{Milestone, Plan, StartError};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
-use super::{directories, mesh};
+use super::{directories, endpoints, mesh};
 use crate::causes::with_causes;
 use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
@@ -84,6 +84,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let shard = &node.shard;
     let (path, others) = plan.config.first_data_dir();
     let first = DataDirs::open_first(path, others, shard.node()).await?;
+    let endpoints = endpoints::open(shard).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
     let stop_requested = Rc::new(Watch::new(false));
     let admin = listen_admin(shard, plan, &acceptor, &stop_requested).await?;
@@ -99,7 +100,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         admin: listening.admin,
     });
     let connections = Rc::new(TaskGroup::new());
-    let accepting = accept_all(node, &acceptor, &connections);
+    let accepting = accept_all(node, &acceptor, &endpoints, &connections);
 
     let signals = handle_signals(Arc::clone(plan), Rc::clone(&stop_requested));
     let signals = runtime::spawn(Queue::Latency, signals);
@@ -255,12 +256,14 @@ async fn listen_admin(
 fn accept_all(
     node: &Rc<Worker>,
     acceptor: &Rc<Acceptor>,
+    endpoints: &[Arc<server::Endpoint>],
     connections: &Rc<TaskGroup>,
 ) -> Vec<Task<()>> {
-    let listeners = 0..acceptor.local_addrs().len();
-    let accepting = listeners.map(|listener| {
+    let can_evict = endpoints.iter().any(|it| it.is_secured());
+    let accepting = endpoints.iter().map(|endpoint| {
         let (node, acceptor) = (Rc::clone(node), Rc::clone(acceptor));
-        let accepting = accept(node, acceptor, listener, Rc::clone(connections));
+        let (endpoint, connections) = (Arc::clone(endpoint), Rc::clone(connections));
+        let accepting = accept(node, acceptor, endpoint, can_evict, connections);
         runtime::spawn(Queue::Latency, accepting)
     });
     accepting.collect()
@@ -270,11 +273,13 @@ fn accept_all(
 async fn accept(
     node: Rc<Worker>,
     acceptor: Rc<Acceptor>,
-    listener: usize,
+    endpoint: Arc<server::Endpoint>,
+    can_evict: bool,
     connections: Rc<TaskGroup>,
 ) {
     loop {
-        let (accepted, permit) = match acceptor.accept(listener).await {
+        let evict = async || can_evict && endpoints::evict_oldest(&node.shard).await;
+        let (accepted, permit) = match acceptor.accept_evicting(endpoint.index, evict).await {
             Ok(admitted) => admitted,
             Err(error) => {
                 tracing::error!(%error, "the listener failed: no new connections are accepted");
@@ -282,7 +287,7 @@ async fn accept(
             }
         };
         let (node, acceptor) = (Rc::clone(&node), Rc::clone(&acceptor));
-        let incoming = IncomingConnection::new(accepted);
+        let incoming = IncomingConnection::on(accepted, Arc::clone(&endpoint));
         connections.spawn(Queue::Latency, async move {
             if permit.shard() == node.shard.id() {
                 node.serve_connection(incoming).await;

@@ -18,6 +18,7 @@ use crate::metrics::{
 };
 use crate::partition::Partition;
 use crate::replication::{announce_offline, repair_logs, watch_disk};
+use crate::security::Certificates;
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
 /// The time that a stopping node gives clients to read their last responses.
@@ -49,6 +50,8 @@ impl Worker {
         let services = Rc::new(Services::register(&shard));
         let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
         let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
+        shard.register(Rc::new(server.unauthenticated().clone()));
+        shard.register(Rc::new(server.pacer().clone()));
         Self {
             services,
             handlers,
@@ -282,6 +285,7 @@ impl Worker {
             self.server.metrics(),
             self.shard.stores().map_or_else(Vec::new, Stores::metrics),
         );
+        let certificates = self.shard.try_service::<Certificates>();
         ShardReport {
             shard: self.shard.id(),
             ready: self.shard.is_ready(),
@@ -290,6 +294,7 @@ impl Worker {
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
+            expiries: certificates.map(|it| it.expiries()).unwrap_or_default(),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             partitions: partitions.collect(),
             faults,

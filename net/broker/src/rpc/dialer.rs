@@ -12,7 +12,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use controller::Image;
-use peer::{Connected, Error, Identity, Purpose};
+use controller::image::LEVEL_SECURITY;
+use peer::{Connected, Error, Identity, Policy, Purpose};
 use runtime::Resolver;
 use types::{NodeId, ShardId};
 
@@ -43,6 +44,8 @@ pub struct Dialer {
     introduced: RefCell<BTreeMap<NodeId, HostPort>>,
     /// The address of the last successful connection to each node.
     reached: RefCell<BTreeMap<NodeId, SocketAddr>>,
+    /// The nodes about which [`Self::note_version`] has warned.
+    unencrypted: RefCell<BTreeSet<NodeId>>,
     resolver: Resolver,
 }
 
@@ -59,6 +62,7 @@ impl Dialer {
             registry: OnceCell::new(),
             introduced: RefCell::default(),
             reached: RefCell::default(),
+            unencrypted: RefCell::default(),
             resolver: Resolver::default(),
         }
     }
@@ -69,6 +73,22 @@ impl Dialer {
 
     pub fn identity(&self) -> Identity {
         self.identity.get()
+    }
+
+    /// Returns what this node requires of a new connection. At the security level, every node can
+    /// encrypt, so none may connect without.
+    pub(crate) fn policy(&self) -> Policy {
+        Policy {
+            requires_encryption: self.image.borrow().level() >= LEVEL_SECURITY,
+            encrypts_records: self.settings.encrypts_records,
+        }
+    }
+
+    /// Logs a connection to a node whose release cannot encrypt.
+    pub(crate) fn note_version(&self, node: NodeId, version: i16) {
+        if version < peer::ENCRYPTED_VERSION && self.unencrypted.borrow_mut().insert(node) {
+            tracing::warn!(%node, "connections to a node are not encrypted until it is upgraded");
+        }
     }
 
     /// Records the ID of the cluster that the node has bootstrapped or joined.
@@ -165,7 +185,7 @@ impl Dialer {
     ) -> Result<Connected, Error> {
         let (identity, secret) = (self.identity.get(), &self.settings.secret);
         // Boxed to keep the futures of callers small, since they rarely need to connect.
-        let dialed = Box::pin(peer::dial(address, &identity, secret, purpose, shard));
+        let dialed = Box::pin(peer::dial(address, &identity, secret, self.policy(), purpose, shard));
         let connected = dialed.await?;
         if connected.peer.node != node {
             let other = connected.peer.node;
@@ -294,7 +314,9 @@ mod tests {
             dialer.introduce(NodeId(2), "two".to_owned(), port);
             let admitted = runtime::spawn(runtime::Queue::Latency, async move {
                 let accepted = listener.accept().await.unwrap();
-                let admitted = peer::admit(accepted, &identity(2), &settings.secret).await;
+                let (own, policy, pacer) = (identity(2), Policy::default(), runtime::Pacer::new());
+                let admitted = peer::admit(accepted, &own, &settings.secret, policy, &pacer, |_| {});
+                let admitted = admitted.await;
                 admitted.unwrap().peer
             });
             assert_eq!(dial(2).await.unwrap().peer, identity(2));

@@ -17,6 +17,8 @@ pub struct ClusterSettings {
     pub(crate) advertised: Address,
     pub voters: Vec<Voter>,
     pub secret: Secret,
+    /// Whether this node asks for replicated records to be encrypted.
+    pub(crate) encrypts_records: bool,
 }
 
 /// The reason why the cluster settings are invalid.
@@ -79,6 +81,8 @@ impl ClusterSettings {
             advertised,
             voters,
             secret: Secret::new(secret),
+            encrypts_records: (config.cluster_encrypts_records)
+                .unwrap_or_else(|| config.security.has_tls_listener()),
         })
     }
 

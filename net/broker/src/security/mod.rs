@@ -1,7 +1,13 @@
-//! ACL and SCRAM APIs. The broker has no authentication or authorization yet.
+//! Certificates, logins, and the ACL and SCRAM APIs.
 
 mod acls;
+mod certificates;
+mod metrics;
 mod scram;
 
 pub(crate) use acls::{create_acls, delete_acls, describe_acls};
+pub use certificates::{CertificateError, Certificates, ListenerTls};
+#[cfg(test)]
+pub(crate) use metrics::SECURITY_METRICS;
+pub(crate) use metrics::write_security_metrics;
 pub(crate) use scram::{alter_user_scram_credentials, describe_user_scram_credentials};

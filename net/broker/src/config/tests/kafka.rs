@@ -95,7 +95,7 @@ fn configs_are_described_as_in_kafka() {
         assert_eq!(entry.value.as_deref(), Some(row.default), "{}", row.name);
         assert_eq!(entry.kind, row.kind, "{}", row.name);
         assert_eq!(entry.source, ConfigSource::Default, "{}", row.name);
-        let synonyms = entry.synonyms.iter().map(|synonym| synonym.name);
+        let synonyms = entry.synonyms.iter().map(|synonym| &*synonym.name);
         // Kafka's defaults for these are in hours, and it reports no synonyms for them.
         if !["retention.ms", "segment.ms", "segment.jitter.ms"].contains(&row.name) {
             let want: Vec<_> = row.source.into_iter().collect();
@@ -108,7 +108,7 @@ fn configs_are_described_as_in_kafka() {
         );
     }
     let known: BTreeSet<_> = rows.iter().map(|row| row.name).collect();
-    let own = entries.iter().map(|entry| entry.name);
+    let own = entries.iter().map(|entry| &*entry.name);
     let own: Vec<_> = own.filter(|name| !known.contains(name)).collect();
     assert_eq!(own, ["durability"]);
 }

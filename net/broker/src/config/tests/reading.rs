@@ -181,7 +181,7 @@ fn invalid_and_ambiguous_values_are_rejected() {
             "advertised = '0.0.0.0:9092'",
             "clients cannot connect to this address",
         ),
-        ("advertised = 'SSL://broker:9092'", "SSL is not supported"),
+        ("advertised = 'HTTP://broker:9092'", "HTTP is not supported"),
         ("data.dir = '$HOME/riverrun'", "use the full path"),
         ("data.dir = 'file://x3'", "is a URL"),
         ("data.dir = ['a,b']", "data.dir takes a list of values"),

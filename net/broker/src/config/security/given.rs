@@ -1,0 +1,226 @@
+//! Collects security settings from all sources, and checks them once the listeners are known.
+
+use std::collections::BTreeMap;
+
+use types::Secret;
+
+use super::keys::{PROTOCOL_MAP, find, keys};
+use super::protocol::{Protocol, parse_map};
+use super::settings::{Entry, ListenerSecurity, Security, listener_prefix};
+use crate::config::error::{Ignored, Location, NodeConfigError};
+use crate::config::key::{nearest, normalized, unquoted};
+use crate::config::listeners::ListenerAddress;
+
+/// The beginnings of the names of security settings, after any prefix of a listener.
+const FAMILIES: &[&str] = &[
+    "ssl.",
+    "sasl.",
+    "security.",
+    "principal.builder.",
+    "delegation.token.",
+    "connections.max.reauth.",
+    "connection.failed.authentication.",
+];
+
+const BETWEEN_NODES: &str =
+    "nodes encrypt their own connections and authenticate with cluster.secret.file";
+const FOR_CLIENTS: &str = "it is a setting of clients";
+
+/// Settings that are accepted, although they have no effect.
+const WITHOUT_EFFECT: &[(&str, &str)] = &[
+    ("security.inter.broker.protocol", BETWEEN_NODES),
+    ("sasl.mechanism.inter.broker.protocol", BETWEEN_NODES),
+    ("sasl.mechanism.controller.protocol", BETWEEN_NODES),
+    ("security.protocol", FOR_CLIENTS),
+    ("sasl.mechanism", FOR_CLIENTS),
+];
+
+/// The reasons why some families of Kafka's settings are not supported.
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("kerberos", "Kerberos is not supported"),
+    ("gssapi", "Kerberos is not supported"),
+    ("delegation.token.", "delegation tokens are not supported"),
+    (".class", "riverrun cannot load Java classes"),
+    ("provider", "riverrun cannot load Java classes"),
+];
+
+/// Returns whether a normalized name belongs in [`GivenSecurity`], even if it is not supported.
+pub(in crate::config) fn is_security_name(name: &str) -> bool {
+    let has_family = |name: &str| FAMILIES.iter().any(|family| name.starts_with(family));
+    match name.strip_prefix("listener.name.") {
+        Some(rest) => {
+            // The listener's name may itself look like a family, as `SSL` does.
+            let tails = rest.match_indices('.').map(|(dot, _)| &rest[dot + 1..]);
+            tails.into_iter().any(has_family)
+        }
+        None => name == PROTOCOL_MAP || name.starts_with("admin.ssl.") || has_family(name),
+    }
+}
+
+/// Security settings as they were typed, by normalized name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::config) struct GivenSecurity(BTreeMap<String, Entry>);
+
+impl GivenSecurity {
+    /// Records a setting, and returns the location of the one that it overrides.
+    pub(in crate::config) fn set(
+        &mut self,
+        location: Location,
+        name: &str,
+        value: &str,
+    ) -> Option<Location> {
+        let entry = Entry {
+            location,
+            name: name.to_owned(),
+            value: Secret::new(value),
+        };
+        self.0.insert(normalized(name), entry).map(|it| it.location)
+    }
+
+    /// Returns whether a listener has a protocol, by its name or by the map. An invalid map is
+    /// reported later.
+    pub(in crate::config) fn has_protocol(&self, listener: &str) -> bool {
+        let map = self.0.get(PROTOCOL_MAP);
+        let map = map.map(|it| parse_map(unquoted(it.value.expose())));
+        Protocol::from_name(listener).is_some()
+            || map.is_some_and(|map| map.map_or(true, |map| map.contains_key(listener)))
+    }
+
+    /// Checks all settings against the table and the node's client listeners.
+    pub(in crate::config) fn check(
+        mut self,
+        listen: &[ListenerAddress],
+    ) -> Result<Security, NodeConfigError> {
+        let listeners = self.listeners(listen)?;
+        let mut entries: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
+        entries.sort_by_key(|(_, entry)| match entry.location {
+            Location::Line(line) => line,
+            _ => usize::MAX,
+        });
+        let mut security = Security::new(listeners);
+        for (name, mut entry) in entries {
+            if let Some(why) = no_effect(&name, &security) {
+                security.ignore(ignored(&entry, why));
+                continue;
+            }
+            let is_empty = entry.value.expose().trim().is_empty();
+            let Some((prefix, row)) = find(&name) else {
+                if is_empty {
+                    continue;
+                }
+                return Err(entry.error(unsupported(&name)));
+            };
+            if !row.is_secret {
+                let typed = unquoted(entry.value.expose().trim()).trim();
+                let text = match typed {
+                    "" => Ok(String::new()),
+                    _ => row.key.read(typed),
+                };
+                let text = text.map_err(|it| entry.error(format!("{typed:?} is not supported: {it}")))?;
+                entry.value = Secret::new(text);
+            }
+            if !is_mechanism_known(prefix, row.key.name, &security) {
+                return Err(entry.error(unsupported(&name)));
+            }
+            if let Some(why) = unused(prefix, row.key.name, &security).filter(|_| !is_empty) {
+                security.ignore(ignored(&entry, why));
+            }
+            security.insert(name, entry);
+        }
+        security.check_tls()?;
+        Ok(security)
+    }
+
+    fn listeners(
+        &self,
+        listen: &[ListenerAddress],
+    ) -> Result<Vec<ListenerSecurity>, NodeConfigError> {
+        let entry = self.0.get(PROTOCOL_MAP);
+        let parse = |it: &Entry| parse_map(unquoted(it.value.expose())).map_err(|why| it.error(why));
+        let map = entry.map(parse).transpose()?.unwrap_or_default();
+        let listener = |listener: &ListenerAddress| {
+            let name = listener.name.clone();
+            let protocol = map.get(&name).copied();
+            let protocol = match (protocol.or_else(|| Protocol::from_name(&name)), entry) {
+                (Some(protocol), _) => protocol,
+                (None, Some(entry)) if !map.is_empty() => {
+                    return Err(entry.error(format!("the listener {name} is missing")));
+                }
+                (None, _) => Protocol::Plaintext,
+            };
+            Ok(ListenerSecurity { name, protocol })
+        };
+        listen.iter().map(listener).collect()
+    }
+}
+
+fn ignored(entry: &Entry, why: &str) -> Ignored {
+    Ignored {
+        location: entry.location,
+        name: entry.name.clone(),
+        why: why.to_owned(),
+    }
+}
+
+/// Returns the reason if a setting is not even checked, as those of a controller listener.
+fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
+    if name.starts_with("listener.name.") {
+        let mut listeners = security.listeners().iter();
+        let is_own = |it: &ListenerSecurity| {
+            let own = listener_prefix(&it.name);
+            // `listener.name.sasl.ssl.ssl.protocol` is not for a listener named `SASL`.
+            name.starts_with(&own) && find(name).is_none_or(|(prefix, _)| {
+                prefix.strip_prefix(&own).is_some_and(|rest| rest.is_empty() || is_mechanism(rest))
+            })
+        };
+        return (!listeners.any(is_own)).then_some("this node has no client listener of that name");
+    }
+    let row = WITHOUT_EFFECT.iter().find(|(known, _)| *known == name);
+    row.map(|&(_, why)| why)
+}
+
+/// Returns whether a normalized prefix is that of a mechanism.
+fn is_mechanism(prefix: &str) -> bool {
+    ["plain.", "scram.sha.256.", "scram.sha.512.", "oauthbearer.", "gssapi."].contains(&prefix)
+}
+
+/// Returns false if a prefix names a mechanism that is not supported, or that the key cannot have.
+fn is_mechanism_known(prefix: &str, key: &str, security: &Security) -> bool {
+    let mut listeners = security.listeners().iter();
+    let is_only_listener = listeners.any(|it| listener_prefix(&it.name) == prefix);
+    let has_mechanism = prefix.starts_with("listener.name.") && !is_only_listener;
+    !has_mechanism || !(prefix.ends_with(".gssapi.") || key.starts_with("ssl."))
+}
+
+/// Returns the reason if a valid setting applies to no listener.
+fn unused(prefix: &str, key: &str, security: &Security) -> Option<&'static str> {
+    let is_affected = |it: &&ListenerSecurity| {
+        prefix.is_empty() || prefix.starts_with(&listener_prefix(&it.name))
+    };
+    let mut protocols = security.listeners().iter().filter(is_affected).map(|it| it.protocol);
+    match key {
+        _ if prefix == "admin." || key == "sasl.scram.bootstrap.file" => None,
+        _ if key.starts_with("ssl.") && !protocols.clone().any(Protocol::has_tls) => {
+            Some("it applies to no listener that uses TLS")
+        }
+        "ssl.client.auth" if prefix.is_empty() && !protocols.any(|it| it == Protocol::Ssl) => {
+            Some("on a SASL_SSL listener, it needs the prefix listener.name.NAME.")
+        }
+        _ if key.starts_with("sasl.") && !protocols.any(Protocol::has_sasl) => {
+            Some("it applies to no listener that uses SASL")
+        }
+        _ => None,
+    }
+}
+
+fn unsupported(name: &str) -> String {
+    if let Some((_, why)) = UNSUPPORTED.iter().find(|(part, _)| name.contains(part)) {
+        return (*why).to_owned();
+    }
+    let tails = name.match_indices('.').map(|(dot, _)| &name[dot + 1..]);
+    let mut tails = std::iter::once(name).chain(tails).filter(|it| is_security_name(it));
+    match tails.find_map(|tail| nearest(tail, keys().map(|row| row.key.name))) {
+        Some(key) => format!("this security setting is not supported; did you mean {key}?"),
+        None => "this security setting is not supported".to_owned(),
+    }
+}

@@ -1,0 +1,162 @@
+//! The table of security keys, with the rows for listeners and TLS.
+
+use super::sasl_keys::SASL_KEYS;
+use crate::config::key::Key;
+use crate::config::kind::{Kind, Unit};
+
+/// A key that can have the prefix of a listener.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::config) struct SecurityKey {
+    pub(in crate::config) key: Key,
+    /// Whether the value is read verbatim and never shown.
+    pub(in crate::config) is_secret: bool,
+}
+
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+
+pub(in crate::config) fn keys() -> impl Iterator<Item = &'static SecurityKey> {
+    TLS_KEYS.iter().chain(SASL_KEYS)
+}
+
+/// Finds the key in a normalized name, which may have a prefix. Returns that prefix too.
+pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)> {
+    let split = |row: &'static SecurityKey| {
+        let prefix = name.strip_suffix(row.key.name)?;
+        let is_listener = prefix.starts_with("listener.name.") && prefix.ends_with('.');
+        let is_admin = prefix == "admin." && row.key.name.starts_with("ssl.");
+        (prefix.is_empty() || is_listener || is_admin).then_some((prefix, row))
+    };
+    keys().filter_map(split).min_by_key(|(prefix, _)| prefix.len())
+}
+
+pub(super) const fn key(
+    name: &'static str,
+    kind: Kind,
+    default: Option<&'static str>,
+    doc: &'static str,
+) -> SecurityKey {
+    let key = Key {
+        name,
+        kind,
+        unit: Unit::None,
+        default,
+        doc,
+    };
+    SecurityKey {
+        key,
+        is_secret: false,
+    }
+}
+
+pub(super) const fn text(name: &'static str, doc: &'static str) -> SecurityKey {
+    key(name, Kind::Text, None, doc)
+}
+
+pub(super) const fn secret(name: &'static str, doc: &'static str) -> SecurityKey {
+    SecurityKey {
+        is_secret: true,
+        ..text(name, doc)
+    }
+}
+
+const STORE_TYPES: Kind = Kind::Choice(&["JKS", "PKCS12", "PEM"]);
+const ALGORITHMS: Kind = Kind::Choice(&["SunX509", "NewSunX509", "PKIX", "X509"]);
+const BY_CONTENT: &str = "No effect: PEM and PKCS12 are recognized by their content. A file in \
+    the JKS format is rejected with the command that converts it.";
+const JAVA_ONLY: &str = "No effect: certificates are always verified as in RFC 5280.";
+const ANY_CHANGE: &str = "No effect: any valid certificate can replace the current one.";
+
+const TLS_KEYS: &[SecurityKey] = &[
+    text(
+        PROTOCOL_MAP,
+        "The security protocol of each listener, as in `inside:PLAINTEXT,outside:SASL_SSL`. A \
+         listener that is named after a protocol needs no entry. If this is not set, all other \
+         listeners use `PLAINTEXT`.",
+    ),
+    text(
+        "ssl.keystore.location",
+        "The path of a PEM or PKCS12 file with the listener's private key, its certificate and \
+         any intermediate certificates. Changes to the file apply to new connections within five \
+         seconds.",
+    ),
+    key("ssl.keystore.type", STORE_TYPES, None, BY_CONTENT),
+    secret("ssl.keystore.password", "The password of a PKCS12 key store."),
+    secret("ssl.key.password", "The password of an encrypted PEM key."),
+    secret(
+        "ssl.keystore.key",
+        "The private key as PEM text, in place of `ssl.keystore.location`.",
+    ),
+    secret(
+        "ssl.keystore.certificate.chain",
+        "The certificates of `ssl.keystore.key` as PEM text.",
+    ),
+    text(
+        "ssl.truststore.location",
+        "The path of a PEM or PKCS12 file with the authorities that issue client certificates. \
+         Changes to the file apply to new connections within five seconds.",
+    ),
+    key("ssl.truststore.type", STORE_TYPES, None, BY_CONTENT),
+    secret("ssl.truststore.password", "The password of a PKCS12 trust store."),
+    secret(
+        "ssl.truststore.certificates",
+        "The authorities as PEM text, in place of `ssl.truststore.location`.",
+    ),
+    key(
+        "ssl.client.auth",
+        Kind::Choice(&["none", "requested", "required"]),
+        Some("none"),
+        "Whether clients may or must present a certificate. A client without one is \
+         `User:ANONYMOUS`. On a `SASL_SSL` listener, this key counts only with the listener's \
+         prefix, and SASL provides the principal.",
+    ),
+    key(
+        "ssl.principal.mapping.rules",
+        Kind::Text,
+        Some("DEFAULT"),
+        "The rules that turn a certificate's subject into a user name, separated by commas. \
+         `RULE:pattern/replacement/` applies if the pattern matches the whole subject, and a \
+         final `L` or `U` changes the case. `DEFAULT` keeps the subject. A client that no rule \
+         matches is rejected.",
+    ),
+    key(
+        "ssl.enabled.protocols",
+        Kind::Text,
+        Some("TLSv1.2,TLSv1.3"),
+        "The versions of TLS that clients may use. Versions before 1.2 are never negotiated.",
+    ),
+    text(
+        "ssl.cipher.suites",
+        "The cipher suites that clients may use, by their standard names. Only suites with \
+         forward secrecy and AES-GCM or ChaCha20 are negotiated. If not set, all of those are.",
+    ),
+    key(
+        "ssl.protocol",
+        Kind::Choice(&["TLS", "TLSv1.2", "TLSv1.3"]),
+        None,
+        "No effect: `ssl.enabled.protocols` selects the versions.",
+    ),
+    key(
+        "ssl.endpoint.identification.algorithm",
+        Kind::Choice(&["https"]),
+        None,
+        "No effect: nodes do not connect to each other's listeners.",
+    ),
+    key("ssl.keymanager.algorithm", ALGORITHMS, None, JAVA_ONLY),
+    key("ssl.trustmanager.algorithm", ALGORITHMS, None, JAVA_ONLY),
+    key(
+        "ssl.secure.random.implementation",
+        Kind::Choice(&["SHA1PRNG", "NativePRNG", "NativePRNGNonBlocking", "DRBG"]),
+        None,
+        "No effect: random numbers come from the kernel.",
+    ),
+    key("ssl.allow.dn.changes", Kind::Boolean, None, ANY_CHANGE),
+    key("ssl.allow.san.changes", Kind::Boolean, None, ANY_CHANGE),
+    key(
+        "principal.builder.class",
+        Kind::Choice(&[
+            "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+        ]),
+        None,
+        "No effect: only Kafka's default is supported.",
+    ),
+];

@@ -1,0 +1,18 @@
+//! The settings of TLS and SASL, which differ from other keys in three ways.
+//!
+//! They can be set for one listener or mechanism by a prefix. Some are secret, so they are kept
+//! apart from the keys that tools print. And one that is not supported stops the start, since
+//! ignoring it could leave a port less protected than its operator believes.
+
+mod given;
+mod keys;
+mod protocol;
+mod sasl_keys;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub(super) use given::{GivenSecurity, is_security_name};
+pub(super) use keys::{SecurityKey, find, keys};
+pub use protocol::Protocol;
+pub use settings::{ListenerSecurity, Scope, Security};

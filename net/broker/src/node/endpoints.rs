@@ -1,0 +1,61 @@
+//! Prepares the TLS and SASL requirements of the listeners, and makes room for new connections.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use runtime::Queue;
+use server::{Endpoint, Unauthenticated};
+
+use super::plan::StartError;
+use crate::config::ListenerAddress;
+use crate::security::Certificates;
+use crate::shard::Shard;
+
+/// Loads the certificates, keeps them current, and returns an endpoint for each listener. Called
+/// on shard 0.
+pub(super) async fn open(shard: &Shard) -> Result<Vec<Arc<Endpoint>>, StartError> {
+    let security = &shard.config.security;
+    let mut certificates = Certificates::default();
+    if security.has_tls_listener() || security.has_admin_tls() {
+        let config = Arc::clone(&shard.config);
+        let loading = runtime::offload(move || {
+            let loaded = Certificates::load(&config)?;
+            for listener in loaded.all() {
+                listener.announce("loaded the certificates");
+            }
+            Ok::<_, StartError>(loaded)
+        });
+        certificates = loading.await?;
+        shard.tasks.spawn(Queue::Background, certificates.clone().watch());
+    }
+    let endpoint = |(index, listener): (usize, &ListenerAddress)| {
+        Arc::new(Endpoint {
+            index,
+            name: listener.name.clone(),
+            tls: certificates.listener(&listener.name),
+            needs_login: security.protocol(&listener.name).has_sasl(),
+        })
+    };
+    let endpoints: Vec<_> = shard.config.listen.iter().enumerate().map(endpoint).collect();
+    if endpoints.iter().any(|it| it.needs_login) {
+        return Err(StartError::Security("SASL listeners are not supported".to_owned()));
+    }
+    shard.register(Rc::new(certificates));
+    Ok(endpoints)
+}
+
+/// Closes the node's oldest connection that has not authenticated. Returns false if there is none.
+pub(super) async fn evict_oldest(shard: &Shard) -> bool {
+    let oldest = |shard: Rc<Shard>| async move {
+        Some((shard.service::<Unauthenticated>().oldest()?, shard.id()))
+    };
+    let mut found = Vec::new();
+    for reply in shard.run_on_all(Queue::Latency, oldest).await {
+        found.extend(reply.await.ok().flatten());
+    }
+    let Some((_, owner)) = found.into_iter().min() else {
+        return false;
+    };
+    let evict = |shard: Rc<Shard>| async move { shard.service::<Unauthenticated>().evict_oldest() };
+    shard.run_on(owner, Queue::Latency, evict).await.await == Ok(true)
+}
