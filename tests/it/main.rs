@@ -41,5 +41,6 @@ mod replication;
 mod restores;
 mod service;
 mod support;
+mod tls;
 mod versions;
 mod waiting;

@@ -71,7 +71,11 @@ pub struct Policy {
 impl Policy {
     fn versions(self) -> VersionRange {
         VersionRange {
-            min: if self.requires_encryption { ENCRYPTED_VERSION } else { VERSION_MIN },
+            min: if self.requires_encryption {
+                ENCRYPTED_VERSION
+            } else {
+                VERSION_MIN
+            },
             max: VERSION_MAX,
         }
     }
@@ -335,7 +339,11 @@ impl<'a> Handshake<'a> {
 
     /// Sends [`Hello`] or [`Challenge`]. A byte of flags follows, which version 0 ignores.
     async fn send_greeting<M: Structure>(&mut self, message: &M, policy: Policy) -> io::Result<()> {
-        let flags = if policy.encrypts_records { ENCRYPT_RECORDS } else { 0 };
+        let flags = if policy.encrypts_records {
+            ENCRYPT_RECORDS
+        } else {
+            0
+        };
         let body = Bytes::from([&encoded(message)[..], &[flags]].concat());
         self.transcript.push(body.clone());
         self.send_frame(body).await
@@ -346,7 +354,10 @@ impl<'a> Handshake<'a> {
         let frame = self.receive_frame().await?;
         let (message, flags) = decode(&frame, VERSION_MIN)?;
         self.transcript.push(frame);
-        Ok((message, flags.first().is_some_and(|it| it & ENCRYPT_RECORDS != 0)))
+        Ok((
+            message,
+            flags.first().is_some_and(|it| it & ENCRYPT_RECORDS != 0),
+        ))
     }
 
     /// Starts TLS. Whoever relays between two sessions must use a key of their own in each, so the
@@ -382,10 +393,13 @@ impl<'a> Handshake<'a> {
             self.send(&own).await?;
         }
         let received: Proof = self.receive().await?;
-        let is_valid = self.secret.accepts(other, &self.transcript, &received.proof);
+        let is_valid = self
+            .secret
+            .accepts(other, &self.transcript, &received.proof);
         if !is_first {
             // From an empty proof, the peer learns that the secrets differ, but nothing about ours.
-            self.send(&if is_valid { own } else { Proof::default() }).await?;
+            self.send(&if is_valid { own } else { Proof::default() })
+                .await?;
         }
         Ok(is_valid)
     }
@@ -411,5 +425,6 @@ impl<'a> Handshake<'a> {
 
 fn encoded<M: Structure>(message: &M) -> Bytes {
     let body = encode(message, VERSION_MIN);
-    body.expect("the lowest version can encode the handshake").into_bytes()
+    body.expect("the lowest version can encode the handshake")
+        .into_bytes()
 }

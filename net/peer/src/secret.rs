@@ -65,7 +65,8 @@ impl Secret {
     }
 
     fn mac(&self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.text.as_bytes()).expect("a key may have any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(self.text.as_bytes())
+            .expect("a key may have any length");
         mac.update(match side {
             Side::Dialer => b"riverrun dials",
             Side::Listener => b"riverrun listens",

@@ -13,7 +13,15 @@ use types::{ByteCount, NodeId, ShardId};
 use wire::cluster::{Challenge, Hello, Proof, decode, encode};
 
 async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
-    peer::admit(accepted, own, secret, Policy::default(), &Pacer::new(), |_| {}).await
+    peer::admit(
+        accepted,
+        own,
+        secret,
+        Policy::default(),
+        &Pacer::new(),
+        |_| {},
+    )
+    .await
 }
 
 fn node(node: i32, cluster: u8) -> Identity {
@@ -38,7 +46,15 @@ async fn handshake(
         admit(accepted, &listening, &secret).await
     });
     let (dialer_secret, policy) = (Secret::new(dialer_secret), Policy::default());
-    let connected = dial(address, &dialer, &dialer_secret, policy, Purpose::Calls, ShardId(1)).await;
+    let connected = dial(
+        address,
+        &dialer,
+        &dialer_secret,
+        policy,
+        Purpose::Calls,
+        ShardId(1),
+    )
+    .await;
     (connected, admitted.await)
 }
 
@@ -147,7 +163,10 @@ async fn pass_on(mut one: Halves, mut other: Halves) {
             let _closed = to.flush().await;
         }
     };
-    let both = [copy(&mut one.0, &mut other.1), copy(&mut other.0, &mut one.1)];
+    let both = [
+        copy(&mut one.0, &mut other.1),
+        copy(&mut other.0, &mut one.1),
+    ];
     runtime::join_all(both.into()).await;
 }
 
@@ -179,7 +198,10 @@ runtime::both_backends!(only_records_can_go_unencrypted, |_| async {
         ([PLAIN, STRICT], Purpose::Replication, true),
     ] {
         let (connected, admitted) = relayed(policies, purpose, pass_on).await;
-        for end in [connected.unwrap(), admitted.unwrap().into_connected().unwrap()] {
+        for end in [
+            connected.unwrap(),
+            admitted.unwrap().into_connected().unwrap(),
+        ] {
             assert_eq!(end.reader.peer_credential().is_some(), want, "{purpose:?}");
         }
     }
@@ -192,12 +214,17 @@ runtime::both_backends!(a_relay_that_decrypts_is_detected, |_| async {
         let key = tls::NodeKey::generate().unwrap();
         for (end, real) in [(&mut dialer, key.server()), (&mut listener, key.client())] {
             let cipher = runtime::simulated_cipher([9; 32]).unwrap_or_else(|| real.unwrap());
-            runtime::handshake(&mut end.0, &mut end.1, cipher).await.unwrap();
+            runtime::handshake(&mut end.0, &mut end.1, cipher)
+                .await
+                .unwrap();
         }
         pass_on(dialer, listener).await;
     };
     let ends = relayed([PLAIN, PLAIN], Purpose::Calls, relay).await;
-    let mismatch = matches!(ends, (Err(Error::SecretMismatch), Err(Error::SecretMismatch)));
+    let mismatch = matches!(
+        ends,
+        (Err(Error::SecretMismatch), Err(Error::SecretMismatch))
+    );
     assert!(mismatch, "{ends:?}");
 });
 
@@ -209,7 +236,10 @@ runtime::both_backends!(a_relay_cannot_force_the_unencrypted_version, |_| async 
         pass_on(dialer, listener).await;
     };
     let ends = relayed([PLAIN, PLAIN], Purpose::Calls, relay).await;
-    let mismatch = matches!(ends, (Err(Error::SecretMismatch), Err(Error::SecretMismatch)));
+    let mismatch = matches!(
+        ends,
+        (Err(Error::SecretMismatch), Err(Error::SecretMismatch))
+    );
     assert!(mismatch, "{ends:?}");
     let (_, admitted) = relayed([PLAIN, STRICT], Purpose::Calls, relay).await;
     assert!(matches!(admitted, Err(Error::NoCommonVersion { .. })));
@@ -217,9 +247,17 @@ runtime::both_backends!(a_relay_cannot_force_the_unencrypted_version, |_| async 
 
 runtime::both_backends!(a_stranger_gets_no_proof, |_| async {
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let mut stranger = runtime::connect(listener.local_addr()).await.unwrap().split();
+    let mut stranger = runtime::connect(listener.local_addr())
+        .await
+        .unwrap()
+        .split();
     let _admitting = runtime::spawn(Queue::Latency, async move {
-        let admitted = admit(listener.accept().await.unwrap(), &node(1, 0), &Secret::new("s")).await;
+        let admitted = admit(
+            listener.accept().await.unwrap(),
+            &node(1, 0),
+            &Secret::new("s"),
+        )
+        .await;
         assert!(matches!(admitted, Err(Error::SecretMismatch)));
     });
     let hello = Hello {
@@ -229,7 +267,11 @@ runtime::both_backends!(a_stranger_gets_no_proof, |_| async {
     };
     send(&mut stranger, encode(&hello, 0).unwrap().into_bytes()).await;
     decode::<Challenge>(&receive(&mut stranger).await, 0).unwrap();
-    send(&mut stranger, encode(&Proof::default(), 0).unwrap().into_bytes()).await;
+    send(
+        &mut stranger,
+        encode(&Proof::default(), 0).unwrap().into_bytes(),
+    )
+    .await;
     let (received, _) = decode::<Proof>(&receive(&mut stranger).await, 0).unwrap();
     assert!(received.proof.is_empty());
 });

@@ -25,7 +25,8 @@ use crate::api::{
     refusal_text, respond,
 };
 use crate::config::{
-    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
+    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_loggers,
+    describe_topic,
 };
 use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;

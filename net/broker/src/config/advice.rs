@@ -31,7 +31,10 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "metadata.log.",
         "the first data directory stores the metadata",
     ),
-    ("listener.name.", "only TLS and SASL can be set for one listener"),
+    (
+        "listener.name.",
+        "only TLS and SASL can be set for one listener",
+    ),
     ("transaction", "there are no transactions yet"),
     (
         "replica.",

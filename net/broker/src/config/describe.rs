@@ -91,7 +91,10 @@ fn security_entries(node: &NodeConfig) -> impl Iterator<Item = ConfigEntry> {
     let mut entries = BTreeMap::new();
     for row in security::keys() {
         let Key { name, default, .. } = row.key;
-        entries.insert(name.to_owned(), entry(name, row, ConfigSource::Default, default));
+        entries.insert(
+            name.to_owned(),
+            entry(name, row, ConfigSource::Default, default),
+        );
     }
     for (name, row, value) in node.security.given() {
         let has_prefix = name.len() > row.key.name.len();

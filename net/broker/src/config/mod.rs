@@ -44,8 +44,8 @@ pub(crate) use describe::{
 };
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};
-pub(crate) use key::ConfigType;
 pub use kafka_names::is_kafka_alias;
+pub(crate) use key::ConfigType;
 pub use key::UnknownKey;
 pub use kind::{InvalidValue, Unit};
 pub use listeners::{InvalidListeners, ListenerAddress};

@@ -7,10 +7,11 @@ use controller::record::ConfigScope;
 use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
 use storage::Durability;
 
-use super::key::{TopicKey, nearest};
+use super::key::{TopicKey, nearest, normalized};
 use super::kind::{InvalidValue, Kind, Value};
 use super::layers::{ConfigSource, layers, restriction};
 use super::node::{self, NodeConfig};
+use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
 use super::{broker_keys, kafka_names};
@@ -115,7 +116,9 @@ fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
 
 /// Returns whether `name` is a static broker config, which can be described but not altered.
 fn is_fixed(name: &str) -> bool {
-    node::find(name).is_some() || kafka_names::find(name).is_some()
+    node::find(name).is_some()
+        || kafka_names::find(name).is_some()
+        || is_security_name(&normalized(name))
 }
 
 #[cfg(test)]

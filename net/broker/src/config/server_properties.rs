@@ -16,7 +16,9 @@ use super::{advice, node};
 pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
     let (mut given, mut properties) = (Given::new(), properties::parse(text));
     for it in properties.extract_if(.., |it| is_security_name(&normalized(&it.name))) {
-        given.security.set(Location::Line(it.line), &it.name, &it.value);
+        given
+            .security
+            .set(Location::Line(it.line), &it.name, &it.value);
     }
     let properties = properties.into_iter().map(|mut property| {
         // Kafka would keep quotes and the spaces inside them, but they are never intended.

@@ -66,7 +66,9 @@ fn apply_variable(
         return Ok(());
     };
     let name = name.to_ascii_lowercase().replace('_', ".");
-    let is_of_service = name.split('.').any(|word| ["service", "port"].contains(&word));
+    let is_of_service = name
+        .split('.')
+        .any(|word| ["service", "port"].contains(&word));
     if is_security_name(&name) && !is_of_service {
         if !value.trim().is_empty() {
             given.security.set(Location::Environment, &name, value);

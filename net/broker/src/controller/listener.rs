@@ -107,7 +107,8 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             }
         };
         drop(ticket);
-        self.dialer.note_version(admitted.peer.node, admitted.version);
+        self.dialer
+            .note_version(admitted.peer.node, admitted.version);
         match admitted.purpose {
             Purpose::Quorum => self.receive(admitted.into_connected()?).await,
             Purpose::Calls => {

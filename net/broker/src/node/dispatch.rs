@@ -67,6 +67,9 @@ impl Handlers {
     /// Serves any API but Produce and Fetch, here or at the controller.
     async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         let _memory = cost::reserve(context.shard, &request).await;
+        if let Some(result) = security::reload_stores(context, &request).await {
+            return result.unwrap_or_else(Reply::Close);
+        }
         let result = match controller::forward(context, &request).await {
             Some(result) => result,
             None => execute(context, &self.services, &request).await,

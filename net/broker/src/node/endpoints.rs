@@ -26,7 +26,9 @@ pub(super) async fn open(shard: &Shard) -> Result<Vec<Arc<Endpoint>>, StartError
             Ok::<_, StartError>(loaded)
         });
         certificates = loading.await?;
-        shard.tasks.spawn(Queue::Background, certificates.clone().watch());
+        shard
+            .tasks
+            .spawn(Queue::Background, certificates.clone().watch());
     }
     let endpoint = |(index, listener): (usize, &ListenerAddress)| {
         Arc::new(Endpoint {
@@ -36,9 +38,17 @@ pub(super) async fn open(shard: &Shard) -> Result<Vec<Arc<Endpoint>>, StartError
             needs_login: security.protocol(&listener.name).has_sasl(),
         })
     };
-    let endpoints: Vec<_> = shard.config.listen.iter().enumerate().map(endpoint).collect();
+    let endpoints: Vec<_> = shard
+        .config
+        .listen
+        .iter()
+        .enumerate()
+        .map(endpoint)
+        .collect();
     if endpoints.iter().any(|it| it.needs_login) {
-        return Err(StartError::Security("SASL listeners are not supported".to_owned()));
+        return Err(StartError::Security(
+            "SASL listeners are not supported".to_owned(),
+        ));
     }
     shard.register(Rc::new(certificates));
     Ok(endpoints)

@@ -185,7 +185,14 @@ impl Dialer {
     ) -> Result<Connected, Error> {
         let (identity, secret) = (self.identity.get(), &self.settings.secret);
         // Boxed to keep the futures of callers small, since they rarely need to connect.
-        let dialed = Box::pin(peer::dial(address, &identity, secret, self.policy(), purpose, shard));
+        let dialed = Box::pin(peer::dial(
+            address,
+            &identity,
+            secret,
+            self.policy(),
+            purpose,
+            shard,
+        ));
         let connected = dialed.await?;
         if connected.peer.node != node {
             let other = connected.peer.node;
@@ -315,7 +322,8 @@ mod tests {
             let admitted = runtime::spawn(runtime::Queue::Latency, async move {
                 let accepted = listener.accept().await.unwrap();
                 let (own, policy, pacer) = (identity(2), Policy::default(), runtime::Pacer::new());
-                let admitted = peer::admit(accepted, &own, &settings.secret, policy, &pacer, |_| {});
+                let admitted =
+                    peer::admit(accepted, &own, &settings.secret, policy, &pacer, |_| {});
                 let admitted = admitted.await;
                 admitted.unwrap().peer
             });

@@ -66,13 +66,18 @@ impl Certificates {
     /// Reads and checks all stores. This blocks.
     pub fn load(config: &NodeConfig) -> Result<Self, CertificateError> {
         let all = Self::load_each(config).into_iter();
-        Ok(Self(all.map(|it| it.map(Arc::new)).collect::<Result<_, _>>()?))
+        Ok(Self(
+            all.map(|it| it.map(Arc::new)).collect::<Result<_, _>>()?,
+        ))
     }
 
     /// Like [`Self::load`], but with a result for each port that uses TLS.
     pub fn load_each(config: &NodeConfig) -> Vec<Result<ListenerTls, CertificateError>> {
         let security = &config.security;
-        let listeners = security.listeners().iter().filter(|it| it.protocol.has_tls());
+        let listeners = security
+            .listeners()
+            .iter()
+            .filter(|it| it.protocol.has_tls());
         let listeners = listeners.map(|it| {
             let (scope, has_sasl) = (security.listener(&it.name), it.protocol.has_sasl());
             ListenerTls::load(&it.name, &scope, security.client_auth(it), has_sasl)
@@ -103,7 +108,10 @@ impl Certificates {
         let mut expiries = Vec::new();
         for listener in &self.0 {
             let current = listener.current();
-            for (store, held) in [("keystore", current.chain()), ("truststore", current.trusted())] {
+            for (store, held) in [
+                ("keystore", current.chain()),
+                ("truststore", current.trusted()),
+            ] {
                 let first = held.iter().map(|it| it.not_after).min();
                 expiries.extend(first.map(|time| (listener.name.clone(), store, time)));
             }
@@ -114,7 +122,8 @@ impl Certificates {
     /// Rereads the stores now. Returns the first problem that keeps old certificates in use.
     pub(crate) async fn reload(&self) -> Result<(), CertificateError> {
         let all = self.0.clone();
-        let results = runtime::offload(move || all.iter().map(|it| it.reload()).collect::<Vec<_>>());
+        let results =
+            runtime::offload(move || all.iter().map(|it| it.reload()).collect::<Vec<_>>());
         results.await.into_iter().collect()
     }
 
@@ -194,10 +203,13 @@ impl ListenerTls {
         let replaced = self.replace(&mut seen.contents);
         let problem = match &replaced {
             Err(error) => Some(format!("{error}; the previous certificates stay in use")),
-            Ok(()) => self.current().chain()[0].check_validity(tls::now()).err().map(|reason| {
-                let store = self.settings.keystore_name().unwrap_or_default();
-                format!("{store}: {reason}")
-            }),
+            Ok(()) => self.current().chain()[0]
+                .check_validity(tls::now())
+                .err()
+                .map(|reason| {
+                    let store = self.settings.keystore_name().unwrap_or_default();
+                    format!("{store}: {reason}")
+                }),
         };
         if let Some(reason) = problem.as_ref().filter(|_| problem != seen.problem) {
             tracing::error!(listener = self.name, reason, "a store cannot be used");
@@ -231,7 +243,9 @@ impl Encryption for ListenerTls {
             return Ok(None);
         };
         let certificate = Certificate::parse(certificate);
-        let subject = certificate.ok_or("the client's certificate is malformed")?.subject;
+        let subject = certificate
+            .ok_or("the client's certificate is malformed")?
+            .subject;
         match rules.apply(&subject) {
             Some(name) => Ok(Some(Principal::user(&name))),
             None => Err(format!(

@@ -3,6 +3,7 @@
 mod acls;
 mod certificates;
 mod metrics;
+mod reload;
 mod scram;
 
 pub(crate) use acls::{create_acls, delete_acls, describe_acls};
@@ -10,4 +11,5 @@ pub use certificates::{CertificateError, Certificates, ListenerTls};
 #[cfg(test)]
 pub(crate) use metrics::SECURITY_METRICS;
 pub(crate) use metrics::write_security_metrics;
+pub(crate) use reload::reload_stores;
 pub(crate) use scram::{alter_user_scram_credentials, describe_user_scram_credentials};

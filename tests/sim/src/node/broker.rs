@@ -275,6 +275,7 @@ pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     config.offsets_partitions = rng.pick(&[1, 2, 4]);
     config.group_session_min = Duration::from_millis(50);
     config.group_initial_delay = Duration::from_millis(rng.pick(&[0, 5, 20]));
+    config.cluster_encrypts_records = Some(rng.pick(&[false, false, false, true]));
     config.disk_reserve = ByteCount::kib(256);
     config
 }

@@ -116,7 +116,8 @@ impl GivenSecurity {
                     "" => Ok(String::new()),
                     _ => row.key.read(typed),
                 };
-                let text = text.map_err(|it| entry.error(format!("{typed:?} is not supported: {it}")))?;
+                let text =
+                    text.map_err(|it| entry.error(format!("{typed:?} is not supported: {it}")))?;
                 entry.value = Secret::new(text);
             }
             if !is_mechanism_known(prefix, row.key.name, &security) {
@@ -136,7 +137,8 @@ impl GivenSecurity {
         listen: &[ListenerAddress],
     ) -> Result<Vec<ListenerSecurity>, NodeConfigError> {
         let entry = self.0.get(PROTOCOL_MAP);
-        let parse = |it: &Entry| parse_map(unquoted(it.value.expose())).map_err(|why| it.error(why));
+        let parse =
+            |it: &Entry| parse_map(unquoted(it.value.expose())).map_err(|why| it.error(why));
         let map = entry.map(parse).transpose()?.unwrap_or_default();
         let listener = |listener: &ListenerAddress| {
             let name = listener.name.clone();
@@ -169,9 +171,12 @@ fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
         let is_own = |it: &ListenerSecurity| {
             let own = listener_prefix(&it.name);
             // `listener.name.sasl.ssl.ssl.protocol` is not for a listener named `SASL`.
-            name.starts_with(&own) && find(name).is_none_or(|(prefix, _)| {
-                prefix.strip_prefix(&own).is_some_and(|rest| rest.is_empty() || is_mechanism(rest))
-            })
+            name.starts_with(&own)
+                && find(name).is_none_or(|(prefix, _)| {
+                    prefix
+                        .strip_prefix(&own)
+                        .is_some_and(|rest| rest.is_empty() || is_mechanism(rest))
+                })
         };
         return (!listeners.any(is_own)).then_some("this node has no client listener of that name");
     }
@@ -181,7 +186,14 @@ fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
 
 /// Returns whether a normalized prefix is that of a mechanism.
 fn is_mechanism(prefix: &str) -> bool {
-    ["plain.", "scram.sha.256.", "scram.sha.512.", "oauthbearer.", "gssapi."].contains(&prefix)
+    [
+        "plain.",
+        "scram.sha.256.",
+        "scram.sha.512.",
+        "oauthbearer.",
+        "gssapi.",
+    ]
+    .contains(&prefix)
 }
 
 /// Returns false if a prefix names a mechanism that is not supported, or that the key cannot have.
@@ -197,7 +209,11 @@ fn unused(prefix: &str, key: &str, security: &Security) -> Option<&'static str> 
     let is_affected = |it: &&ListenerSecurity| {
         prefix.is_empty() || prefix.starts_with(&listener_prefix(&it.name))
     };
-    let mut protocols = security.listeners().iter().filter(is_affected).map(|it| it.protocol);
+    let mut protocols = security
+        .listeners()
+        .iter()
+        .filter(is_affected)
+        .map(|it| it.protocol);
     match key {
         _ if prefix == "admin." || key == "sasl.scram.bootstrap.file" => None,
         _ if key.starts_with("ssl.") && !protocols.clone().any(Protocol::has_tls) => {
@@ -218,7 +234,9 @@ fn unsupported(name: &str) -> String {
         return (*why).to_owned();
     }
     let tails = name.match_indices('.').map(|(dot, _)| &name[dot + 1..]);
-    let mut tails = std::iter::once(name).chain(tails).filter(|it| is_security_name(it));
+    let mut tails = std::iter::once(name)
+        .chain(tails)
+        .filter(|it| is_security_name(it));
     match tails.find_map(|tail| nearest(tail, keys().map(|row| row.key.name))) {
         Some(key) => format!("this security setting is not supported; did you mean {key}?"),
         None => "this security setting is not supported".to_owned(),

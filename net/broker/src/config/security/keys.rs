@@ -26,7 +26,9 @@ pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)
         let is_admin = prefix == "admin." && row.key.name.starts_with("ssl.");
         (prefix.is_empty() || is_listener || is_admin).then_some((prefix, row))
     };
-    keys().filter_map(split).min_by_key(|(prefix, _)| prefix.len())
+    keys()
+        .filter_map(split)
+        .min_by_key(|(prefix, _)| prefix.len())
 }
 
 pub(super) const fn key(
@@ -80,7 +82,10 @@ const TLS_KEYS: &[SecurityKey] = &[
          seconds.",
     ),
     key("ssl.keystore.type", STORE_TYPES, None, BY_CONTENT),
-    secret("ssl.keystore.password", "The password of a PKCS12 key store."),
+    secret(
+        "ssl.keystore.password",
+        "The password of a PKCS12 key store.",
+    ),
     secret("ssl.key.password", "The password of an encrypted PEM key."),
     secret(
         "ssl.keystore.key",
@@ -96,7 +101,10 @@ const TLS_KEYS: &[SecurityKey] = &[
          Changes to the file apply to new connections within five seconds.",
     ),
     key("ssl.truststore.type", STORE_TYPES, None, BY_CONTENT),
-    secret("ssl.truststore.password", "The password of a PKCS12 trust store."),
+    secret(
+        "ssl.truststore.password",
+        "The password of a PKCS12 trust store.",
+    ),
     secret(
         "ssl.truststore.certificates",
         "The authorities as PEM text, in place of `ssl.truststore.location`.",

@@ -12,7 +12,12 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+    const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -46,7 +51,10 @@ pub(super) fn parse_map(text: &str) -> Result<BTreeMap<String, Protocol>, String
             format!("expected NAME:PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, found {item:?}")
         })?;
         let name = name.trim().to_ascii_uppercase();
-        if map.insert(name.clone(), protocol).is_some_and(|it| it != protocol) {
+        if map
+            .insert(name.clone(), protocol)
+            .is_some_and(|it| it != protocol)
+        {
             return Err(format!("{name} has two protocols"));
         }
     }

@@ -62,7 +62,10 @@ pub(super) const SASL_KEYS: &[SecurityKey] = &[
         "How often the key set is downloaded.",
     ),
     text("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", RETRIES),
-    text("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", RETRIES),
+    text(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        RETRIES,
+    ),
     text(
         "sasl.oauthbearer.expected.issuer",
         "The issuer that a token must name.",

@@ -121,7 +121,8 @@ impl Security {
 
     /// Returns whether the admin port uses TLS, which any of its settings asks for.
     pub fn has_admin_tls(&self) -> bool {
-        self.given().any(|(name, ..)| normalized(name).starts_with("admin."))
+        self.given()
+            .any(|(name, ..)| normalized(name).starts_with("admin."))
     }
 
     /// Returns whether any listener identifies its clients, by SASL or by certificates.
@@ -137,7 +138,9 @@ impl Security {
         match listener.protocol {
             Protocol::Ssl => self.listener(&listener.name).client_auth(),
             // Kafka has always ignored the key without a prefix here, and configurations rely on it.
-            Protocol::SaslSsl => self.scope(vec![listener_prefix(&listener.name)]).client_auth(),
+            Protocol::SaslSsl => self
+                .scope(vec![listener_prefix(&listener.name)])
+                .client_auth(),
             Protocol::Plaintext | Protocol::SaslPlaintext => ClientAuth::None,
         }
     }

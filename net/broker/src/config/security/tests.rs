@@ -26,22 +26,34 @@ fn the_most_specific_prefix_wins() {
     );
     let security = config.unwrap().security;
     let protocols: Vec<_> = security.listeners().iter().map(|it| it.protocol).collect();
-    assert_eq!(protocols, [Protocol::Ssl, Protocol::SaslSsl, Protocol::Plaintext]);
+    assert_eq!(
+        protocols,
+        [Protocol::Ssl, Protocol::SaslSsl, Protocol::Plaintext]
+    );
     let auth = |index: usize| security.client_auth(&security.listeners()[index]);
     assert_eq!([auth(0), auth(1)], [ClientAuth::Required, ClientAuth::None]);
     let (key, sasl) = ("ssl.keystore.location", security.listener("SASL_SSL"));
     assert_eq!(security.listener("SSL").text(key), Some("/all"));
-    assert_eq!((sasl.text(key), security.admin().text(key)), (Some("/own"), None));
+    assert_eq!(
+        (sasl.text(key), security.admin().text(key)),
+        (Some("/own"), None)
+    );
     assert!(security.is_store_at("listener.name.ssl.ssl.keystore.location", "/all"));
     assert!(!security.is_store_at("listener.name.sasl_ssl.ssl.keystore.location", "/all"));
     let reauth = |name| sasl.mechanism(name).number("connections.max.reauth.ms");
-    assert_eq!([reauth("PLAIN"), reauth("SCRAM-SHA-256")], [Some(3_600_000), Some(5)]);
+    assert_eq!(
+        [reauth("PLAIN"), reauth("SCRAM-SHA-256")],
+        [Some(3_600_000), Some(5)]
+    );
 }
 
 #[test]
 fn secrets_are_read_verbatim_and_never_shown() {
     let toml = "listen = 'SSL://h:1'\n[ssl]\nkeystore.password = 0x1_0\nkey.password = ' hunter2 '";
-    let environment = [("RIVERRUN_SSL_TRUSTSTORE_PASSWORD".into(), "'hunter2'".into())];
+    let environment = [(
+        "RIVERRUN_SSL_TRUSTSTORE_PASSWORD".into(),
+        "'hunter2'".into(),
+    )];
     let settings = ["admin.ssl.key.password=\"hunter2\""];
     let loaded = NodeConfig::load(ConfigText::Toml(toml.as_bytes()), &environment, &settings);
     let (config, _) = loaded.unwrap();
@@ -52,7 +64,10 @@ fn secrets_are_read_verbatim_and_never_shown() {
         (&node, "ssl.truststore.password", "'hunter2'"),
         (&admin, "ssl.key.password", "\"hunter2\""),
     ] {
-        assert_eq!((scope.secret(key).unwrap().expose(), scope.text(key)), (want, None));
+        assert_eq!(
+            (scope.secret(key).unwrap().expose(), scope.text(key)),
+            (want, None)
+        );
     }
     let given: Vec<_> = config.all_given().collect();
     let shown = (given, config.security.shown().collect::<Vec<_>>());
@@ -62,25 +77,46 @@ fn secrets_are_read_verbatim_and_never_shown() {
 #[test]
 fn an_unsupported_setting_stops_the_start() {
     for (line, want) in [
-        ("ssl.keystore.pasword=hunter2", "did you mean ssl.keystore.password?"),
-        ("listener.name.ssl.ssl.clientauth=hunter2", "did you mean ssl.client.auth?"),
+        (
+            "ssl.keystore.pasword=hunter2",
+            "did you mean ssl.keystore.password?",
+        ),
+        (
+            "listener.name.ssl.ssl.clientauth=hunter2",
+            "did you mean ssl.client.auth?",
+        ),
         ("ssl.engine.factory.class=x.Y", "cannot load Java classes"),
         ("principal.builder.class=x.Y", "\"x.Y\" is not supported"),
         ("delegation.token.secret.key=hunter2", "delegation tokens"),
-        ("listener.name.sasl_ssl.gssapi.sasl.jaas.config=hunter2", "Kerberos"),
+        (
+            "listener.name.sasl_ssl.gssapi.sasl.jaas.config=hunter2",
+            "Kerberos",
+        ),
         ("sasl.enabled.mechanisms=PLAIN,GSSAPI", "is not supported"),
         ("ssl.client.auth=true", "is not supported"),
         ("ssl.enabled.protocols=TLSv1.1", "only TLSv1.2 and TLSv1.3"),
-        ("ssl.cipher.suites=TLS_RSA_WITH_NULL_SHA", "none of these suites"),
+        (
+            "ssl.cipher.suites=TLS_RSA_WITH_NULL_SHA",
+            "none of these suites",
+        ),
         ("ssl.principal.mapping.rules=RULE:(/x/", "unclosed group"),
-        ("ssl.keystore.key=hunter2", "certificate.chain must be set too"),
+        (
+            "ssl.keystore.key=hunter2",
+            "certificate.chain must be set too",
+        ),
     ] {
         let error = properties(line).unwrap_err().to_string();
         let name = line.split('=').next().unwrap();
         assert!(error.starts_with(&format!("line 4: {name}: ")), "{error}");
-        assert!(error.contains(want) && !error.contains("hunter2"), "{error}");
+        assert!(
+            error.contains(want) && !error.contains("hunter2"),
+            "{error}"
+        );
     }
-    let settings = ["listen=a://h:1,b://h:2", "listener.security.protocol.map=a:SSL"];
+    let settings = [
+        "listen=a://h:1,b://h:2",
+        "listener.security.protocol.map=a:SSL",
+    ];
     let error = NodeConfig::parse("", &settings).unwrap_err().to_string();
     assert!(error.ends_with("the listener B is missing"), "{error}");
 }
@@ -88,9 +124,18 @@ fn an_unsupported_setting_stops_the_start() {
 #[test]
 fn settings_without_an_effect_are_reported() {
     for (line, want) in [
-        ("listener.name.controller.gssapi.sasl.jaas.config=x", "no client listener"),
-        ("sasl.mechanism.controller.protocol=GSSAPI", "cluster.secret.file"),
-        ("listener.name.in-1.ssl.client.auth=required", "no listener that uses TLS"),
+        (
+            "listener.name.controller.gssapi.sasl.jaas.config=x",
+            "no client listener",
+        ),
+        (
+            "sasl.mechanism.controller.protocol=GSSAPI",
+            "cluster.secret.file",
+        ),
+        (
+            "listener.name.in-1.ssl.client.auth=required",
+            "no listener that uses TLS",
+        ),
     ] {
         let security = properties(line).unwrap().security;
         assert_eq!(security.ignored().len(), 1, "{line}");

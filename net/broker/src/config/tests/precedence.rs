@@ -179,7 +179,13 @@ fn the_most_specific_source_wins() {
     let synonyms: Vec<_> = entry
         .synonyms
         .iter()
-        .map(|synonym| (synonym.source.code(), &*synonym.name, synonym.value.as_str()))
+        .map(|synonym| {
+            (
+                synonym.source.code(),
+                &*synonym.name,
+                synonym.value.as_str(),
+            )
+        })
         .collect();
     assert_eq!(
         synonyms,
