@@ -65,8 +65,8 @@ struct Client {
     shard: Rc<Shard>,
     caller: Caller,
     api: ApiKey,
-    /// The port that the client connected to, or `None` if the request was forwarded.
-    port: Option<u16>,
+    /// The listener that the client connected to, or `None` if the request was forwarded.
+    listener: Option<usize>,
     /// The last audited refusal. A request repeats it for each partition of a topic.
     refused: RefCell<Option<(Operation, ResourceType, String)>>,
 }
@@ -82,7 +82,7 @@ impl Access {
             return Self(None);
         }
         let caller = Caller::of(&shard.config, principal.clone(), session.peer().ip());
-        Self::new(shard, caller, api, Some(session.local().port()))
+        Self::new(shard, caller, api, Some(session.endpoint().index))
     }
 
     /// Returns the access of a request that did not arrive on a client listener of this node.
@@ -93,13 +93,13 @@ impl Access {
         Self::new(shard, caller, api, None)
     }
 
-    fn new(shard: &Rc<Shard>, caller: Caller, api: ApiKey, port: Option<u16>) -> Self {
+    fn new(shard: &Rc<Shard>, caller: Caller, api: ApiKey, listener: Option<usize>) -> Self {
         let (shard, refused) = (Rc::clone(shard), RefCell::default());
         Self(Some(Rc::new(Client {
             shard,
             caller,
             api,
-            port,
+            listener,
             refused,
         })))
     }
@@ -292,8 +292,8 @@ impl Client {
         Event {
             caller: &self.caller,
             listener: self
-                .port
-                .map_or("forwarded", |port| self.shard.config.listener_at(port)),
+                .listener
+                .map_or("forwarded", |index| &self.shard.config.listen[index].name),
             api: self.api,
             operation,
             resource: (R::TYPE, resource.name()),
