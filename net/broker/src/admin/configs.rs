@@ -146,7 +146,6 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
         documentation: body
             .include_documentation
             .then(|| entry.documentation.trim().to_owned()),
-        ..Default::default()
     }
 }
 
