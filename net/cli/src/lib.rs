@@ -3,6 +3,7 @@
 //! The exit code is 0 for success, 1 for a failure and 2 for invalid arguments. A command also
 //! exits with 0 if the reader of its standard output closes the pipe.
 
+mod acl;
 mod args;
 mod cluster;
 mod config;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use broker::causes::with_causes;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::acl::{self, Acl};
 use crate::cluster::{self, Cluster};
 use crate::config::{self, Config};
 use crate::consume::{self, Consume};
@@ -53,6 +54,8 @@ pub(crate) enum Command {
     Topic(Topic),
     /// List, describe, set and unset client quotas on any Kafka cluster
     Quota(Quota),
+    /// List, add, remove and test ACLs on any Kafka cluster
+    Acl(Acl),
     /// Write lines or JSON to a topic on any Kafka cluster
     Produce(Produce),
     /// Read a topic on any Kafka cluster as lines or JSON
@@ -87,6 +90,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::RecoverQuorum(serve) => recover_quorum::run(&serve),
         Command::Topic(command) => topic::run(&command),
         Command::Quota(command) => quota::run(&command),
+        Command::Acl(command) => acl::run(&command),
         Command::Produce(command) => produce::run(&command),
         Command::Consume(command) => consume::run(&command),
         Command::Group(command) => group::run(&command),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use broker::config::OFFSETS_TOPIC;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
+use controller::image::LEVEL_FEATURE;
 use serde_json::json;
 use types::NodeId;
 
@@ -29,6 +30,9 @@ pub(crate) struct Health {
     log_directories: usize,
     /// The brokers that responded.
     responding: Vec<NodeId>,
+    /// The brokers whose release keeps the metadata level from rising as far as others allow. That
+    /// is normal during an upgrade, so it is not a problem.
+    behind: Vec<NodeId>,
     /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
@@ -46,6 +50,7 @@ impl Health {
             Some(node) => Admin::new(cluster).configs(&ConfigResource::Broker(node))?,
             None => Vec::new(),
         };
+        health.find_behind(cluster);
         health.check_partitions(cluster, &configs)?;
         health.check_offsets_topic(cluster, &configs);
         Ok(health)
@@ -94,6 +99,18 @@ impl Health {
         let found = directories.filter_map(|directory| directory_problem(node, directory));
         self.problems.extend(found);
         true
+    }
+
+    fn find_behind(&mut self, cluster: &mut Cluster) {
+        let level_max = |&node: &NodeId| {
+            let features = Admin::new(cluster).features(node).ok()?;
+            let feature = features.into_iter().find(|it| it.name == LEVEL_FEATURE)?;
+            Some((node, feature.supported?.1))
+        };
+        let levels: Vec<(NodeId, i16)> = self.responding.iter().filter_map(level_max).collect();
+        let newest = levels.iter().map(|it| it.1).max();
+        let behind = levels.iter().filter(|it| Some(it.1) < newest);
+        self.behind = behind.map(|it| it.0).collect();
     }
 
     fn check_partitions(
@@ -200,6 +217,12 @@ impl Health {
                 format!("{}\n{count} in {totals}\n", lines.collect::<String>())
             }
         };
+        let notes = self.behind.iter().map(|node| {
+            format!(
+                "note: broker {node} runs an older release, which holds back the metadata level\n"
+            )
+        });
+        let text = notes.chain([text]).collect();
         let problem = |problem: &Problem| {
             let mut document = problem.to_json();
             document["message"] = problem.to_string().into();
@@ -213,6 +236,7 @@ impl Health {
             "partitions": self.partitions,
             "log_directories": self.log_directories,
             "problems": problems,
+            "brokers_behind": self.behind.iter().map(|node| node.0).collect::<Vec<_>>(),
         });
         Report { text, json }
     }

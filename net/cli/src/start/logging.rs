@@ -27,8 +27,8 @@ impl Logging {
     /// the writer thread cannot be spawned.
     pub(super) fn start(config: &NodeConfig) -> io::Result<Self> {
         let log = LogWriter::open()?;
-        let filter =
-            EnvFilter::try_new(config.log_level).unwrap_or_else(|_| EnvFilter::new("info"));
+        let filter = EnvFilter::try_new(format!("{},audit=info", config.log_level))
+            .unwrap_or_else(|_| EnvFilter::new("info"));
         let writer = log.clone();
         let builder = tracing_subscriber::fmt()
             .with_env_filter(filter)
