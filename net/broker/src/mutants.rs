@@ -32,5 +32,10 @@ types::mutants! {
         /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is
         /// shown.
         MinIsrShownNotEnforced,
+
+        /// The controller does not check the ACLs for a forwarded request.
+        ForwardedClientTrusted,
+        /// A starting node serves Metadata before it has loaded its ACLs.
+        ServesBeforeMetadata,
     }
 }

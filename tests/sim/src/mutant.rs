@@ -194,6 +194,14 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
         "min-isr-shown-not-enforced",
         Mutant::Broker(Broker::MinIsrShownNotEnforced),
     ),
+    (
+        "forwarded-client-trusted",
+        Mutant::Broker(Broker::ForwardedClientTrusted),
+    ),
+    (
+        "serves-before-metadata",
+        Mutant::Broker(Broker::ServesBeforeMetadata),
+    ),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

@@ -12,6 +12,7 @@ use wire::cluster::calls::Forward;
 use super::on::Resource;
 use super::op::Op;
 use crate::config::NodeConfig;
+use crate::mutants::{self, Mutant};
 
 /// What the settings of the node that a client is connected to say about that client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,9 @@ impl Caller {
     /// not say who that is, so its clients are anonymous.
     pub(crate) fn of_forwarded(config: &NodeConfig, request: &Forward) -> Self {
         let address = request.address.parse().unwrap_or(Self::NODE.address);
-        let standing = if request.is_checked {
+        let standing = if mutants::is_on(Mutant::ForwardedClientTrusted) {
+            Standing::Trusted
+        } else if request.is_checked {
             Standing::Checked {
                 allows_without_acls: request.allows_without_acls,
             }

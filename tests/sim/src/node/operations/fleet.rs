@@ -9,6 +9,7 @@ use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
 
 use super::plan::Plan;
+use super::security;
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::script::Directories;
 use crate::rng::Rng;
@@ -113,6 +114,9 @@ impl<'a> Fleet<'a> {
             "log.cleaner.backoff.ms=150".to_owned(),
             "log.retention.check.interval.ms=200".to_owned(),
         ];
+        if self.plan.has_acls {
+            settings.extend(security::SETTINGS.map(str::to_owned));
+        }
         if has_voters {
             let voter = |voter: &NodeId| format!("{voter}@{}", address(&self.hosts[voter]));
             let voters: Vec<String> = self.listed().iter().map(voter).collect();

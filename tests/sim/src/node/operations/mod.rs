@@ -22,8 +22,10 @@ mod monitor;
 mod operator;
 mod plan;
 mod recovery;
+mod rules;
 mod run;
 mod scenario;
+mod security;
 mod state;
 mod workload;
 

@@ -123,6 +123,8 @@ pub(super) struct Plan {
     /// `min.insync.replicas` in the nodes' configuration files.
     pub(super) min_isr: usize,
     pub(super) has_group: bool,
+    /// Whether the nodes have an authorizer, and ACLs and users change.
+    pub(super) has_acls: bool,
     pub(super) topics: Vec<TopicPlan>,
     pub(super) actions: Vec<Action>,
     pub(super) steps: Vec<Step>,
@@ -169,6 +171,8 @@ impl Plan {
             },
             has_group: rng.percent(20),
             actions: (ACTIONS.iter().copied().filter(|_| rng.percent(40))).collect(),
+            // A recovery of the quorum may lose acknowledged changes.
+            has_acls: rng.clone().percent(30) && !steps.contains(&Step::RecoverQuorum),
             steps,
         }
     }

@@ -236,6 +236,8 @@ impl<'a> Run<'a> {
             self.rng.pick(&[1, 1, 1, 2, 3]),
         );
         self.trace(&format!("node {node} starts with {shards} shards"));
+        let now = self.simulation.now();
+        self.state.rules.borrow_mut().started.insert(node, now);
         let host = self.fleet.host(node);
         host.broker.configure(config);
         host.broker.start(shards);

@@ -10,7 +10,7 @@ use super::operator::Operator;
 use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::State;
-use super::workload;
+use super::{security, workload};
 use crate::history::{Durability, Event};
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
@@ -62,6 +62,7 @@ impl Run<'_> {
         self.heal()?;
         let load = self.spawn(|it| workload::run(Rc::clone(&it.caller.state), it.caller.rng));
         self.start_group();
+        self.start_security();
         for _ in 0..2 {
             self.spawn(Operator::run);
         }
@@ -78,6 +79,10 @@ impl Run<'_> {
         }
         self.wait(1_000)?;
         self.heal()?;
+        if self.state.plan.has_acls {
+            let nodes = self.fleet.shards().into_keys().collect();
+            self.operate(|it| security::audit(it.caller, nodes))?;
+        }
         self.audit_configs()?;
         self.state.context.finish();
         if !self.wait_until(HEALING_TIMEOUT, |_| !load.is_running())? {
@@ -134,6 +139,15 @@ impl Run<'_> {
             Step::DamageSegment => self.damage_segment(node)?,
         }
         Ok(())
+    }
+
+    fn start_security(&mut self) {
+        if self.state.plan.has_acls {
+            self.spawn(|it| security::change(it.caller));
+            for node in self.fleet.select(|_| true) {
+                self.spawn(|it| security::probe(it.caller, node));
+            }
+        }
     }
 
     fn start_group(&mut self) {

@@ -9,6 +9,7 @@ use types::{Monotonic, NodeId, TopicId};
 
 use super::ledger::Ledger;
 use super::plan::{Plan, TopicPlan};
+use super::rules::Rules;
 use crate::checkers::Violation;
 use crate::history::Event;
 use crate::node::context::ClientContext;
@@ -52,6 +53,7 @@ pub(super) struct State {
     pub(super) pending_deletions: RefCell<Vec<(String, i64)>>,
     /// The time since which each node has run without a fault.
     pub(super) healthy_since: RefCell<BTreeMap<NodeId, Monotonic>>,
+    pub(super) rules: RefCell<Rules>,
     pub(super) operators_paused: Cell<bool>,
     pub(super) operators_busy: Cell<u32>,
     pub(super) tally: Cell<Tally>,
@@ -69,6 +71,7 @@ impl State {
             unserved: RefCell::default(),
             pending_deletions: RefCell::default(),
             healthy_since: RefCell::default(),
+            rules: RefCell::default(),
             operators_paused: Cell::new(true),
             operators_busy: Cell::new(0),
             tally: Cell::default(),

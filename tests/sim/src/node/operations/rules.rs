@@ -1,0 +1,103 @@
+//! The ACLs and users that a run has changed, and the check of a node's response against them.
+//!
+//! Each entry is a Deny on a topic that does not exist, or a user. It is created once and deleted at
+//! most once, and its name is never used again. A response must reflect every change that was
+//! acknowledged before its horizon, which is the later of two times: the start of the node's
+//! process, and the creation of the newest entry that the response itself shows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::{Monotonic, NodeId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Deny,
+    User,
+}
+
+/// A request that creates or deletes an entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    pub(super) sent: Monotonic,
+    pub(super) acknowledged: Option<Monotonic>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) creation: Change,
+    pub(super) deletion: Option<Change>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    pub(super) entries: Vec<Entry>,
+    /// The time at which each node's current process was started.
+    pub(super) started: BTreeMap<NodeId, Monotonic>,
+}
+
+impl Rules {
+    /// Checks a response that shows `shown` out of the first `count` entries. `since` is a time
+    /// before which the node must know every change.
+    pub(super) fn check(
+        &self,
+        (kind, count): (Kind, usize),
+        shown: &BTreeSet<String>,
+        since: Monotonic,
+    ) -> Result<(), String> {
+        let entries = || self.entries[..count].iter().filter(|it| it.kind == kind);
+        let seen = entries().filter(|it| shown.contains(&it.name));
+        let horizon = seen.map(|it| it.creation.sent).fold(since, Monotonic::max);
+        let is_known = |change: Change| change.acknowledged.is_some_and(|at| at < horizon);
+        for entry in entries() {
+            match (shown.contains(&entry.name), entry.deletion) {
+                (true, Some(deletion)) if is_known(deletion) => {
+                    return Err(format!("{entry:?} still applies after {horizon:?}"));
+                }
+                (false, None) if is_known(entry.creation) => {
+                    return Err(format!("{entry:?} does not apply after {horizon:?}"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_response_must_reflect_the_changes_before_its_horizon() {
+        let at = |seconds| Monotonic::from_start(Duration::from_secs(seconds));
+        let change = |sent| Change {
+            sent: at(sent),
+            acknowledged: Some(at(sent + 1)),
+        };
+        let entry = |name: &str, created, deleted: Option<u64>| Entry {
+            kind: Kind::Deny,
+            name: name.to_owned(),
+            creation: change(created),
+            deletion: deleted.map(change),
+        };
+        let entries = vec![
+            entry("a", 10, None),
+            entry("b", 20, Some(30)),
+            entry("c", 40, None),
+        ];
+        let rules = Rules {
+            entries,
+            ..Rules::default()
+        };
+        let passes = |shown: &str, started| {
+            let shown = shown.chars().map(String::from).collect();
+            rules.check((Kind::Deny, 3), &shown, at(started)).is_ok()
+        };
+        assert!(passes("", 0) && passes("ab", 0) && passes("ac", 50));
+        assert!(!passes("", 15) && !passes("b", 0) && !passes("abc", 0) && !passes("ab", 35));
+    }
+}
