@@ -115,6 +115,11 @@ allowed! {
     OffsetFetch "topics.partitions" AnyOrder "Kafka's order is that of a hash map";
     OffsetFetch "groups.topics" AnyOrder "Kafka's order is that of a hash map";
     OffsetFetch "groups.topics.partitions" AnyOrder "Kafka's order is that of a hash map";
+    DescribeAcls "resources" AnyOrder "Kafka's order is that of a hash map";
+    DescribeAcls "resources.acls" AnyOrder "Kafka's order is that of a hash map";
+    DeleteAcls "filter_results.matching_acls" AnyOrder "Kafka's order is that of a hash map";
+    OffsetFetch "groups" AnyOrder "Kafka returns refused items first";
+    OffsetForLeaderEpoch "topics" AnyOrder "Kafka returns refused items last";
     ListGroups "groups" Ours "other groups may exist";
     Metadata "topics" Ours "other topics may exist";
     ElectLeaders "replica_election_results" Ours "other topics may exist";

@@ -7,7 +7,7 @@ use clap::Parser;
 use wire::api::{self, ApiKey};
 
 use crate::generator::Theme;
-use crate::script::{Nodes, Step};
+use crate::script::{FETCH_CONNECTION, Nodes, Step};
 
 /// Sends the same seeded requests to two brokers and compares their responses.
 ///
@@ -22,6 +22,15 @@ pub(crate) struct Arguments {
     /// The broker under test
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "allowed")]
     right: Option<SocketAddr>,
+    /// Run the scripts under seeded random ACLs, through these SASL listeners of the left and the
+    /// right broker
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        num_args = 2,
+        conflicts_with = "every_version"
+    )]
+    pub(crate) acls: Vec<SocketAddr>,
     /// The number of nodes on each side, 1 or 3; the addresses are those of node 1
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub(crate) nodes: Nodes,
@@ -95,7 +104,9 @@ impl Arguments {
 
     /// Returns whether a step should be sent.
     pub(crate) fn keeps(&self, step: &Step) -> bool {
-        self.keeps_id(step.id) && !self.without.contains(&step.api.key)
+        // A long poll would wait in vain for a write that the ACLs forbid.
+        let may_hang = !self.acls.is_empty() && step.connection == FETCH_CONNECTION;
+        !may_hang && self.keeps_id(step.id) && !self.without.contains(&step.api.key)
     }
 
     fn keeps_id(&self, id: usize) -> bool {

@@ -79,6 +79,8 @@ pub(crate) const fn is_needed_after(key: ApiKey) -> bool {
         ApiKey::CreateTopics
             | ApiKey::DeleteTopics
             | ApiKey::CreatePartitions
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::AlterClientQuotas
@@ -218,18 +220,19 @@ pub(crate) fn await_transactions(probe: &mut Connection, run: &str) -> Result<()
     })
 }
 
-/// Waits until a group is in PreparingRebalance with `members` members.
+/// Waits until a group is in PreparingRebalance with `members` members, or `is_refused` holds.
 pub(crate) fn await_rebalance(
     probe: &mut Connection,
     group: &str,
     members: usize,
+    is_refused: impl Fn() -> bool,
 ) -> Result<(), String> {
     let request = body! { groups: vec![group] };
     let rebalances = Tree::from("PreparingRebalance");
     poll_until(probe, GROUP_STATE, &request, |response| {
         let counted =
             matches!(response.at("groups.0.members"), Some(Tree::List(all)) if all.len() == members);
-        counted && response.at("groups.0.group_state") == Some(&rebalances)
+        is_refused() || (counted && response.at("groups.0.group_state") == Some(&rebalances))
     })
     .map_err(|_| format!("the group never rebalanced with {members} members"))
 }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use wire::api::{ApiKey, VersionRange};
 
+use crate::acls;
 use crate::barrier::{self, Barrier};
 use crate::connection::{CallError, Connection};
 use crate::messages::VersionedApi;
@@ -58,6 +59,8 @@ pub(crate) struct Run {
     served: BTreeMap<i16, VersionRange>,
     connections: Vec<Connection>,
     probe: Connection,
+    /// Whether `connections` are authenticated as a user to whom the ACLs apply.
+    is_restricted: bool,
     barrier: Barrier,
     responses: BTreeMap<usize, Tree>,
     parked: BTreeMap<usize, (usize, VersionedApi)>,
@@ -99,11 +102,26 @@ impl Run {
             served,
             connections,
             probe,
+            is_restricted: false,
             barrier,
             responses: BTreeMap::new(),
             parked: BTreeMap::new(),
             outcomes: BTreeMap::new(),
         })
+    }
+
+    /// Installs the ACLs of a seed, and moves the script's connections to a SASL listener.
+    pub(crate) fn restrict(&mut self, address: SocketAddr, seed: u64) -> Result<(), SetupError> {
+        let not_ready = |reason| SetupError::NotReady { address, reason };
+        acls::install(&mut self.probe, seed, &self.name).map_err(not_ready)?;
+        self.barrier.pass(&mut self.probe).map_err(not_ready)?;
+        self.is_restricted = true;
+        for (index, connection) in self.connections.iter_mut().enumerate() {
+            let opened = Connection::open(address, format!("client-{index}"));
+            *connection = opened.map_err(|source| SetupError::Unreachable { address, source })?;
+            acls::authenticate(connection).map_err(|error| not_ready(error.to_string()))?;
+        }
+        Ok(())
     }
 
     /// Returns whether the broker advertises this API version.
@@ -194,7 +212,9 @@ impl Run {
     fn fail_step(&mut self, id: usize, connection: usize, error: &CallError) {
         self.parked.remove(&id);
         self.outcomes.insert(id, Outcome::Failed(error.to_string()));
-        if let Ok(fresh) = self.connections[connection].reopen() {
+        if let Ok(mut fresh) = self.connections[connection].reopen()
+            && (!self.is_restricted || acls::authenticate(&mut fresh).is_ok())
+        {
             self.connections[connection] = fresh;
         }
     }
@@ -216,7 +236,11 @@ impl Run {
     /// processed the parked request.
     fn await_rebalance(&mut self, id: usize, group: &str, members: usize) {
         let group = group.replace(RUN, &self.name);
-        if let Err(reason) = barrier::await_rebalance(&mut self.probe, &group, members) {
+        // Under ACLs, the request may be refused and never reach the group.
+        let connection = &self.connections[self.parked[&id].0];
+        let is_refused = || self.is_restricted && connection.has_response();
+        if let Err(reason) = barrier::await_rebalance(&mut self.probe, &group, members, is_refused)
+        {
             self.outcomes.insert(id, Outcome::Failed(reason));
         }
     }

@@ -125,8 +125,11 @@ fn execute(
     script: &Script,
     keep: &(dyn Fn(&Step) -> bool + Sync),
 ) -> Result<(Comparison, [Recording; 2]), SetupError> {
-    let record = |address| -> Result<Recording, SetupError> {
+    let record = |address, side: usize| -> Result<Recording, SetupError> {
         let mut run = Run::start(address, arguments.nodes)?;
+        if let Some(&listener) = arguments.acls.get(side) {
+            run.restrict(listener, script.seed)?;
+        }
         let outcomes = run.execute(script, keep);
         Ok(Recording {
             run: run.name().to_owned(),
@@ -135,8 +138,8 @@ fn execute(
     };
     let [left, right] = arguments.brokers();
     let (left, right) = thread::scope(|scope| {
-        let left = scope.spawn(|| record(left));
-        let right = record(right);
+        let left = scope.spawn(|| record(left, 0));
+        let right = record(right, 1);
         (left.join().expect("a run does not panic"), right)
     });
     let recordings = [left?, right?];
@@ -202,6 +205,9 @@ fn rerun_command(arguments: &Arguments, seed: u64) -> String {
     );
     if arguments.nodes == Nodes::Three {
         command.push_str(" --nodes 3");
+    }
+    if let [left, right] = arguments.acls[..] {
+        command = format!("{command} --acls {left} {right}");
     }
     if !arguments.without.is_empty() {
         let without: Vec<String> = arguments.without.iter().map(ToString::to_string).collect();

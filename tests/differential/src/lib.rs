@@ -13,6 +13,7 @@
 //! Kafka's behavior is assumed to be correct. Comparing Kafka with Kafka must show no differences,
 //! which checks the test itself. `.ci/differential` starts both brokers and runs the test.
 
+mod acls;
 mod allowed;
 mod arguments;
 mod barrier;
