@@ -4,6 +4,7 @@
 //! The tables of dependencies and layers are read from ARCHITECTURE.md, so that the document cannot
 //! go stale.
 
+mod authorization;
 mod cycles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -320,4 +321,16 @@ fn broker_modules_import_only_from_lower_layers() {
         violations.extend(upward.map(|used| format!("{module} -> {used}")));
     }
     report("imports from the same or a higher layer", &violations);
+}
+
+#[test]
+fn handlers_reach_topics_only_through_a_check() {
+    let violation = |(path, text): (String, String)| {
+        authorization::violation(path.strip_prefix("net/broker/src/")?, &text)
+    };
+    let violations: Vec<String> = files("rs").into_iter().filter_map(violation).collect();
+    report(
+        "lookups that bypass `Access` (see tests/tidy/authorization.rs)",
+        &violations,
+    );
 }
