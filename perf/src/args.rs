@@ -41,12 +41,15 @@ pub(crate) struct Setup {
     /// Run only scenarios of this kind
     #[arg(long, value_enum)]
     pub(crate) kind: Option<Kind>,
-    /// Number of pairs of runs [default: 10 for load scenarios, 3 for count scenarios]
+    /// Number of pairs of runs [default: 10 or more for load scenarios, 3 for count scenarios]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) pairs: Option<u16>,
     /// Load generator [default: the one in the scenario file, or riverrun-bench]
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) generator: Option<PathBuf>,
+    /// Kafka client properties for the load generator, such as TLS and SASL settings
+    #[arg(long, value_name = "FILE")]
+    pub(crate) command_config: Option<PathBuf>,
     /// Directory for cached builds [default: perf in the target directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) cache: Option<PathBuf>,
@@ -54,7 +57,7 @@ pub(crate) struct Setup {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// CPU time of a broker under load
+    /// CPU time, latency and throughput of a broker under load
     Load,
     /// Instruction count of a deterministic workload
     Count,

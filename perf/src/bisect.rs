@@ -49,7 +49,7 @@ pub(crate) fn bisect(
         head: &last,
     };
     let mut comparison = comparator.compare(revisions, 1)?;
-    let total = change(&comparison)?;
+    let (figure, total) = change(&comparison)?;
     let mut good = vec![good.clone()];
     let mut skipped: Vec<Revision> = Vec::new();
     loop {
@@ -71,7 +71,7 @@ pub(crate) fn bisect(
         };
         let middle = comparator.revision(&middle)?;
         eprintln!("testing {}", middle.short());
-        match locate(comparator, &first, &middle, total)? {
+        match locate(comparator, &first, &middle, &figure, total)? {
             (Position::Before, _) => good.extend(middle.commit),
             (Position::After, Some(measured)) => {
                 comparison = measured;
@@ -82,15 +82,15 @@ pub(crate) fn bisect(
     }
 }
 
-/// Returns the change of the comparison's single scenario as a log-ratio.
-fn change(comparison: &Comparison) -> Result<f64, Error> {
+/// Returns the figure that changed in the comparison's single scenario, and its log-ratio.
+fn change(comparison: &Comparison) -> Result<(String, f64), Error> {
     let [scenario] = comparison.scenarios.as_slice() else {
         return Err(Error::Usage(
             "bisect needs exactly one scenario; select it with --scenarios".to_owned(),
         ));
     };
-    match (scenario.verdict, &scenario.cost) {
-        (Verdict::Worse | Verdict::Better, Some(cost)) => Ok(cost.compared.ratio.ln()),
+    match (scenario.verdict, scenario.reason()) {
+        (Verdict::Worse | Verdict::Better, Some(cost)) => Ok((cost.compared.figure.clone(), cost.compared.ratio.ln())),
         (verdict, _) => Err(Error::Usage(format!(
             "there is nothing to search for: {} is {}",
             scenario.name,
@@ -103,6 +103,7 @@ fn locate(
     comparator: &mut Comparator<'_>,
     first: &Revision,
     middle: &Revision,
+    figure: &str,
     total: f64,
 ) -> Result<(Position, Option<Comparison>), Error> {
     let revisions = Revisions {
@@ -115,7 +116,8 @@ fn locate(
             Err(Error::Head { .. }) => return Ok((Position::Unclear, None)),
             Err(error) => return Err(error),
         };
-        let costs = comparison.scenarios.iter().find_map(|it| it.cost.as_ref());
+        let costs = comparison.scenarios.iter().flat_map(|it| &it.decided);
+        let costs = costs.map(|it| &it.cost).find(|it| it.compared.figure == figure);
         let position = costs.map_or(Position::Unclear, |cost| {
             side(cost.compared.low.ln(), cost.compared.high.ln(), total)
         });

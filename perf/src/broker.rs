@@ -1,8 +1,10 @@
-//! The broker process of one run. It starts with an empty data directory and is stopped afterwards.
+//! The broker processes of one run. They start with empty data directories and are stopped
+//! afterwards.
 
 use std::fs;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,105 +12,191 @@ use crate::builds::Build;
 use crate::cache::TempDir;
 use crate::config::Load;
 use crate::error::Error;
-use crate::process::{Interrupt, Process, now, tail};
+use crate::process::{Interrupt, Process, now, run, tail};
 use crate::template::fill;
 
-/// The time limit for a broker to start listening.
+/// The time limit for a setup command, and for the brokers to start listening.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// The delay between connection attempts while the broker starts.
+/// The delay between connection attempts while the brokers start.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// One broker, or several that form a cluster.
 #[derive(Debug)]
-pub(crate) struct Broker {
-    process: Process,
-    pub(crate) address: SocketAddr,
-    /// Holds the broker's output and data. Declared after `process`, so that it is removed after
-    /// the broker has stopped.
-    dir: TempDir,
+pub(crate) struct Cluster {
+    processes: Vec<Process>,
+    /// Declared after `processes`, so that the data is removed after the brokers have stopped.
+    nodes: Vec<Node>,
+}
+
+/// The directories, address and placeholder values of one broker.
+#[derive(Debug)]
+struct Node {
+    /// Holds the broker's output, its files and its data directory.
+    home: TempDir,
+    data: PathBuf,
+    address: SocketAddr,
+    values: Vec<(&'static str, String)>,
 }
 
 /// A description of a broker's failure, including the last lines of its output.
 #[derive(Debug)]
 pub(crate) struct BrokerFailure(pub(crate) String);
 
-impl Broker {
-    /// Starts a broker and waits until it listens.
+impl Cluster {
+    /// Sets up and starts the brokers, and waits until all of them listen.
     pub(crate) fn start(
         load: &Load,
         build: &Build,
         runs: &Path,
         interrupt: &Interrupt,
     ) -> Result<Result<Self, BrokerFailure>, Error> {
-        let dir = TempDir::new(runs)?;
-        let data = dir.path().join("data");
-        fs::create_dir(&data).map_err(Error::file(&data))?;
-        let address = free_address().map_err(Error::file(Path::new("127.0.0.1")))?;
-        let process = Process::start(&mut command(load, build, &data, address), dir.path())?;
-        let mut broker = Self {
-            process,
-            address,
-            dir,
+        let mut cluster = Self {
+            processes: Vec::new(),
+            nodes: Node::create_all(load.nodes(), build, runs)?,
         };
-        let end = now() + START_TIMEOUT;
-        while TcpStream::connect(address).is_err() {
-            let ended = broker.process.wait(POLL_INTERVAL, interrupt)?;
-            let problem = match ended {
-                Some(status) => format!("the broker exited with {status}"),
-                None if now() > end => {
-                    format!(
-                        "nothing is listening on {address} after {} s",
-                        START_TIMEOUT.as_secs()
-                    )
-                }
-                None => continue,
-            };
-            return Ok(Err(broker.failure(&problem)));
+        for node in &cluster.nodes {
+            if let Err(failure) = node.set_up(load, interrupt)? {
+                return Ok(Err(failure));
+            }
         }
-        Ok(Ok(broker))
+        for node in &cluster.nodes {
+            let process = Process::start(&mut node.command(load, &load.start), node.home.path())?;
+            cluster.processes.push(process);
+        }
+        let end = now() + START_TIMEOUT;
+        let addresses: Vec<_> = cluster.nodes.iter().map(|it| it.address).collect();
+        for address in addresses {
+            while TcpStream::connect(address).is_err() {
+                let mut ended = None;
+                for process in &mut cluster.processes {
+                    ended = ended.or(process.wait(POLL_INTERVAL, interrupt)?);
+                }
+                let problem = match ended {
+                    Some(status) => format!("the broker exited with {status}"),
+                    None if now() > end => {
+                        let seconds = START_TIMEOUT.as_secs();
+                        format!("nothing is listening on {address} after {seconds} s")
+                    }
+                    None => continue,
+                };
+                return Ok(Err(cluster.failure(&problem)));
+            }
+        }
+        Ok(Ok(cluster))
     }
 
-    /// Returns the PID to measure. This is the listening process, which may be a child of a start
-    /// script.
-    pub(crate) fn process(&self) -> u32 {
-        listener(self.address.port()).unwrap_or_else(|| self.process.id())
+    /// Returns the brokers' addresses, separated by commas.
+    pub(crate) fn addresses(&self) -> String {
+        let addresses: Vec<_> = self.nodes.iter().map(|it| it.address.to_string()).collect();
+        addresses.join(",")
     }
 
-    /// Combines `problem` with the last lines of the broker's output.
+    /// Returns the PIDs to measure, separated by commas. They are those of the listening processes,
+    /// which may be children of start scripts.
+    pub(crate) fn pids(&self) -> String {
+        let pid = |(node, process): (&Node, &Process)| {
+            let listening = listener(node.address.port());
+            listening.unwrap_or_else(|| process.id()).to_string()
+        };
+        let pids: Vec<_> = self.nodes.iter().zip(&self.processes).map(pid).collect();
+        pids.join(",")
+    }
+
+    /// Substitutes the first broker's placeholders into an argument of the load generator.
+    pub(crate) fn fill(&self, argument: &str) -> String {
+        self.nodes[0].fill(argument)
+    }
+
+    /// Combines `problem` with the last lines of each broker's output.
     pub(crate) fn failure(&self, problem: &str) -> BrokerFailure {
-        let read = |file| fs::read(self.dir.path().join(file)).unwrap_or_default();
-        let output = [read("stdout"), read("stderr")].concat();
-        let output = tail(&String::from_utf8_lossy(&output));
-        BrokerFailure(format!("{problem}\n{output}").trim_end().to_owned())
+        let mut parts = vec![problem.to_owned()];
+        for node in &self.nodes {
+            let read = |file| fs::read(node.home.path().join(file)).unwrap_or_default();
+            let output = [read("stdout"), read("stderr")].concat();
+            parts.push(tail(&String::from_utf8_lossy(&output)));
+        }
+        BrokerFailure(parts.join("\n").trim_end().to_owned())
     }
 
+    /// Stops the brokers. Those of a cluster are killed, because the last nodes of a cluster would otherwise wait for a
+    /// quorum to hand over to.
     pub(crate) fn stop(mut self) -> Result<(), Error> {
-        self.process.stop().map(drop)
+        if self.processes.len() > 1 {
+            return self.processes.iter_mut().try_for_each(|it| it.reap().map(drop));
+        }
+        self.processes.iter_mut().try_for_each(|it| it.stop().map(drop))
     }
 }
 
-fn command(load: &Load, build: &Build, data: &Path, address: SocketAddr) -> Command {
-    let values = [
-        ("binary", build.binary.to_string_lossy().into_owned()),
-        ("build", build.dir.to_string_lossy().into_owned()),
-        ("data", data.to_string_lossy().into_owned()),
-        ("listen", address.to_string()),
-        ("port", address.port().to_string()),
-    ];
-    let values: Vec<(&str, &str)> = values.iter().map(|(name, it)| (*name, &**it)).collect();
-    let mut arguments = load.start.iter().map(|argument| fill(argument, &values));
-    let mut command = Command::new(arguments.next().unwrap_or_default());
-    let environment = load.environment.iter();
-    command
-        .args(arguments)
-        .envs(environment.map(|(name, value)| (name, fill(value, &values))))
-        .current_dir(data);
-    command
+impl Node {
+    fn create_all(count: usize, build: &Build, runs: &Path) -> Result<Vec<Self>, Error> {
+        let addresses = free_addresses(2 * count).map_err(Error::file(Path::new("127.0.0.1")))?;
+        let (clients, peers) = addresses.split_at(count);
+        let voters = peers.iter().zip(1..).map(|(it, id): (_, u32)| format!("{id}@{it}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let mut nodes = Vec::new();
+        for (index, (&address, peer)) in clients.iter().zip(peers).enumerate() {
+            let home = TempDir::new(runs)?;
+            let data = home.path().join("data");
+            fs::create_dir(&data).map_err(Error::file(&data))?;
+            let values = vec![
+                ("binary", text(&build.binary)),
+                ("build", text(&build.dir)),
+                ("data", text(&data)),
+                ("home", text(home.path())),
+                ("listen", address.to_string()),
+                ("port", address.port().to_string()),
+                ("node", (index + 1).to_string()),
+                ("peer", peer.to_string()),
+                ("voters", voters.clone()),
+            ];
+            nodes.push(Self { home, data, address, values });
+        }
+        Ok(nodes)
+    }
+
+    /// Writes the scenario's files and runs its setup commands.
+    fn set_up(&self, load: &Load, interrupt: &Interrupt) -> Result<Result<(), BrokerFailure>, Error> {
+        for (name, text) in &load.files {
+            let path = self.home.path().join(name);
+            fs::write(&path, self.fill(text)).map_err(Error::file(&path))?;
+        }
+        for words in &load.setup {
+            let mut command = self.command(load, words);
+            let finished = run(&mut command, self.home.path(), START_TIMEOUT, interrupt)?;
+            if !finished.status.success() {
+                let (words, status, output) = (words.join(" "), finished.status, finished.tail());
+                let problem = format!("the setup command `{words}` failed with {status}\n{output}");
+                return Ok(Err(BrokerFailure(problem.trim_end().to_owned())));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn fill(&self, text: &str) -> String {
+        let values: Vec<_> = self.values.iter().map(|(name, it)| (*name, &**it)).collect();
+        fill(text, &values)
+    }
+
+    fn command(&self, load: &Load, words: &[String]) -> Command {
+        let mut arguments = words.iter().map(|argument| self.fill(argument));
+        let mut command = Command::new(arguments.next().unwrap_or_default());
+        let environment = load.environment.iter();
+        command
+            .args(arguments)
+            .envs(environment.map(|(name, value)| (name, self.fill(value))))
+            .current_dir(&self.data);
+        command
+    }
 }
 
-/// Returns a loopback address with a port that the kernel has just reported as free.
-fn free_address() -> std::io::Result<SocketAddr> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
+/// Returns distinct loopback addresses with ports that the kernel has just reported as free.
+fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
+    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
+    let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
+    listeners.iter().map(TcpListener::local_addr).collect()
 }
 
 /// The state of a listening socket in /proc/net/tcp.

@@ -9,22 +9,26 @@ use crate::args::{self, Setup};
 use crate::builds::{Build, BuildFailure, Builds};
 use crate::cache::Cache;
 use crate::callgrind::Counter;
-use crate::config::{Config, Count, Load, Recipe};
+use crate::config::{CPU_PER_GIB, Config, Count, Load, Recipe};
 use crate::error::Error;
+use crate::figures::{self, Figure};
 use crate::load::{Disturbance, LoadRunner};
 use crate::measurements::{Measured, Measurements, Run};
 use crate::pairs::Side;
 use crate::process::{Interrupt, unix_time};
-use crate::report::{Change, Comparison, Cost, FigureComparison, Kind, Machine, Scenario};
+use crate::report::{Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario};
 use crate::repository::{Repository, Revision};
 use crate::statistics::{interval, median};
 use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
 
 /// The default numbers of pairs of runs.
-const LOAD_PAIRS: u16 = 10;
-const COUNT_PAIRS: u16 = 3;
+const LOAD_PAIRS: usize = 10;
+const COUNT_PAIRS: usize = 3;
 
-/// Figures that are reported but do not affect the verdict.
+/// Replaces the default cost if the load has no cost per GiB, as with single records.
+const CPU_PER_REQUEST: &str = "/broker/cpu_us_per_request";
+
+/// Figures that are always reported.
 const SECONDARY_FIGURES: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
 
 /// The maximum number of changed functions to list, and the minimum change for one to be listed.
@@ -149,7 +153,7 @@ impl<'a> Comparator<'a> {
             Subject::Load(_) => Kind::Load,
             Subject::Count(_) => Kind::Count,
         };
-        let measurements = match self.measure_pairs(revisions, subject)? {
+        let measurements = match self.measure_pairs(revisions, subject, scenarios)? {
             Measured::Both(measurements) => measurements,
             Measured::OnlyHead(problem) => {
                 return Ok(Scenario {
@@ -157,46 +161,50 @@ impl<'a> Comparator<'a> {
                     kind,
                     verdict: Verdict::New,
                     cost: None,
+                    decided: Vec::new(),
                     secondary: Vec::new(),
                     functions: Vec::new(),
                     notes: vec![format!("the base cannot do it: {problem}")],
                 });
             }
         };
-        let (figure, rule) = match subject {
-            Subject::Load(load) => (load.cost.as_str(), Rule::LOAD),
-            Subject::Count(_) => ("instructions", Rule::COUNT),
+        let (names, rule) = match subject {
+            Subject::Load(load) => (measured_figures(load, &measurements)?, Rule::LOAD),
+            Subject::Count(_) => (vec!["instructions"], Rule::COUNT),
         };
-        let pairs = measurements.figure(figure);
-        let (ratios, own_noise) = (pairs.ratios(), pairs.noise());
-        let mut noise = vec![own_noise.as_slice()];
-        if let Subject::Load(load) = subject {
-            noise.push(self.noise.of(name, load));
-        }
-        let assessment = Assessment::of(&ratios, &noise, rule, scenarios);
+        let figures = names.iter().map(|&figure| Figure {
+            name: figure,
+            pairs: measurements.figure(figure),
+            noise: match subject {
+                Subject::Load(load) => self.noise.of(name, load, figure),
+                Subject::Count(_) => &[],
+            },
+        });
+        let assessments = figures::assess(&figures.collect::<Vec<_>>(), rule, scenarios);
         if let Subject::Load(load) = subject
             && revisions.base.tree == revisions.head.tree
         {
-            self.noise.add(name, load, &[ratios, own_noise].concat())?;
+            for figure in &names {
+                let pairs = measurements.figure(figure);
+                self.noise.add(name, load, figure, &[pairs.ratios(), pairs.noise()].concat())?;
+            }
         }
-        let cost =
-            assessment
-                .zip(compare_figure(&measurements, figure))
-                .map(|(assessment, compared)| Cost {
-                    compared: FigureComparison {
-                        low: assessment.low,
-                        high: assessment.high,
-                        ..compared
-                    },
-                    visible: assessment.visible,
-                    pairs: assessment.pairs,
-                });
+        let decided = names.iter().zip(&assessments);
+        let decided = decided.filter_map(|(figure, it)| decided_figure(&measurements, figure, it));
+        let decided: Vec<_> = decided.collect();
+        let mut notes = notes(&measurements, names[0], !decided.is_empty());
+        if (1..names.len()).contains(&decided.len()) {
+            let needed = figures::pairs_needed(scenarios * names.len());
+            let rest = names[decided.len()..].join(", ");
+            notes.push(format!("{needed} pairs are needed to decide on {rest} too"));
+        }
         Ok(Scenario {
             name: name.to_owned(),
             kind,
-            verdict: assessment.map_or(Verdict::Inconclusive, |it| it.verdict),
-            notes: notes(&measurements, figure, cost.is_some()),
-            cost,
+            verdict: figures::overall(&assessments),
+            notes,
+            cost: decided.first().map(|it| it.cost.clone()),
+            decided,
             secondary: match subject {
                 Subject::Load(_) => SECONDARY_FIGURES
                     .iter()
@@ -213,6 +221,7 @@ impl<'a> Comparator<'a> {
         &mut self,
         revisions: Revisions<'_>,
         subject: Subject<'_>,
+        scenarios: usize,
     ) -> Result<Measured, Error> {
         let named = match subject {
             Subject::Load(load) => &load.build,
@@ -243,7 +252,11 @@ impl<'a> Comparator<'a> {
         let runs = self.cache.runs();
         match subject {
             Subject::Load(load) => {
+                let absolute = |file: &Path| file.canonicalize().map_err(Error::file(file));
+                let needed = figures::pairs_needed(scenarios * load.figures().len());
                 let runner = LoadRunner {
+                    directory: self.repository.top(),
+                    command_config: self.setup.command_config.as_deref().map(absolute).transpose()?,
                     generator: self.generator(revisions.head)?,
                     limits: self.config.limits,
                     runs,
@@ -253,7 +266,7 @@ impl<'a> Comparator<'a> {
                     let loaded = runner.run(load, build(side))?;
                     Ok(loaded.map(Run::Load).map_err(|failure| failure.0))
                 };
-                Measurements::collect(self.pairs(LOAD_PAIRS), measure, failed)
+                Measurements::collect(self.pairs(LOAD_PAIRS.max(needed)), measure, failed)
             }
             Subject::Count(count) => {
                 let counter = Counter {
@@ -267,8 +280,8 @@ impl<'a> Comparator<'a> {
         }
     }
 
-    fn pairs(&self, default: u16) -> usize {
-        usize::from(self.setup.pairs.unwrap_or(default)) * self.factor
+    fn pairs(&self, default: usize) -> usize {
+        self.setup.pairs.map_or(default, usize::from) * self.factor
     }
 
     /// Builds the head revision. Unlike for the base, a build failure is an error.
@@ -304,6 +317,39 @@ impl<'a> Comparator<'a> {
         let sibling = sibling.filter(|path| path.exists());
         Ok(sibling.unwrap_or_else(|| Path::new(NAME).to_owned()))
     }
+}
+
+/// Returns the scenario's cost, followed by the other deciding figures that the runs have.
+///
+/// Fails if `decide` names a figure that no run has, which would otherwise guard nothing.
+fn measured_figures<'a>(load: &'a Load, measurements: &Measurements) -> Result<Vec<&'a str>, Error> {
+    let has = |figure: &str| !measurements.figure(figure).ratios().is_empty();
+    let mut figures = load.figures();
+    let mut cost = figures.remove(0);
+    if cost == CPU_PER_GIB && !has(cost) && has(CPU_PER_REQUEST) {
+        cost = CPU_PER_REQUEST;
+    }
+    if let Some(figure) = figures.iter().find(|it| !has(it))
+        && load.decide.is_some()
+        && has(cost)
+    {
+        return Err(Error::Usage(format!("`decide` names {figure}, but the results have no such figure")));
+    }
+    figures.retain(|it| has(it) && *it != cost);
+    figures.insert(0, cost);
+    Ok(figures)
+}
+
+fn decided_figure(measurements: &Measurements, figure: &str, it: &Assessment) -> Option<Decided> {
+    let compared = FigureComparison {
+        low: it.low,
+        high: it.high,
+        ..compare_figure(measurements, figure)?
+    };
+    Some(Decided {
+        verdict: it.verdict,
+        cost: Cost { compared, visible: it.visible, pairs: it.pairs },
+    })
 }
 
 /// Compares one figure between base and head, or returns `None` if no pair has it.
@@ -399,14 +445,14 @@ impl Noise {
 
     /// Returns the ratios recorded for a scenario. Changing the scenario's definition invalidates
     /// them.
-    fn of(&self, name: &str, load: &Load) -> &[f64] {
-        let ratios = self.ratios.get(&self.key(name, load));
+    fn of(&self, name: &str, load: &Load, figure: &str) -> &[f64] {
+        let ratios = self.ratios.get(&self.key(name, load, figure));
         ratios.map_or(&[], Vec::as_slice)
     }
 
     /// Appends ratios for a scenario and saves the file.
-    fn add(&mut self, name: &str, load: &Load, new: &[f64]) -> Result<(), Error> {
-        let key = self.key(name, load);
+    fn add(&mut self, name: &str, load: &Load, figure: &str, new: &[f64]) -> Result<(), Error> {
+        let key = self.key(name, load, figure);
         let ratios = self.ratios.entry(key).or_default();
         ratios.extend_from_slice(new);
         ratios.drain(..ratios.len().saturating_sub(RATIOS_MAX));
@@ -416,11 +462,11 @@ impl Noise {
         fs::rename(&next, &self.file).map_err(Error::file(&self.file))
     }
 
-    fn key(&self, name: &str, load: &Load) -> String {
+    fn key(&self, name: &str, load: &Load, figure: &str) -> String {
         let mut hasher = DefaultHasher::new();
         self.machine.hash(&mut hasher);
         (&load.start, &load.environment, &load.prepare).hash(&mut hasher);
-        (&load.measure, &load.cost).hash(&mut hasher);
+        (&load.measure, figure, load.nodes, &load.files, &load.setup).hash(&mut hasher);
         format!("{name} {:016x}", hasher.finish())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::num::NonZeroU8;
 use std::ops::Range;
 use std::path::Path;
 
@@ -78,6 +79,14 @@ impl Default for Limits {
 pub(crate) struct Load {
     /// The name of the recipe. It may be omitted if there is only one.
     pub(crate) build: Option<Spanned<String>>,
+    /// The number of brokers. `files`, `setup` and `start` apply to each of them.
+    pub(crate) nodes: Option<NonZeroU8>,
+    /// The names and contents of files to write to `{home}`, with placeholders.
+    #[serde(default)]
+    pub(crate) files: BTreeMap<String, String>,
+    /// Commands that must succeed before the broker starts.
+    #[serde(default, deserialize_with = "template::of_setup")]
+    pub(crate) setup: Vec<Vec<String>>,
     /// The command that runs the broker in the foreground until it receives SIGTERM.
     #[serde(deserialize_with = "template::of_start")]
     pub(crate) start: Vec<String>,
@@ -89,13 +98,38 @@ pub(crate) struct Load {
     /// The load generator's arguments for the measurement.
     #[serde(rename = "load")]
     pub(crate) measure: Vec<String>,
-    /// A JSON pointer to the figure in the generator's result that determines the verdict.
+    /// A JSON pointer to the main figure in the generator's result.
     #[serde(default = "cost")]
     pub(crate) cost: String,
+    /// JSON pointers to the figures that decide beside `cost`, most important first.
+    pub(crate) decide: Option<Vec<String>>,
 }
 
+/// The default cost.
+pub(crate) const CPU_PER_GIB: &str = "/broker/cpu_s_per_gib";
+
+/// The default of `decide`. Higher percentiles vary too much between runs.
+const DECIDING: [&str; 3] = ["/latency/p50_us", "/records_per_second", "/end_to_end/p50_us"];
+
 fn cost() -> String {
-    "/broker/cpu_s_per_gib".to_owned()
+    CPU_PER_GIB.to_owned()
+}
+
+impl Load {
+    /// Returns the figures that decide the verdict, starting with the cost.
+    pub(crate) fn figures(&self) -> Vec<&str> {
+        let mut others = match &self.decide {
+            Some(figures) => figures.iter().map(String::as_str).collect(),
+            None => DECIDING.to_vec(),
+        };
+        others.retain(|it| *it != self.cost);
+        others.insert(0, &self.cost);
+        others
+    }
+
+    pub(crate) fn nodes(&self) -> usize {
+        self.nodes.map_or(1, |it| it.get().into())
+    }
 }
 
 /// A scenario that counts the instructions of a program.
@@ -145,6 +179,14 @@ impl Config {
             return Err(format!(
                 "both [load.{name}] and [count.{name}]: scenario names must be unique"
             ));
+        }
+        for (name, load) in &config.load {
+            if let Some(figure) = load.figures().iter().find(|it| !it.starts_with('/')) {
+                return Err(format!("[load.{name}]: {figure:?} is not a JSON pointer such as \"/latency/p50_us\""));
+            }
+            if let Some(file) = load.files.keys().find(|it| it.contains('/')) {
+                return Err(format!("[load.{name}]: the file name {file:?} contains a slash"));
+            }
         }
         let needs_name = |build: &Option<Spanned<String>>| build.is_none();
         let unnamed = config.load.values().any(|it| needs_name(&it.build))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::broker::{Broker, BrokerFailure};
+use crate::broker::{BrokerFailure, Cluster};
 use crate::builds::Build;
 use crate::cache::TempDir;
 use crate::config::{Limits, Load};
@@ -16,9 +16,16 @@ use crate::process::{Interrupt, run};
 /// The time limit for one call of the load generator.
 const LOAD_TIMEOUT: Duration = Duration::from_mins(20);
 
+/// The exit code of a load generator that was late, but has written its result.
+const EXIT_LATE: i32 = 3;
+
 /// Runs load scenarios.
 pub(crate) struct LoadRunner<'a> {
     pub(crate) generator: PathBuf,
+    /// The generator's working directory, to which the paths of workload files are relative.
+    pub(crate) directory: &'a Path,
+    /// The absolute path of a file of client properties.
+    pub(crate) command_config: Option<PathBuf>,
     pub(crate) limits: Limits,
     /// The parent of the temporary directories.
     pub(crate) runs: PathBuf,
@@ -62,13 +69,13 @@ impl LoadRunner<'_> {
         load: &Load,
         build: &Build,
     ) -> Result<Result<LoadResult, BrokerFailure>, Error> {
-        let broker = match Broker::start(load, build, &self.runs, self.interrupt)? {
+        let broker = match Cluster::start(load, build, &self.runs, self.interrupt)? {
             Ok(broker) => broker,
             Err(failure) => return Ok(Err(failure)),
         };
         let mut result = None;
         for arguments in load.prepare.iter().chain([&load.measure]) {
-            match self.generate(arguments, &broker)? {
+            match self.generate(arguments, &broker, load.nodes())? {
                 Ok(output) => result = Some(output),
                 Err(problem) => return Ok(Err(broker.failure(&problem))),
             }
@@ -85,18 +92,26 @@ impl LoadRunner<'_> {
     fn generate(
         &self,
         arguments: &[String],
-        broker: &Broker,
+        broker: &Cluster,
+        nodes: usize,
     ) -> Result<Result<Value, String>, Error> {
         let mut command = Command::new(&self.generator);
         command
-            .args(arguments)
-            .args(["--json", "--broker", &broker.address.to_string()])
-            .args(["--pid", &broker.process().to_string()]);
+            .current_dir(self.directory)
+            .args(arguments.iter().map(|it| broker.fill(it)))
+            .args(["--json", "--broker", &broker.addresses()])
+            .args(["--pid", &broker.pids()]);
+        if nodes > 1 {
+            command.args(["--wait-for-brokers", &nodes.to_string()]);
+        }
+        if let Some(file) = &self.command_config {
+            command.arg("--command-config").arg(file);
+        }
         let dir = TempDir::new(&self.runs)?;
         let finished = run(&mut command, dir.path(), LOAD_TIMEOUT, self.interrupt)?;
         let last = finished.stdout.lines().last().unwrap_or_default();
         Ok(match serde_json::from_str(last) {
-            Ok(result) if finished.status.success() => Ok(result),
+            Ok(result) if matches!(finished.status.code(), Some(0 | EXIT_LATE)) => Ok(result),
             _ => {
                 let program = Path::new(&self.generator).display();
                 Err(format!("{program} failed: {}", finished.tail()))
@@ -108,7 +123,8 @@ impl LoadRunner<'_> {
 /// Returns the reason to discard a result, if there is one.
 fn disturbance(result: &Value, limits: Limits) -> Option<Disturbance> {
     let number = |pointer: &str| result.pointer(pointer).and_then(Value::as_f64);
-    if result.pointer("/slip/valid") == Some(&Value::Bool(false)) {
+    let is_false = |pointer| result.pointer(pointer) == Some(&Value::Bool(false));
+    if is_false("/slip/valid") || is_false("/valid") {
         return Some(Disturbance::GeneratorLate);
     }
     let cpu_seconds = number("/seconds")? * number("/environment/cores")?;

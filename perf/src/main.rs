@@ -25,6 +25,7 @@ mod commands;
 mod comparator;
 mod config;
 mod error;
+mod figures;
 mod history;
 mod load;
 mod measurements;

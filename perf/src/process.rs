@@ -137,7 +137,7 @@ impl Process {
     }
 
     /// Kills the rest of the process group and reaps the leader.
-    fn reap(&mut self) -> Result<ExitStatus, Error> {
+    pub(crate) fn reap(&mut self) -> Result<ExitStatus, Error> {
         if let Some(status) = self.status {
             return Ok(status);
         }

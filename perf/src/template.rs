@@ -6,8 +6,8 @@ use serde::de::{Deserialize, Deserializer, Error as _};
 
 /// The placeholders allowed in a build command.
 pub(crate) const OF_BUILD: &[&str] = &["source"];
-/// The placeholders allowed in a broker's start command.
-pub(crate) const OF_START: &[&str] = &["binary", "build", "listen", "port", "data"];
+/// The placeholders allowed in a broker's setup and start commands.
+pub(crate) const OF_START: &[&str] = &["binary", "build", "listen", "port", "data", "home", "node", "peer", "voters"];
 /// The placeholders allowed in the command of a count scenario.
 pub(crate) const OF_COUNT: &[&str] = &["binary", "build", "run", "data"];
 
@@ -74,6 +74,13 @@ pub(crate) fn of_build<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>
 
 pub(crate) fn of_start<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     command(from, OF_START)
+}
+
+pub(crate) fn of_setup<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Vec<String>>, D::Error> {
+    #[derive(serde::Deserialize)]
+    struct Setup(#[serde(deserialize_with = "of_start")] Vec<String>);
+    let commands = Vec::<Setup>::deserialize(from)?;
+    Ok(commands.into_iter().map(|it| it.0).collect())
 }
 
 pub(crate) fn of_count<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {

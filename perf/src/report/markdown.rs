@@ -1,7 +1,7 @@
 //! Formats a comparison as a pull request comment.
 
 use super::result::{Comparison, Scenario};
-use super::text::{change, evidence, functions, sides};
+use super::text::{change, evidence, figures, functions, sides};
 use crate::verdict::Verdict;
 
 /// Renders a comparison as GitHub-flavored Markdown.
@@ -43,7 +43,7 @@ fn row(scenario: &Scenario) -> String {
         it @ (Verdict::Worse | Verdict::Better) => format!("**{}**", it.word()),
         it => it.word().to_owned(),
     };
-    let cells = scenario.cost.as_ref().map(|cost| {
+    let cells = scenario.reason().map(|cost| {
         let compared = &cost.compared;
         [change(compared), sides(compared), evidence(cost)].map(|cell| escaped(&cell))
     });
@@ -52,8 +52,7 @@ fn row(scenario: &Scenario) -> String {
 }
 
 fn details(scenario: &Scenario) -> String {
-    let figures = scenario.secondary.iter();
-    let figures = figures.map(|it| format!("{}, {}", sides(it), change(it)));
+    let figures = figures(scenario).into_iter();
     let notes = scenario.notes.iter().map(|note| note.replace('\n', " "));
     let lines = figures.chain(functions(scenario)).chain(notes);
     let line = |line: String| format!("- {}: {}\n", escaped(&scenario.name), escaped(&line));

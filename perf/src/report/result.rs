@@ -5,6 +5,7 @@ use std::fs;
 
 use serde::{Deserialize, Serialize};
 
+use crate::figures::is_rate;
 use crate::repository::Revision;
 use crate::verdict::Verdict;
 
@@ -62,7 +63,10 @@ pub(crate) struct Scenario {
     /// Absent if nothing could be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cost: Option<Cost>,
-    /// Figures that do not affect the verdict.
+    /// The figures that decide the verdict, starting with the cost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) decided: Vec<Decided>,
+    /// Latency and throughput, whether or not they decide.
     #[serde(rename = "told", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) secondary: Vec<FigureComparison>,
     /// The functions whose instruction counts changed most.
@@ -73,7 +77,15 @@ pub(crate) struct Scenario {
     pub(crate) notes: Vec<String>,
 }
 
-/// The figure that determines the verdict.
+/// The verdict on one figure.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Decided {
+    pub(crate) verdict: Verdict,
+    #[serde(flatten)]
+    pub(crate) cost: Cost,
+}
+
+/// A figure that takes part in the verdict.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Cost {
     #[serde(flatten)]
@@ -105,10 +117,18 @@ pub(crate) struct Change {
 }
 
 impl Scenario {
-    /// Returns whether the verdict is `worse` and the cost rose by more than the fraction
-    /// `allowed`.
+    /// Returns whether a figure is `worse` by more than the fraction `allowed`.
     pub(crate) fn is_worse_by(&self, allowed: f64) -> bool {
-        let ratio = self.cost.as_ref().map_or(1.0, |cost| cost.compared.ratio);
-        self.verdict == Verdict::Worse && ratio > 1.0 + allowed
+        let mut worse = self.decided.iter().filter(|it| it.verdict == Verdict::Worse);
+        worse.any(|it| match &it.cost.compared {
+            rate if is_rate(&rate.figure) => rate.ratio < 1.0 - allowed,
+            cost => cost.ratio > 1.0 + allowed,
+        })
+    }
+
+    /// Returns the first figure that has the scenario's verdict.
+    pub(crate) fn reason(&self) -> Option<&Cost> {
+        let decided = self.decided.iter().find(|it| it.verdict == self.verdict);
+        decided.map(|it| &it.cost).or(self.cost.as_ref())
     }
 }

@@ -42,6 +42,8 @@ pub(crate) fn title(figure: &str) -> &str {
         "/broker/cpu_s" => "CPU s",
         "/latency/p50_us" => "p50 us",
         "/latency/p99_us" => "p99 us",
+        "/end_to_end/p50_us" => "end-to-end p50 us",
+        "/records_per_second" => "records/s",
         "/mib_per_second" => "MiB/s",
         "/requests_per_second" => "requests/s",
         other => other.trim_start_matches('/'),
@@ -65,6 +67,18 @@ pub(super) fn evidence(cost: &Cost) -> String {
     format!("{} pairs, visible from {visible}", cost.pairs)
 }
 
+/// Formats the figures other than the one that gave the scenario its verdict.
+pub(super) fn figures(scenario: &Scenario) -> Vec<String> {
+    let line = |it: &FigureComparison| format!("{}, {}", sides(it), change(it));
+    let reason = scenario.reason().map(|it| &it.compared.figure);
+    let decided = scenario.decided.iter().map(|it| (&it.cost.compared, it.verdict));
+    let others = decided.clone().filter(|(it, _)| Some(&it.figure) != reason);
+    let others = others.map(|(it, verdict)| format!("{}: {}", line(it), verdict.word()));
+    let is_undecided = |it: &&FigureComparison| decided.clone().all(|(other, _)| other.figure != it.figure);
+    let rest = scenario.secondary.iter().filter(is_undecided);
+    others.chain(rest.map(line)).collect()
+}
+
 /// Formats the changed functions, largest change first.
 pub(super) fn functions(scenario: &Scenario) -> Vec<String> {
     let line = |it: &Change| format!("{} {}", percent(1.0 + it.share), it.function);
@@ -81,7 +95,7 @@ pub(crate) fn text(comparison: &Comparison) -> String {
     let names = comparison.scenarios.iter();
     let width = names.map(|it| it.name.chars().count()).max().unwrap_or(0);
     for scenario in &comparison.scenarios {
-        let cost = scenario.cost.as_ref().map(|cost| {
+        let cost = scenario.reason().map(|cost| {
             let (change, sides) = (change(&cost.compared), sides(&cost.compared));
             format!("{change}  {sides}; {}", evidence(cost))
         });
@@ -95,8 +109,7 @@ pub(crate) fn text(comparison: &Comparison) -> String {
 }
 
 fn details(scenario: &Scenario) -> Vec<String> {
-    let figures = scenario.secondary.iter();
-    let figures = figures.map(|it| format!("{}, {}", sides(it), change(it)));
+    let figures = figures(scenario).into_iter();
     let notes = scenario.notes.iter().flat_map(|note| note.lines());
     let notes = notes.map(str::to_owned);
     figures.chain(functions(scenario)).chain(notes).collect()
