@@ -90,7 +90,9 @@ fn change(comparison: &Comparison) -> Result<(String, f64), Error> {
         ));
     };
     match (scenario.verdict, scenario.reason()) {
-        (Verdict::Worse | Verdict::Better, Some(cost)) => Ok((cost.compared.figure.clone(), cost.compared.ratio.ln())),
+        (Verdict::Worse | Verdict::Better, Some(cost)) => {
+            Ok((cost.compared.figure.clone(), cost.compared.ratio.ln()))
+        }
         (verdict, _) => Err(Error::Usage(format!(
             "there is nothing to search for: {} is {}",
             scenario.name,
@@ -117,7 +119,9 @@ fn locate(
             Err(error) => return Err(error),
         };
         let costs = comparison.scenarios.iter().flat_map(|it| &it.decided);
-        let costs = costs.map(|it| &it.cost).find(|it| it.compared.figure == figure);
+        let costs = costs
+            .map(|it| &it.cost)
+            .find(|it| it.compared.figure == figure);
         let position = costs.map_or(Position::Unclear, |cost| {
             side(cost.compared.low.ln(), cost.compared.high.ln(), total)
         });

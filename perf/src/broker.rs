@@ -123,9 +123,14 @@ impl Cluster {
     /// quorum to hand over to.
     pub(crate) fn stop(mut self) -> Result<(), Error> {
         if self.processes.len() > 1 {
-            return self.processes.iter_mut().try_for_each(|it| it.reap().map(drop));
+            return self
+                .processes
+                .iter_mut()
+                .try_for_each(|it| it.reap().map(drop));
         }
-        self.processes.iter_mut().try_for_each(|it| it.stop().map(drop))
+        self.processes
+            .iter_mut()
+            .try_for_each(|it| it.stop().map(drop))
     }
 }
 
@@ -133,7 +138,10 @@ impl Node {
     fn create_all(count: usize, build: &Build, runs: &Path) -> Result<Vec<Self>, Error> {
         let addresses = free_addresses(2 * count).map_err(Error::file(Path::new("127.0.0.1")))?;
         let (clients, peers) = addresses.split_at(count);
-        let voters = peers.iter().zip(1..).map(|(it, id): (_, u32)| format!("{id}@{it}"));
+        let voters = peers
+            .iter()
+            .zip(1..)
+            .map(|(it, id): (_, u32)| format!("{id}@{it}"));
         let voters = voters.collect::<Vec<_>>().join(",");
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let mut nodes = Vec::new();
@@ -152,13 +160,22 @@ impl Node {
                 ("peer", peer.to_string()),
                 ("voters", voters.clone()),
             ];
-            nodes.push(Self { home, data, address, values });
+            nodes.push(Self {
+                home,
+                data,
+                address,
+                values,
+            });
         }
         Ok(nodes)
     }
 
     /// Writes the scenario's files and runs its setup commands.
-    fn set_up(&self, load: &Load, interrupt: &Interrupt) -> Result<Result<(), BrokerFailure>, Error> {
+    fn set_up(
+        &self,
+        load: &Load,
+        interrupt: &Interrupt,
+    ) -> Result<Result<(), BrokerFailure>, Error> {
         for (name, text) in &load.files {
             let path = self.home.path().join(name);
             fs::write(&path, self.fill(text)).map_err(Error::file(&path))?;
@@ -176,7 +193,11 @@ impl Node {
     }
 
     fn fill(&self, text: &str) -> String {
-        let values: Vec<_> = self.values.iter().map(|(name, it)| (*name, &**it)).collect();
+        let values: Vec<_> = self
+            .values
+            .iter()
+            .map(|(name, it)| (*name, &**it))
+            .collect();
         fill(text, &values)
     }
 

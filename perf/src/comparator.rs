@@ -186,7 +186,12 @@ impl<'a> Comparator<'a> {
         {
             for figure in &names {
                 let pairs = measurements.figure(figure);
-                self.noise.add(name, load, figure, &[pairs.ratios(), pairs.noise()].concat())?;
+                self.noise.add(
+                    name,
+                    load,
+                    figure,
+                    &[pairs.ratios(), pairs.noise()].concat(),
+                )?;
             }
         }
         let decided = names.iter().zip(&assessments);
@@ -256,7 +261,12 @@ impl<'a> Comparator<'a> {
                 let needed = figures::pairs_needed(scenarios * load.figures().len());
                 let runner = LoadRunner {
                     directory: self.repository.top(),
-                    command_config: self.setup.command_config.as_deref().map(absolute).transpose()?,
+                    command_config: self
+                        .setup
+                        .command_config
+                        .as_deref()
+                        .map(absolute)
+                        .transpose()?,
                     generator: self.generator(revisions.head)?,
                     limits: self.config.limits,
                     runs,
@@ -322,7 +332,10 @@ impl<'a> Comparator<'a> {
 /// Returns the scenario's cost, followed by the other deciding figures that the runs have.
 ///
 /// Fails if `decide` names a figure that no run has, which would otherwise guard nothing.
-fn measured_figures<'a>(load: &'a Load, measurements: &Measurements) -> Result<Vec<&'a str>, Error> {
+fn measured_figures<'a>(
+    load: &'a Load,
+    measurements: &Measurements,
+) -> Result<Vec<&'a str>, Error> {
     let has = |figure: &str| !measurements.figure(figure).ratios().is_empty();
     let mut figures = load.figures();
     let mut cost = figures.remove(0);
@@ -333,7 +346,9 @@ fn measured_figures<'a>(load: &'a Load, measurements: &Measurements) -> Result<V
         && load.decide.is_some()
         && has(cost)
     {
-        return Err(Error::Usage(format!("`decide` names {figure}, but the results have no such figure")));
+        return Err(Error::Usage(format!(
+            "`decide` names {figure}, but the results have no such figure"
+        )));
     }
     figures.retain(|it| has(it) && *it != cost);
     figures.insert(0, cost);
@@ -348,7 +363,11 @@ fn decided_figure(measurements: &Measurements, figure: &str, it: &Assessment) ->
     };
     Some(Decided {
         verdict: it.verdict,
-        cost: Cost { compared, visible: it.visible, pairs: it.pairs },
+        cost: Cost {
+            compared,
+            visible: it.visible,
+            pairs: it.pairs,
+        },
     })
 }
 

@@ -109,7 +109,11 @@ pub(crate) struct Load {
 pub(crate) const CPU_PER_GIB: &str = "/broker/cpu_s_per_gib";
 
 /// The default of `decide`. Higher percentiles vary too much between runs.
-const DECIDING: [&str; 3] = ["/latency/p50_us", "/records_per_second", "/end_to_end/p50_us"];
+const DECIDING: [&str; 3] = [
+    "/latency/p50_us",
+    "/records_per_second",
+    "/end_to_end/p50_us",
+];
 
 fn cost() -> String {
     CPU_PER_GIB.to_owned()
@@ -182,10 +186,14 @@ impl Config {
         }
         for (name, load) in &config.load {
             if let Some(figure) = load.figures().iter().find(|it| !it.starts_with('/')) {
-                return Err(format!("[load.{name}]: {figure:?} is not a JSON pointer such as \"/latency/p50_us\""));
+                return Err(format!(
+                    "[load.{name}]: {figure:?} is not a JSON pointer such as \"/latency/p50_us\""
+                ));
             }
             if let Some(file) = load.files.keys().find(|it| it.contains('/')) {
-                return Err(format!("[load.{name}]: the file name {file:?} contains a slash"));
+                return Err(format!(
+                    "[load.{name}]: the file name {file:?} contains a slash"
+                ));
             }
         }
         let needs_name = |build: &Option<Spanned<String>>| build.is_none();

@@ -70,7 +70,11 @@ mod tests {
     /// by 6 %, and one in thirty is disturbed and up to twice as slow.
     fn simulate(factors: [f64; 4], count: usize, random: &mut Random) -> Vec<Assessment> {
         let mut noise = || {
-            let outlier = if random.below(30) == 0 { random.uniform() } else { 0.0 };
+            let outlier = if random.below(30) == 0 {
+                random.uniform()
+            } else {
+                0.0
+            };
             (random.normal() * 0.06).exp() * (1.0 + outlier)
         };
         let figure = |(name, factor): (&'static str, f64)| {
@@ -78,7 +82,11 @@ mod tests {
             for pair in 0..count {
                 pairs.add(pair, noise(), factor * noise());
             }
-            Figure { name, pairs, noise: &[] }
+            Figure {
+                name,
+                pairs,
+                noise: &[],
+            }
         };
         let figures: Vec<_> = NAMES.into_iter().zip(factors).map(figure).collect();
         assess(&figures, Rule::LOAD, 1)

@@ -7,7 +7,9 @@ use serde::de::{Deserialize, Deserializer, Error as _};
 /// The placeholders allowed in a build command.
 pub(crate) const OF_BUILD: &[&str] = &["source"];
 /// The placeholders allowed in a broker's setup and start commands.
-pub(crate) const OF_START: &[&str] = &["binary", "build", "listen", "port", "data", "home", "node", "peer", "voters"];
+pub(crate) const OF_START: &[&str] = &[
+    "binary", "build", "listen", "port", "data", "home", "node", "peer", "voters",
+];
 /// The placeholders allowed in the command of a count scenario.
 pub(crate) const OF_COUNT: &[&str] = &["binary", "build", "run", "data"];
 

@@ -5,5 +5,7 @@ mod result;
 mod text;
 
 pub(crate) use markdown::markdown;
-pub(crate) use result::{Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario};
+pub(crate) use result::{
+    Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario,
+};
 pub(crate) use text::{number, percent, text, title};

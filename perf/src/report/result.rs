@@ -119,7 +119,10 @@ pub(crate) struct Change {
 impl Scenario {
     /// Returns whether a figure is `worse` by more than the fraction `allowed`.
     pub(crate) fn is_worse_by(&self, allowed: f64) -> bool {
-        let mut worse = self.decided.iter().filter(|it| it.verdict == Verdict::Worse);
+        let mut worse = self
+            .decided
+            .iter()
+            .filter(|it| it.verdict == Verdict::Worse);
         worse.any(|it| match &it.cost.compared {
             rate if is_rate(&rate.figure) => rate.ratio < 1.0 - allowed,
             cost => cost.ratio > 1.0 + allowed,

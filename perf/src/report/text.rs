@@ -71,10 +71,14 @@ pub(super) fn evidence(cost: &Cost) -> String {
 pub(super) fn figures(scenario: &Scenario) -> Vec<String> {
     let line = |it: &FigureComparison| format!("{}, {}", sides(it), change(it));
     let reason = scenario.reason().map(|it| &it.compared.figure);
-    let decided = scenario.decided.iter().map(|it| (&it.cost.compared, it.verdict));
+    let decided = scenario
+        .decided
+        .iter()
+        .map(|it| (&it.cost.compared, it.verdict));
     let others = decided.clone().filter(|(it, _)| Some(&it.figure) != reason);
     let others = others.map(|(it, verdict)| format!("{}: {}", line(it), verdict.word()));
-    let is_undecided = |it: &&FigureComparison| decided.clone().all(|(other, _)| other.figure != it.figure);
+    let is_undecided =
+        |it: &&FigureComparison| decided.clone().all(|(other, _)| other.figure != it.figure);
     let rest = scenario.secondary.iter().filter(is_undecided);
     others.chain(rest.map(line)).collect()
 }
