@@ -1,1 +1,43 @@
-//! The transaction coordinator of the riverrun log broker, without I/O.
+//! The transaction coordinator and the rules of a partition's leader, without I/O.
+//!
+//! There is one [`Coordinator`] for each partition of `__transaction_state`. Its driver replays the
+//! log into it, submits [`Request`]s and executes the [`Action`]s that it returns. The leader of
+//! every other partition keeps [`Confirmations`], which decide whether a transactional batch or a
+//! marker may be appended.
+//!
+//! ```text
+//!  producer            leader                coordinator           __transaction_state
+//!     │── batch ────────►│── confirm ────────────►│── Ongoing ────────────►│
+//!     │◄─────────────────│◄───────────────────────│◄───────────────────────│
+//!     │── EndTxn ────────┼───────────────────────►│── PrepareCommit ──────►│
+//!     │◄─────────────────┼────────────────────────│◄───────────────────────│
+//!     │                  │◄── marker ─────────────│
+//! ```
+//!
+//! The Prepare record is the *decision*. The next transaction's Ongoing record carries it along, so
+//! that record can be written while the markers are, and no Complete record is needed in between.
+
+mod coordinator;
+mod entry;
+mod identity;
+mod leader;
+mod mutants;
+mod record;
+mod request;
+mod rules;
+mod state;
+
+pub use coordinator::{Action, Coordinator, Counts};
+pub use identity::{
+    Claim, InvalidTransactionalId, PartitionName, Partitions, Producer, Protocol, TransactionalId,
+};
+pub use leader::{Admission, Confirmations, ProducerView};
+pub use mutants::Mutant;
+#[cfg(feature = "mutants")]
+pub use mutants::choose;
+pub use record::{DecodeError, Record};
+pub use request::{
+    Confirmation, Description, Listed, Now, Request, RequestId, Resolution, Response, Settings,
+    TransactionError,
+};
+pub use state::{Decider, Decision, Phase, Transaction, TransactionState};

@@ -1,0 +1,476 @@
+//! The coordinator of one partition of `__transaction_state`: its IDs, timers and output.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+use types::{EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
+
+use crate::entry::{Entry, InitStage, Waiting, Write};
+use crate::identity::{PartitionName, Partitions, TransactionalId};
+use crate::mutants::{Mutant, is_on};
+use crate::record::Record;
+use crate::request::{
+    Confirmation, Listed, Now, Request, RequestId, Resolution, Response, Settings, TransactionError,
+};
+use crate::rules::{self, Scope, Step};
+use crate::state::{Decision, Phase, Transaction};
+
+/// The time that a request waits for its ID's earlier requests, records and markers.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The maximum number of requests that wait for one ID.
+const WAITING_MAX: usize = 1_024;
+
+/// The delay before a timer writes its record again after a failed append.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The maximum number of IDs that one call handles without a request for them.
+const BATCH_MAX: usize = 64;
+
+/// What the driver must do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Appends the record, and then calls [`Coordinator::committed`], or
+    /// [`Coordinator::append_failed`] if it was not appended. If the outcome is unknown, the driver
+    /// must drop the coordinator.
+    Append(Record),
+    /// Writes the marker to each partition, retrying until it is committed or the topic is deleted,
+    /// and reports progress with [`Coordinator::markers_committed`].
+    WriteMarkers {
+        id: TransactionalId,
+        marker: Marker,
+        partitions: Partitions,
+    },
+    /// Allocates a producer ID and calls [`Coordinator::producer_id_allocated`].
+    AllocateProducerId,
+    Reply {
+        request_id: RequestId,
+        response: Result<Response, TransactionError>,
+        /// Whether the driver must first confirm that this node still leads the partition.
+        needs_leadership_check: bool,
+    },
+}
+
+/// A coordinator's figures for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub ids: usize,
+    pub ongoing: usize,
+    /// The start of the oldest ongoing transaction.
+    pub oldest_start: Option<TimestampMs>,
+}
+
+/// The state machine for the transactional IDs of one partition of `__transaction_state`.
+///
+/// The driver calls [`Self::replay`] for every committed record, then [`Self::activate`] until it
+/// returns `None`, and only then submits requests.
+#[derive(Debug)]
+pub struct Coordinator {
+    settings: Settings,
+    entries: BTreeMap<TransactionalId, Entry>,
+    /// The IDs by the producer IDs of their current epoch and of their latest decision.
+    by_producer: BTreeMap<ProducerId, TransactionalId>,
+    timers: BTreeSet<(Monotonic, TransactionalId)>,
+    /// The idle IDs by the time at which they expire.
+    idle: BTreeSet<(Monotonic, TransactionalId)>,
+    /// The ongoing transactions by their start.
+    ongoing: BTreeSet<(Option<TimestampMs>, TransactionalId)>,
+    /// The IDs that wait for a producer ID.
+    starved: BTreeSet<TransactionalId>,
+    spare: Option<ProducerId>,
+    is_allocating: bool,
+    /// The last ID that [`Self::activate`] has handled.
+    activated: Bound<TransactionalId>,
+    actions: Vec<Action>,
+}
+
+impl Coordinator {
+    pub fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            entries: BTreeMap::new(),
+            by_producer: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            idle: BTreeSet::new(),
+            ongoing: BTreeSet::new(),
+            starved: BTreeSet::new(),
+            spare: None,
+            is_allocating: false,
+            activated: Bound::Unbounded,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Applies a committed record of the log.
+    pub fn replay(&mut self, record: Record, at: EpochOffset) {
+        let is_tombstone = record.state.is_none();
+        self.store(&record.id, record.state, at);
+        if is_tombstone {
+            self.entries.remove(&record.id);
+        }
+    }
+
+    /// Starts the timer and the markers of the next replayed ID. Returns `None` if none is left.
+    pub fn activate(&mut self, now: Now) -> Option<Vec<Action>> {
+        let rest = (self.activated.clone(), Bound::Unbounded);
+        let (id, entry) = self.entries.range_mut(rest).next()?;
+        let id = id.clone();
+        entry.inherit(now, &self.settings);
+        self.actions.extend(markers(&id, entry));
+        self.advance(now, &id);
+        self.activated = Bound::Excluded(id);
+        Some(self.take_actions())
+    }
+
+    /// Submits a request. Its response is an [`Action::Reply`] of this call or a later one.
+    pub fn request(&mut self, now: Now, request_id: RequestId, request: Request) -> Vec<Action> {
+        match self.admit(now, &request) {
+            Ok(id) => {
+                let entry = self.entries.entry(id.clone()).or_insert_with(Entry::new);
+                entry.waiting.push_back(Waiting {
+                    request_id,
+                    request,
+                    deadline: now.monotonic.after(WAIT_MAX),
+                    precedes_record: false,
+                    stage: InitStage::New,
+                });
+                self.advance(now, &id);
+            }
+            Err(response) => self.actions.push(Action::Reply {
+                request_id,
+                response: *response,
+                needs_leadership_check: true,
+            }),
+        }
+        self.take_actions()
+    }
+
+    /// Returns the ID whose queue a request joins, or else its immediate response.
+    fn admit(
+        &mut self,
+        now: Now,
+        request: &Request,
+    ) -> Result<TransactionalId, Box<Result<Response, TransactionError>>> {
+        let fail = |error| Err(Box::new(Err(error)));
+        let id = match request {
+            Request::Init { id, timeout_ms, .. } => {
+                let timeout = u64::try_from(*timeout_ms).map(Duration::from_millis);
+                if !timeout.is_ok_and(|it| !it.is_zero() && it <= self.settings.timeout_max) {
+                    return fail(TransactionError::InvalidTimeout);
+                }
+                if !self.entries.contains_key(id) && !self.make_room(now) {
+                    return fail(TransactionError::TooManyIds);
+                }
+                id
+            }
+            Request::Add { id, .. } | Request::End { id, .. } => id,
+            Request::Confirm { claim, .. } => &claim.id,
+            Request::Describe { id } => {
+                let described = self.entries.get(id).and_then(Entry::describe);
+                let response = described.map(Response::Described);
+                return Err(Box::new(response.ok_or(TransactionError::UnknownId)));
+            }
+            Request::Resolve { producer, .. } => match self.by_producer.get(&producer.id) {
+                Some(id) => id,
+                None => return Err(Box::new(Ok(Response::Resolved(Resolution::Unknown)))),
+            },
+        };
+        let waiting = self.entries.get(id).map_or(0, |it| it.waiting.len());
+        if waiting >= WAITING_MAX {
+            return fail(TransactionError::Concurrent);
+        }
+        Ok(id.clone())
+    }
+
+    /// Returns whether another ID fits, expiring the longest idle one early if necessary.
+    fn make_room(&mut self, now: Now) -> bool {
+        if self.entries.len() < self.settings.ids_max {
+            return true;
+        }
+        let Some((expiry, id)) = self.idle.first().cloned() else {
+            return false;
+        };
+        let left = expiry.since(now.monotonic);
+        // A producer may still repeat the commit of a more recent transaction.
+        if self.settings.id_expiration.saturating_sub(left) < self.settings.timeout_max {
+            return false;
+        }
+        self.entry(&id).due = Some(now.monotonic);
+        self.advance(now, &id);
+        true
+    }
+
+    /// Reports that an ID's record is committed.
+    pub fn committed(&mut self, now: Now, id: &TransactionalId, at: EpochOffset) -> Vec<Action> {
+        let entry = self.entry(id);
+        let before = entry.phase();
+        let state = match entry.writing.take().expect("the ID has a record in flight") {
+            Write::State(state) => Some(*state),
+            Write::Tombstone => None,
+        };
+        self.store(id, state, at);
+        let entry = self.entries.get_mut(id).expect("the entry was just stored");
+        entry.on_committed(before, now, &self.settings);
+        if entry.phase() == Some(Phase::Prepare) {
+            self.actions.extend(markers(id, entry));
+        }
+        self.advance(now, id);
+        self.take_actions()
+    }
+
+    /// Reports that an ID's record was not appended. Its waiting requests fail.
+    pub fn append_failed(&mut self, now: Now, id: &TransactionalId) -> Vec<Action> {
+        let entry = self.entry(id);
+        entry.writing = None;
+        let retry = now.monotonic.after(RETRY_DELAY);
+        entry.due = entry.due.map(|due| due.max(retry));
+        let waiting = std::mem::take(&mut entry.waiting);
+        let fail = |it: Waiting| retriable(&it, TransactionError::NotAvailable);
+        self.actions.extend(waiting.into_iter().map(fail));
+        self.advance(now, id);
+        self.take_actions()
+    }
+
+    /// Reports that a marker is committed in some partitions, or that they no longer exist.
+    pub fn markers_committed(
+        &mut self,
+        now: Now,
+        id: &TransactionalId,
+        marker: &Marker,
+        partitions: &[PartitionName],
+    ) -> Vec<Action> {
+        if let Some(entry) = self.entries.get_mut(id)
+            && entry.decision().map(Decision::marker) == Some(*marker)
+        {
+            for partition in partitions {
+                entry.unmarked.remove(partition);
+            }
+            entry.on_marked(now);
+            self.advance(now, id);
+        }
+        self.take_actions()
+    }
+
+    pub fn producer_id_allocated(&mut self, now: Now, producer: ProducerId) -> Vec<Action> {
+        self.spare = Some(producer);
+        while self.spare.is_some()
+            && let Some(id) = self.starved.pop_first()
+        {
+            self.advance(now, &id);
+        }
+        self.is_allocating = false;
+        self.take_actions()
+    }
+
+    /// Returns when [`Self::expire`] must be called.
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    /// Handles a bounded number of the timers that are due.
+    pub fn expire(&mut self, now: Now) -> Vec<Action> {
+        for _ in 0..BATCH_MAX {
+            match self.timers.first() {
+                Some((at, id)) if *at <= now.monotonic => self.advance(now, &id.clone()),
+                _ => break,
+            }
+        }
+        self.take_actions()
+    }
+
+    /// Iterates over the IDs after `after`, in order.
+    pub fn list(&self, after: Bound<TransactionalId>) -> impl Iterator<Item = Listed> {
+        let entries = self.entries.range((after, Bound::Unbounded));
+        entries.filter_map(|(id, entry)| {
+            let state = entry.committed.as_ref()?;
+            Some(Listed {
+                id: id.clone(),
+                producer: state.producer.id,
+                state: entry.shown_state()?,
+                started: state.started,
+            })
+        })
+    }
+
+    pub fn counts(&self) -> Counts {
+        Counts {
+            ids: self.entries.len(),
+            ongoing: self.ongoing.len(),
+            oldest_start: self.ongoing.first().and_then(|(started, _)| *started),
+        }
+    }
+
+    fn entry(&mut self, id: &TransactionalId) -> &mut Entry {
+        self.entries.get_mut(id).expect("the ID has an entry")
+    }
+
+    fn take_actions(&mut self) -> Vec<Action> {
+        if !self.starved.is_empty() && !self.is_allocating {
+            self.is_allocating = true;
+            self.actions.push(Action::AllocateProducerId);
+        }
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Sets an ID's committed state, and updates the indexes that depend on it.
+    fn store(&mut self, id: &TransactionalId, state: Option<Transaction>, at: EpochOffset) {
+        let entry = self.entries.entry(id.clone()).or_insert_with(Entry::new);
+        let producers = |state: &Transaction| {
+            let decided = state.decision.as_ref().map(|it| it.producer.id);
+            decided.into_iter().chain([state.producer.id])
+        };
+        if let Some(old) = &entry.committed {
+            for producer in producers(old) {
+                self.by_producer.remove(&producer);
+            }
+            self.ongoing.remove(&(old.started, id.clone()));
+        }
+        if let Some(new) = &state {
+            self.by_producer
+                .extend(producers(new).map(|producer| (producer, id.clone())));
+            if new.phase == Phase::Ongoing {
+                self.ongoing.insert((new.started, id.clone()));
+            }
+        }
+        entry.store(state, at);
+    }
+
+    /// Takes every step that an ID can take now.
+    fn advance(&mut self, now: Now, id: &TransactionalId) {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
+        let spare = &mut self.spare;
+        let mut scope = Scope { now, spare };
+        loop {
+            while entry.writing.is_none() {
+                match rules::next_step(entry, &mut scope) {
+                    Step::Reply(response) => {
+                        let waiting = entry.waiting.pop_front().expect("a reply has a request");
+                        self.actions.push(reply(&waiting, response));
+                    }
+                    Step::Write(write) => start_write(id, entry, write, &mut self.actions),
+                    Step::Wait => break,
+                    Step::NeedsProducerId => {
+                        self.starved.insert(id.clone());
+                        break;
+                    }
+                }
+            }
+            let is_late = |waiting: &mut Waiting| waiting.deadline <= now.monotonic;
+            let Some(late) = entry.waiting.pop_front_if(is_late) else {
+                break;
+            };
+            self.actions
+                .push(retriable(&late, TransactionError::Concurrent));
+        }
+        let (wake, expiry) = (entry.next_wake(now.monotonic), entry.expiry());
+        move_key(&mut self.timers, id, &mut entry.wake, wake);
+        move_key(&mut self.idle, id, &mut entry.idle, expiry);
+        if entry.committed.is_none() && entry.writing.is_none() && entry.waiting.is_empty() {
+            self.entries.remove(id);
+            self.starved.remove(id);
+        }
+    }
+}
+
+fn move_key(
+    index: &mut BTreeSet<(Monotonic, TransactionalId)>,
+    id: &TransactionalId,
+    key: &mut Option<Monotonic>,
+    new: Option<Monotonic>,
+) {
+    if *key != new {
+        if let Some(old) = std::mem::replace(key, new) {
+            index.remove(&(old, id.clone()));
+        }
+        index.extend(new.map(|new| (new, id.clone())));
+    }
+}
+
+fn start_write(id: &TransactionalId, entry: &mut Entry, write: Write, actions: &mut Vec<Action>) {
+    let state = match &write {
+        Write::State(state) => Some(Transaction::clone(state)),
+        Write::Tombstone => None,
+    };
+    if let Some(state) = &state {
+        act_before_commit(id, entry, state, actions);
+    }
+    for waiting in &mut entry.waiting {
+        waiting.precedes_record = true;
+    }
+    entry.writing = Some(write);
+    let id = id.clone();
+    actions.push(Action::Append(Record { id, state }));
+}
+
+/// Does nothing unless a mutant is enabled.
+fn act_before_commit(
+    id: &TransactionalId,
+    entry: &mut Entry,
+    state: &Transaction,
+    actions: &mut Vec<Action>,
+) {
+    let at = EpochOffset {
+        offset: entry.at.offset.advance(1),
+        ..entry.at
+    };
+    if is_on(Mutant::MarkerBeforeDecision)
+        && state.phase == Phase::Prepare
+        && let Some(decision) = &state.decision
+    {
+        actions.push(Action::WriteMarkers {
+            id: id.clone(),
+            marker: Marker {
+                decision: Some(at),
+                ..decision.marker()
+            },
+            partitions: decision.partitions.clone(),
+        });
+    }
+    if is_on(Mutant::ConfirmedBeforeOngoing)
+        && state.phase == Phase::Ongoing
+        && entry.unmarked.is_empty()
+        && let Some(Request::Confirm { partitions, .. }) =
+            entry.waiting.front().map(|it| &it.request)
+    {
+        let confirmed = vec![Some(Confirmation { at, previous: None }); partitions.len()];
+        let waiting = entry.waiting.pop_front();
+        actions.extend(waiting.map(|it| reply(&it, Ok(Response::Confirmed(confirmed)))));
+    }
+}
+
+fn markers(id: &TransactionalId, entry: &Entry) -> Option<Action> {
+    let decision = entry.decision().filter(|_| !entry.unmarked.is_empty())?;
+    Some(Action::WriteMarkers {
+        id: id.clone(),
+        marker: decision.marker(),
+        partitions: entry.unmarked.clone(),
+    })
+}
+
+fn reply(waiting: &Waiting, response: Result<Response, TransactionError>) -> Action {
+    // A replaced coordinator can only confirm partitions that its successor also sends a marker to,
+    // and the leader refuses a confirmation that is older than that marker.
+    let is_safe_if_replaced = match &response {
+        Ok(Response::Confirmed(all)) => all.iter().all(Option::is_some),
+        Ok(Response::Added) => is_on(Mutant::DeposedAdds),
+        Ok(Response::Producer(_)) => is_on(Mutant::DeposedRepeats),
+        _ => false,
+    };
+    Action::Reply {
+        request_id: waiting.request_id,
+        response,
+        needs_leadership_check: !waiting.precedes_record && !is_safe_if_replaced,
+    }
+}
+
+/// Fails a request with an error that says nothing about the transaction.
+fn retriable(waiting: &Waiting, error: TransactionError) -> Action {
+    Action::Reply {
+        request_id: waiting.request_id,
+        response: Err(error),
+        needs_leadership_check: false,
+    }
+}
