@@ -37,6 +37,8 @@ pub(crate) struct Entry {
     pub(crate) unmarked: Partitions,
     /// The newest connection that has added a partition.
     pub(crate) connection: Monotonic,
+    /// The newest connection that has sent a version 1 EndTxn.
+    pub(crate) ended_on: Monotonic,
     pub(crate) waiting: VecDeque<Waiting>,
     /// When the phase ends by itself: with a timeout, a Complete record or the ID's expiry.
     pub(crate) due: Option<Monotonic>,
@@ -80,6 +82,7 @@ impl Entry {
             added: Partitions::new(),
             unmarked: Partitions::new(),
             connection: Monotonic::ZERO,
+            ended_on: Monotonic::ZERO,
             waiting: VecDeque::new(),
             due: None,
             wake: None,
@@ -138,6 +141,7 @@ impl Entry {
         let Some(state) = &self.committed else {
             return;
         };
+        self.ended_on = now.monotonic;
         // The earlier coordinator's clock may have been ahead, so the elapsed time is at least zero.
         let after = |since: Option<types::TimestampMs>, span: Duration| {
             let elapsed = since.map_or(0, |since| now.wall.0.saturating_sub(since.0));

@@ -21,6 +21,10 @@ types::mutants! {
         DeposedAdds,
         /// A version 1 EndTxn is accepted from an abandoned connection.
         EndOnOlderConnection,
+        /// The same, but only for a transaction with version 2 writes.
+        MixedEndOnOlderConnection,
+        /// A version 1 EndTxn after version 2 writes succeeds before the markers are committed.
+        MixedEndBeforeMarkers,
         /// A version 1 batch is appended without a confirmation.
         BatchWithoutConfirmation,
         /// A confirmation is accepted although a later marker is in the log.

@@ -200,7 +200,8 @@ fn init(
             return Step::Reply(Ok(Response::Producer(state.producer)));
         }
         Some(state) => {
-            let bumps = stage == InitStage::Aborted || claimed.is_none_or(|it| it == state.producer);
+            let bumps =
+                stage == InitStage::Aborted || claimed.is_none_or(|it| it == state.producer);
             if !bumps && claimed != state.replaced {
                 return fail(TransactionError::Fenced);
             }
@@ -297,9 +298,8 @@ fn add(entry: &mut Entry, now: Now) -> Step {
     }
     entry.connection = entry.connection.max(head.connection.unwrap_or_default());
     let state = entry.committed.as_ref().expect("the producer is known");
-    let is_named = |partition| {
-        state.partitions.contains(partition) || marker_for(entry, partition).is_some()
-    };
+    let is_named =
+        |partition| state.partitions.contains(partition) || marker_for(entry, partition).is_some();
     let is_ongoing = state.phase == Phase::Ongoing;
     let is_recorded =
         is_ongoing && head.protocol <= state.protocol && head.partitions.iter().all(is_named);
@@ -392,7 +392,7 @@ fn is_within_limits<'a>(partitions: impl Iterator<Item = &'a PartitionName>) -> 
 }
 
 fn end(
-    entry: &Entry,
+    entry: &mut Entry,
     scope: &mut Scope<'_>,
     producer: Producer,
     result: TransactionResult,
@@ -406,31 +406,40 @@ fn end(
     {
         return Step::Reply(repeat_after_bump(state, decision, result, protocol));
     }
-    let state = match authenticate(entry, producer) {
-        Ok(state) => state,
-        Err(error) => return fail(error),
-    };
+    if let Err(error) = authenticate(entry, producer) {
+        return fail(error);
+    }
+    if protocol == Protocol::V1 {
+        entry.ended_on = entry.ended_on.max(connection);
+    }
+    let state = entry.committed.as_ref().expect("the producer is known");
     match (protocol, state.phase, result) {
         (Protocol::V2, Phase::Ongoing, _) | (Protocol::V2, _, TransactionResult::Abort) => {
             decide(entry, scope, result, Decider::V2, Some(producer))
         }
         (Protocol::V2, _, TransactionResult::Commit) => fail(TransactionError::InvalidState),
         (Protocol::V1, Phase::Ongoing, _) => {
-            // Version 1 cannot tell a delayed request for an earlier transaction from a current one.
-            if connection < entry.connection && !is_on(Mutant::EndOnOlderConnection) {
+            // Version 1 cannot tell a delayed request for an earlier transaction from a current one,
+            // but a client never returns to a connection that it has abandoned. Version 2 writes do
+            // not use this connection, so there the previous EndTxn shows which one is current.
+            let (by, newest) = match state.protocol {
+                Protocol::V2 if !is_on(Mutant::MixedEndOnOlderConnection) => {
+                    (Decider::Mixed, entry.connection.max(entry.ended_on))
+                }
+                Protocol::V2 => (Decider::Mixed, entry.connection),
+                Protocol::V1 => (Decider::V1, entry.connection),
+            };
+            if connection < newest && !is_on(Mutant::EndOnOlderConnection) {
                 return fail(TransactionError::OlderConnection);
             }
-            let by = match state.protocol {
-                Protocol::V1 => Decider::V1,
-                Protocol::V2 => Decider::Mixed,
-            };
             decide(entry, scope, result, by, None)
         }
         (Protocol::V1, _, _) => match state.current_decision() {
             Some(decision) if decision.result == result => {
                 // The next version 2 batch would have the same epoch and need no addition, so only
                 // the marker can separate it from this transaction.
-                if decision.by == Decider::Mixed && !entry.unmarked.is_empty() {
+                let waits = decision.by == Decider::Mixed && !is_on(Mutant::MixedEndBeforeMarkers);
+                if waits && !entry.unmarked.is_empty() {
                     return Step::Wait;
                 }
                 Step::Reply(Ok(Response::Producer(state.producer)))
