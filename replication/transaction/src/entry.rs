@@ -110,7 +110,8 @@ impl Entry {
         self.at = at;
     }
 
-    /// Updates what is only in memory after [`Self::store`] of a record that this coordinator wrote.
+    /// Updates what is only in memory after [`Self::store`] of a record that this coordinator
+    /// wrote.
     pub(crate) fn on_committed(&mut self, before: Option<Phase>, now: Now, settings: &Settings) {
         let Some(state) = &self.committed else {
             self.due = None;
@@ -142,7 +143,8 @@ impl Entry {
             return;
         };
         self.ended_on = now.monotonic;
-        // The earlier coordinator's clock may have been ahead, so the elapsed time is at least zero.
+        // The earlier coordinator's clock may have been ahead, so the elapsed time is at least
+        // zero.
         let after = |since: Option<types::TimestampMs>, span: Duration| {
             let elapsed = since.map_or(0, |since| now.wall.0.saturating_sub(since.0));
             let elapsed = Duration::from_millis(u64::try_from(elapsed).unwrap_or(0));
@@ -184,7 +186,8 @@ impl Entry {
         }
     }
 
-    /// Returns the state that clients see. A transaction is complete once its markers are committed.
+    /// Returns the state that clients see. A transaction is complete once its markers are
+    /// committed.
     pub(crate) fn shown_state(&self) -> Option<TransactionState> {
         let state = self.committed.as_ref()?;
         Some(match state.phase {
@@ -208,8 +211,8 @@ impl Entry {
         })
     }
 
-    /// Returns when the entry needs attention without any other event. If `due` has passed, the entry
-    /// is already waiting for a record, markers or a producer ID.
+    /// Returns when the entry needs attention without any other event. If `due` has passed, the
+    /// entry is already waiting for a record, markers or a producer ID.
     pub(crate) fn next_wake(&self, now: Monotonic) -> Option<Monotonic> {
         let due = self.due.filter(|&due| due > now);
         let deadline = self.waiting.front().map(|it| it.deadline);

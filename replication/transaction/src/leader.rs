@@ -1,8 +1,8 @@
 //! Decides which transactional batches and markers the leader of a partition appends.
 //!
-//! A batch needs the coordinator's confirmation, so every open transaction eventually gets a marker.
-//! Confirmations and markers both carry the location of a coordinator's record. Comparing these
-//! exposes any that arrive late or twice.
+//! A batch needs the coordinator's confirmation, so every open transaction eventually gets a
+//! marker. Confirmations and markers both carry the location of a coordinator's record. Comparing
+//! these exposes any that arrive late or twice.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ struct Held {
     epoch: ProducerEpoch,
     protocol: Protocol,
     at: EpochOffset,
-    /// The log's last decision at the time. If the log forgets it, the confirmation must be renewed.
+    /// The log's last decision at the time. If the log forgets it, the confirmation must be
+    /// renewed.
     last_decision: Option<EpochOffset>,
 }
 
@@ -77,7 +78,8 @@ impl Confirmations {
             return Admission::Stale;
         }
         // The previous marker was committed, so the log lacks it only if records were lost or the
-        // producer's state has expired. In the second case, what is open is the current transaction.
+        // producer's state has expired. In the second case, what is open is the current
+        // transaction.
         let may_have_expired = log.last_decision.is_none() && log.open == Some(claim.epoch);
         if let Some(previous) = confirmation.previous
             && previous.producer == claim.producer

@@ -1,6 +1,6 @@
 //! The records of `__transaction_state`: Kafka's `TransactionLogKey` version 0 and
 //! `TransactionLogValue` version 1, with one tagged field of ours. See
-//! `docs/formats/transactions.md`.
+//! `docs/formats/transaction_record.md`.
 
 use std::time::Duration;
 

@@ -41,7 +41,8 @@ impl Scope<'_> {
         self.spare.take().map(|id| Producer::new(id.0, 0))
     }
 
-    /// Returns the successor of a producer, or `None` if that needs a producer ID and there is none.
+    /// Returns the successor of a producer, or `None` if that needs a producer ID and there is
+    /// none.
     fn bump(&mut self, producer: Producer) -> Option<Producer> {
         if producer.epoch.0 >= EPOCH_MAX {
             return self.new_producer();
@@ -419,9 +420,10 @@ fn end(
         }
         (Protocol::V2, _, TransactionResult::Commit) => fail(TransactionError::InvalidState),
         (Protocol::V1, Phase::Ongoing, _) => {
-            // Version 1 cannot tell a delayed request for an earlier transaction from a current one,
-            // but a client never returns to a connection that it has abandoned. Version 2 writes do
-            // not use this connection, so there the previous EndTxn shows which one is current.
+            // Version 1 cannot tell a delayed request for an earlier transaction from a current
+            // one, but a client never returns to a connection that it has abandoned. Version 2
+            // writes do not use this connection, so there the previous EndTxn shows which one is
+            // current.
             let (by, newest) = match state.protocol {
                 Protocol::V2 if !is_on(Mutant::MixedEndOnOlderConnection) => {
                     (Decider::Mixed, entry.connection.max(entry.ended_on))

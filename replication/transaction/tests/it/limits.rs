@@ -53,7 +53,7 @@ fn a_transaction_has_at_most_ten_thousand_partitions_even_after_a_failover() {
     let producer = Producer::new(7, 0);
     let mut harness = Harness::with(producer);
     harness
-        .call(add(producer, &Vec::from_iter(0..10_000)))
+        .call(add(producer, &(0..10_000).collect::<Vec<_>>()))
         .unwrap();
     let outcome = harness.call(add(producer, &[10_000]));
     assert_eq!(outcome, Err(TooManyPartitions));

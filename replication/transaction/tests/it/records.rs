@@ -43,7 +43,7 @@ fn the_format_matches_the_golden_file() {
         format!("{} {value}", hex(&record.key()))
     };
     let lines: Vec<String> = samples().iter().map(line).collect();
-    assert_eq!(lines, Vec::from_iter(GOLDEN.lines()));
+    assert_eq!(lines, GOLDEN.lines().collect::<Vec<_>>());
 }
 
 #[test]

@@ -106,8 +106,9 @@ pub(crate) fn end(producer: Producer, protocol: Protocol, result: TransactionRes
     }
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "it is compared with outcomes")]
 pub(crate) fn granted(id: i64, epoch: i16) -> Outcome {
-    Ok::<_, TransactionError>(Producer::new(id, epoch)).map(Response::Producer)
+    Ok(Response::Producer(Producer::new(id, epoch)))
 }
 
 /// The connection of the requests above. It is newer than any coordinator.
@@ -200,7 +201,7 @@ impl Harness {
     pub(crate) fn commit_markers(&mut self) -> Vec<(Marker, Partitions)> {
         let markers = std::mem::take(&mut self.markers);
         for (marker, partitions) in &markers {
-            let (now, marked) = (self.now(), Vec::from_iter(partitions.iter().cloned()));
+            let (now, marked) = (self.now(), partitions.iter().cloned().collect::<Vec<_>>());
             let coordinator = &mut self.coordinator;
             let actions = coordinator.markers_committed(now, &id(), marker, &marked);
             self.execute(actions);

@@ -202,7 +202,7 @@ impl Client {
         let count = 1 + net.rng.below(PARTITIONS);
         self.transaction = history.transactions.len();
         history.transactions.push(Outline {
-            partitions: net.rng.draw(&Vec::from_iter(0..PARTITIONS), count),
+            partitions: net.rng.draw(&(0..PARTITIONS).collect::<Vec<_>>(), count),
             ..Outline::default()
         });
         self.first_step(0)

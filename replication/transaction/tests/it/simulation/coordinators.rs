@@ -26,8 +26,8 @@ struct Driver {
     coordinator: Coordinator,
     uncommitted: VecDeque<Record>,
     callers: BTreeMap<RequestId, Caller>,
-    /// The markers that are not acknowledged yet, by decision and partition.
-    sending: BTreeSet<(Option<EpochOffset>, usize)>,
+    /// The markers that are not acknowledged yet, by producer, decision and partition.
+    sending: BTreeSet<(ProducerId, Option<EpochOffset>, usize)>,
     timer: Option<Monotonic>,
     /// The partitions' leader epochs. A replaced coordinator learns of no later ones, because the
     /// metadata log has its replacement first.
@@ -61,7 +61,7 @@ impl Coordinators {
     pub(super) fn find(&self, net: &mut Network) -> usize {
         let stale = net.rng.pick_of(self.drivers.values().map(|it| it.node));
         let stale = stale.filter(|_| net.rng.percent(60));
-        stale.unwrap_or(self.drivers[&self.epoch].node)
+        stale.unwrap_or_else(|| self.drivers[&self.epoch].node)
     }
 
     fn commit(&mut self, record: &Record) -> EpochOffset {
@@ -158,7 +158,7 @@ impl Coordinators {
     }
 
     pub(super) fn send_marker(&mut self, net: &mut Network, delivery: Delivery) {
-        let key = (delivery.marker.decision, delivery.partition);
+        let key = delivery.key();
         let driver = self.drivers.get(&delivery.coordinator);
         if let Some(driver) = driver.filter(|it| it.sending.contains(&key)) {
             let leader = Leader {
@@ -172,7 +172,7 @@ impl Coordinators {
 
     pub(super) fn marked(&mut self, net: &mut Network, delivery: &Delivery) {
         if let Some(driver) = self.drivers.get_mut(&delivery.coordinator) {
-            let key = (delivery.marker.decision, delivery.partition);
+            let key = delivery.key();
             driver.sending.remove(&key);
         }
         let (now, marked) = (net.now(), [partition(delivery.partition)]);
@@ -215,13 +215,13 @@ impl Coordinators {
                     partitions,
                 } => {
                     for partition in partitions.iter().map(|it| it.index.index()) {
-                        driver.sending.insert((marker.decision, partition));
                         let delivery = Delivery {
                             coordinator: epoch,
                             id: id.clone(),
                             marker,
                             partition,
                         };
+                        driver.sending.insert(delivery.key());
                         net.soon(Event::SendMarker(delivery));
                     }
                 }

@@ -1,7 +1,8 @@
 //! A seeded simulation of producers, coordinators and partition leaders on an unreliable network.
 //!
-//! Coordinators and leaders fail over and lose their uncommitted records, and a replaced coordinator
-//! may keep running. Messages are lost, delayed and repeated. No committed record is ever lost.
+//! Coordinators and leaders fail over and lose their uncommitted records, and a replaced
+//! coordinator may keep running. Messages are lost, delayed and repeated. No committed record is
+//! ever lost.
 
 mod campaign;
 mod client;

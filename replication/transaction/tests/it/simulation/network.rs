@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rng::Rng;
 use transaction::{Claim, Now, Producer, Request, Response, TransactionError, TransactionalId};
-use types::{Marker, Monotonic, TimestampMs};
+use types::{EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
 
 pub(super) type Outcome = Result<Response, TransactionError>;
 
@@ -48,6 +48,12 @@ pub(super) struct Delivery {
     pub(super) id: TransactionalId,
     pub(super) marker: Marker,
     pub(super) partition: usize,
+}
+
+impl Delivery {
+    pub(super) fn key(&self) -> (ProducerId, Option<EpochOffset>, usize) {
+        (self.marker.producer, self.marker.decision, self.partition)
+    }
 }
 
 #[derive(Clone, Debug)]
