@@ -95,6 +95,8 @@ pub struct StoreOptions {
     /// The maximum number of idempotent producers across all logs. A producer counts once for each
     /// log that tracks it.
     pub producers_max: usize,
+    /// The period over which the disk is measured to choose between the journal and direct writes.
+    pub write_path_window: Duration,
 }
 
 impl StoreOptions {
@@ -123,6 +125,7 @@ impl Default for StoreOptions {
             reserve_size: ByteCount::mib(16),
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
+            write_path_window: Duration::from_millis(250),
         }
     }
 }

@@ -80,6 +80,7 @@ mod snapshot;
 mod space;
 mod store;
 mod tail;
+mod write_path;
 
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT};
 pub use compaction::{CompactionLimits, Compactor, FoundBatches, RepairError};

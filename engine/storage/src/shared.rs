@@ -22,6 +22,7 @@ use crate::producer_counts::ProducerCounts;
 use crate::read_buffers::ReadBuffers;
 use crate::space::Space;
 use crate::tail::{Content, Recent, TailBatch, TailSize};
+use crate::write_path::{Pass, WritePath};
 
 /// A log is written out once its tail reaches this size, because a large write costs little more
 /// than a small one.
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) space: Space,
     /// The start time of the journal write in flight.
     pub(crate) writing_since: Cell<Option<Monotonic>>,
+    write_path: RefCell<WritePath>,
     pub(crate) blocking_work: BlockingWork,
     pub(crate) reads: ReadBuffers,
     pub(crate) recent: RefCell<Recent>,
@@ -114,6 +116,7 @@ impl Shared {
             indexes: IndexCache::new(options.index_cache_size_max),
             space: Space::new(layout.reserve(shard), options.reserve_size),
             writing_since: Cell::new(None),
+            write_path: RefCell::new(WritePath::new(options.write_path_window)),
             blocking_work,
             reads: ReadBuffers::new(options.read_buffers_max),
             recent: RefCell::default(),
@@ -219,6 +222,22 @@ impl Shared {
             .space
             .write(should_abort, file, buffer, position, Synced::No);
         self.map_io_error(core, "segment write", written.await)
+    }
+
+    /// Measures a write of `size` bytes of batches.
+    pub(crate) fn measure_write(&self, pass: Pass, size: u64) -> MeasuredWrite<'_> {
+        self.write_path.borrow_mut().begin(runtime::now());
+        MeasuredWrite {
+            path: &self.write_path,
+            pass,
+            size,
+        }
+    }
+
+    /// Returns the size from which a log's pending batches are written directly to its segment.
+    pub(crate) fn direct_size_min(&self) -> u64 {
+        let path = self.write_path.borrow();
+        path.direct_size_min(self.options.journal_file_size)
     }
 
     /// Returns whether to stop waiting for disk space for a log.
@@ -477,6 +496,28 @@ impl Shared {
             state.queued.oldest = true;
             self.oldest.borrow_mut().push_back(Rc::clone(core));
         }
+    }
+}
+
+/// A write that is in flight.
+pub(crate) struct MeasuredWrite<'a> {
+    path: &'a RefCell<WritePath>,
+    pass: Pass,
+    size: u64,
+}
+
+impl MeasuredWrite<'_> {
+    /// Records that the write has succeeded.
+    pub(crate) fn finish(self) {
+        let mut path = self.path.borrow_mut();
+        path.add(runtime::now(), self.pass, self.size);
+    }
+}
+
+impl Drop for MeasuredWrite<'_> {
+    // A cancelled task may be dropped without a clock.
+    fn drop(&mut self) {
+        self.path.borrow_mut().end();
     }
 }
 

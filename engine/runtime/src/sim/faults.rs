@@ -91,6 +91,10 @@ pub struct DiskPlan {
     pub sync_latency: (Duration, Duration),
     /// The share of operations, per mille, that take ten times as long.
     pub slow_permille: u16,
+    /// The bytes that can be written per second. Writes queue for it, as on a cloud volume.
+    pub bandwidth: Option<ByteCount>,
+    /// The number of writes and syncs per second.
+    pub operation_rate: Option<u32>,
 }
 
 impl Default for DiskPlan {
@@ -103,6 +107,8 @@ impl Default for DiskPlan {
             latency: (Duration::from_micros(20), Duration::from_micros(300)),
             sync_latency: (Duration::from_micros(100), Duration::from_micros(1500)),
             slow_permille: 10,
+            bandwidth: None,
+            operation_rate: None,
         }
     }
 }
@@ -125,6 +131,13 @@ impl DiskPlan {
             }
         }
         injected
+    }
+
+    /// Returns the time for which a write of `size` bytes occupies a disk with limits.
+    pub(crate) fn service_time(&self, size: u64) -> Duration {
+        let transfer = self.bandwidth.map_or(0, |it| size * 1_000_000 / it.0);
+        let operation = self.operation_rate.map_or(0, |rate| 1_000_000 / rate);
+        Duration::from_micros(transfer.max(operation.into()))
     }
 
     /// Picks a random latency for an operation.

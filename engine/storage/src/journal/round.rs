@@ -21,18 +21,13 @@ use crate::frame::frame_size;
 use crate::mutants::{self, Mutant};
 use crate::pace::RoundPacer;
 use crate::shared::Shared;
+use crate::write_path::Pass;
 
 /// The maximum size of a chunk, unless a single batch is larger.
 const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
 /// The ring should have twice this much space for each log with frames in the current file.
 const RING_SIZE_PER_LOG: u64 = 64 * 1024;
-
-/// Returns the size from which a second sync is cheaper than writing the batches twice (decision
-/// 0031).
-fn direct_size_min(file_size: ByteCount) -> u64 {
-    file_size.0 / 8
-}
 
 /// Returns the space that a chunk with the largest batch takes in its file.
 pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
@@ -138,14 +133,14 @@ impl Rounds {
             return Ok(());
         }
         let began = runtime::now();
-        let payload: usize = payload_size(&chunk.drafts);
+        let payload = ByteCount::from(payload_size(&chunk.drafts));
         let defers = may_defer(&chunk.staged);
         let built = self.build(&chunk.drafts, defers);
         drop(chunk.drafts);
         self.shared.counters.count(|counters| {
             counters.rounds += 1;
             counters.journal_written_bytes += ByteCount::from(built.buffer.len()).0;
-            counters.journal_payload_bytes += ByteCount::from(payload).0;
+            counters.journal_payload_bytes += payload.0;
         });
         if defers {
             return self.defer(built, chunk.staged).await;
@@ -159,6 +154,7 @@ impl Rounds {
         // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
         // with this one.
         self.finish_deferred_sync().await?;
+        let measured = self.shared.measure_write(Pass::OneOfTwo, payload.0);
         if self.deferred.is_empty() {
             self.write(&built.slot, built.buffer, Synced::Yes).await?;
         } else {
@@ -167,6 +163,7 @@ impl Rounds {
             let deferred = self.deferred.take();
             self.complete(deferred);
         }
+        measured.finish();
         let ended = runtime::now();
         let arrived = self.shared.backlog.count();
         self.pacer.record(began, ended, carried, arrived);
@@ -185,7 +182,7 @@ impl Rounds {
         let mut budget = Budget {
             size: remaining.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
             first_size: remaining,
-            direct_size_min: direct_size_min(self.shared.options.journal_file_size),
+            direct_size_min: self.shared.direct_size_min(),
         };
         let ordinal = self.journal.ordinal();
         let mut chunk = Chunk {

@@ -25,6 +25,7 @@ use crate::log_core::{DirectRun, LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 use crate::tail::TailBatch;
+use crate::write_path::Pass;
 
 /// The number of logs that are written to concurrently.
 const CONCURRENCY: u64 = 8;
@@ -138,6 +139,7 @@ async fn write_run(
     let mut rest: VecDeque<&[u8]> = std::iter::once(&before[..]).chain(bodies()).collect();
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
+    let measured = shared.measure_write(Pass::Direct, size);
     while position < end {
         core.check_online()?;
         let used = PIECE_SIZE_MAX.min(end - position);
@@ -156,6 +158,7 @@ async fn write_run(
         let synced = file.file.sync_data().await;
         synced.map_err(|error| shared.fail("segment sync", &error))?;
     }
+    measured.finish();
     Ok(DirectRun {
         first: first.first,
         crc: bodies().fold(0, record::crc_append_batch),

@@ -18,6 +18,7 @@ use crate::log_core::{LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 use crate::tail::TailBatch;
+use crate::write_path::Pass;
 
 /// The maximum size of one write, in bytes.
 pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
@@ -231,7 +232,9 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
     });
     let last_block = ByteCount(block_floor(end) - floor).as_usize();
     let rest = buffer.get(last_block..used).map(<[u8]>::to_vec);
+    let measured = shared.measure_write(Pass::OneOfTwo, piece.size);
     shared.write(core, &file.file, buffer, floor).await?;
+    measured.finish();
     shared
         .counters
         .count(|counters| counters.segment_written_bytes += size);

@@ -88,7 +88,7 @@ both_backends!(a_lost_index_is_rebuilt, |dir| async move {
 });
 
 /// Runs `body` on a simulated node, passing it a function that changes the disk's behaviour.
-fn on_node<F>(body: impl Fn(Rc<dyn Fn(DiskPlan)>) -> F + Clone + 'static)
+pub(crate) fn on_node<F>(body: impl Fn(Rc<dyn Fn(DiskPlan)>) -> F + Clone + 'static)
 where
     F: Future<Output = ()> + 'static,
 {

@@ -67,3 +67,6 @@ mod tombstones;
 mod unknown_logs;
 #[cfg(test)]
 mod write_behind;
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod write_path;

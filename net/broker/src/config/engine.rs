@@ -45,6 +45,7 @@ impl NodeConfig {
             reserve_size: self.disk_reserve,
             producer_expiry: self.producer_expiry,
             producers_max: self.producers_max / stores,
+            ..StoreOptions::default()
         }
     }
 }

@@ -141,12 +141,18 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         open_files_max: rng.pick(&[2, 8, 64]),
         index_cache_size_max: ByteCount::kib(rng.pick(&[4, 64])),
         reserve_size: ByteCount::kib(64),
+        // Short enough for the write path to switch several times between two crashes.
+        write_path_window: Duration::from_millis(rng.pick(&[1, 5, 250])),
         ..StoreOptions::default()
     }
 }
 
 fn disk(rng: &mut Rng) -> DiskPlan {
-    let healthy = DiskPlan::default();
+    let healthy = DiskPlan {
+        bandwidth: rng.percent(20).then(|| ByteCount::mib(rng.between(10, 40))),
+        operation_rate: rng.percent(15).then(|| rng.pick(&[1_000, 3_000])),
+        ..DiskPlan::default()
+    };
     match rng.between(1, 20) {
         1..=4 => DiskPlan {
             latency: (Duration::from_micros(100), Duration::from_millis(3)),

@@ -48,6 +48,11 @@ impl Submitted {
         }
     }
 
+    /// Adds the time that a write of `size` bytes waits for a disk with limits.
+    fn throttle(&mut self, size: u64) {
+        self.delay += self.disk.throttle(crate::now(), size);
+    }
+
     /// Waits for the operation's delay, then runs `work` with the injected failure, if any. The
     /// work runs even if the caller stops waiting, but not if the process has crashed.
     pub(super) async fn complete<T: 'static>(
@@ -171,6 +176,7 @@ impl File {
         }
         let handle = Arc::clone(&self.handle);
         let len = u64::try_from(bytes.len()).expect("usize fits in u64");
+        submitted.throttle(len);
         submitted
             .world
             .executor
@@ -215,7 +221,8 @@ impl File {
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
-        let submitted = self.submit(Operation::Sync)?;
+        let mut submitted = self.submit(Operation::Sync)?;
+        submitted.throttle(0);
         let handle = Arc::clone(&self.handle);
         // Writes that complete after this point are not covered by the sync.
         let stamp = handle.inode.lock().content.stamp();

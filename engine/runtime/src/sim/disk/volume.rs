@@ -8,6 +8,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use types::Monotonic;
+
 use super::content::Survival;
 use super::inode::{Inode, Space};
 use super::namespace::{Namespace, NodeId};
@@ -33,6 +35,8 @@ pub(crate) struct Disk {
     operations: Cell<u64>,
     /// The number of crashes so far. Operations on handles from an earlier generation fail.
     generation: Cell<u64>,
+    /// The time at which a disk with limits has served all writes submitted so far.
+    free_at: Cell<Monotonic>,
 }
 
 impl Disk {
@@ -45,6 +49,7 @@ impl Disk {
             locks: RefCell::default(),
             generation: Cell::new(0),
             operations: Cell::new(0),
+            free_at: Cell::new(Monotonic::ZERO),
         }
     }
 
@@ -97,6 +102,16 @@ impl Disk {
         }
     }
 
+    /// Queues a write of `size` bytes behind the earlier ones, and returns its additional delay.
+    pub(crate) fn throttle(&self, now: Monotonic, size: u64) -> Duration {
+        let service_time = self.plan.borrow().service_time(size);
+        if service_time.is_zero() {
+            return Duration::ZERO;
+        }
+        self.free_at.update(|at| at.max(now).after(service_time));
+        self.free_at.get().since(now)
+    }
+
     /// Returns the failure for an operation that runs out of space.
     pub(crate) fn full(&self) -> Failure {
         self.plan.borrow().space_limit.failure()
@@ -130,6 +145,7 @@ impl Disk {
     fn next_generation(&self) {
         self.generation.set(self.generation.get() + 1);
         self.locks.borrow_mut().clear();
+        self.free_at.set(Monotonic::ZERO);
     }
 }
 

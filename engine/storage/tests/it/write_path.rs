@@ -1,0 +1,76 @@
+//! The choice between the journal and direct writes, on disks with the limits of a cloud volume.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use runtime::sim::DiskPlan;
+use storage::StoreOptions;
+use types::ByteCount;
+
+use crate::faults::on_node;
+use crate::support::*;
+
+const LOGS: u64 = 8;
+
+/// Appends batches of 16 KB to all logs as fast as the disk allows, and checks the percentage of
+/// them that is journalled once the choice has settled. Every acknowledged batch must survive.
+fn check_journalled(disk: fn() -> DiskPlan, (least, most): (u64, u64)) {
+    on_node(move |set_disk| async move {
+        let dir = PathBuf::from("/disk");
+        let options = StoreOptions {
+            write_path_window: Duration::from_millis(100),
+            ..tiny_options()
+        };
+        let open = || Node::open_with(&dir, options, LOGS, config());
+        let node = open().await.unwrap();
+        set_disk(disk());
+        let bytes = batch(4, 4_000, 0);
+        let mut acknowledged = 0;
+        let mut load_for = async |seconds| {
+            let (before, until) = (
+                acknowledged,
+                runtime::now().after(Duration::from_secs(seconds)),
+            );
+            let journalled = node.store.metrics().journal_payload_bytes;
+            while runtime::now() < until {
+                let logs: Vec<_> = (0..LOGS).map(|number| node.log(number)).collect();
+                let appends = logs.iter().map(|log| append_durably(log, &bytes));
+                runtime::join_all(appends.collect()).await;
+                acknowledged += 1;
+            }
+            let journalled = node.store.metrics().journal_payload_bytes - journalled;
+            100 * journalled / ((acknowledged - before) * LOGS * ByteCount::of(&bytes).0)
+        };
+        load_for(2).await;
+        let percent = load_for(2).await;
+        assert!(
+            (least..=most).contains(&percent),
+            "{percent} % is journalled"
+        );
+        node.kill();
+        let node = open().await.unwrap();
+        for number in 0..LOGS {
+            let stored = read_all(&node.log(number)).await;
+            assert_eq!(ByteCount::from(stored.len()).0, acknowledged);
+        }
+        node.close().await;
+    });
+}
+
+#[test]
+fn a_disk_that_is_limited_by_bandwidth_gets_each_byte_once() {
+    let disk = || DiskPlan {
+        bandwidth: Some(ByteCount::mib(4)),
+        ..DiskPlan::default()
+    };
+    check_journalled(disk, (0, 0));
+}
+
+#[test]
+fn a_disk_that_is_limited_by_operations_keeps_using_the_journal() {
+    let disk = || DiskPlan {
+        operation_rate: Some(200),
+        ..DiskPlan::default()
+    };
+    check_journalled(disk, (95, 100));
+}
