@@ -137,27 +137,44 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
 }
 
 #[test]
-fn a_connection_that_fetches_stays_where_its_session_is() {
-    let scratch = Scratch::new("staying");
+fn a_consumer_moves_to_its_partition_and_keeps_its_fetch_session() {
+    let scratch = Scratch::new("consumers-move");
     let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
     let broker = Broker::start_with(scratch.path(), &arguments);
     create_topic(&mut Caller::new(broker.address(), "boss"), "t", 1);
-    // The connections land on different shards, so one of them is remote from the partition.
-    let mut callers = ["a", "b"].map(|name| Caller::new(broker.address(), name));
-    let (produce, fetch) = (produce_request("t", b"value"), fetch_request("t", 1));
-    for _ in 0..REQUESTS {
-        for caller in &mut callers {
-            let produced = caller.call(&produce, 9);
-            assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
-            caller.call(&fetch, 11);
+    let mut request = fetch_request("t", 1_000);
+    let deadline = Instant::now() + TIMEOUT;
+    // Half of the connections start on the partition's shard, and a busy shard declines the others.
+    while moved(&broker) < 1.0 {
+        assert!(Instant::now() < deadline, "no consumer moved");
+        let mut caller = Caller::new(broker.address(), "consumer");
+        (request.session_id, request.session_epoch) = (0, 0);
+        request.session_id = caller.call(&request, 12).session_id;
+        assert_ne!(request.session_id, 0);
+        for epoch in 1..50 {
+            request.session_epoch = epoch;
+            let response = caller.call(&request, 12);
+            assert_eq!(
+                (response.error_code, response.session_id),
+                (0, request.session_id)
+            );
         }
     }
-    assert!(moved(&broker) < 1.0, "a fetching connection moved");
-    let deadline = Instant::now() + TIMEOUT;
-    while moved(&broker) < 1.0 {
-        assert!(Instant::now() < deadline, "no producing connection moved");
-        for caller in &mut callers {
-            caller.call(&produce, 9);
-        }
+}
+
+#[test]
+fn a_node_may_have_more_shards_than_the_machine_has_cpus() {
+    const PARTITIONS: i32 = 32;
+    let scratch = Scratch::new("many-shards");
+    let shards = (std::thread::available_parallelism().unwrap().get() + 1).to_string();
+    let broker = Broker::start_with(scratch.path(), &["--cores", &shards]);
+    let mut caller = Caller::new(broker.address(), "client");
+    create_topic(&mut caller, "t", PARTITIONS);
+    let mut request = produce_request("t", b"value");
+    for index in 0..PARTITIONS {
+        request.topic_data[0].partition_data[0].index = index;
+        let response = caller.call(&request, 9);
+        let stored = &response.responses[0].partition_responses[0];
+        assert_eq!((stored.error_code, stored.base_offset), (0, 0));
     }
 }

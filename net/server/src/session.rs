@@ -218,7 +218,7 @@ impl Session {
     }
 
     /// Returns the target of a requested move.
-    pub(crate) fn moves_to(&self) -> Option<ShardId> {
+    pub fn moves_to(&self) -> Option<ShardId> {
         self.moves_to.get()
     }
 

@@ -4,7 +4,7 @@
 //! caches, which adds about 50% to the cost of a 64 KiB batch. So a connection moves once enough
 //! consecutive requests have gone to the same other shard, provided that shard has spare capacity.
 //! A group member moves on its first heartbeat or commit, because it keeps using the same
-//! coordinator. A connection that fetches stays, because its fetch session is on this shard.
+//! coordinator.
 
 use server::{Request, Session};
 use types::ShardId;

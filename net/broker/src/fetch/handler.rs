@@ -10,15 +10,16 @@
 //! Records are not copied here. Only shared buffers and file ranges cross cores.
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Chunk;
+use runtime::{Chunk, Queue};
 use server::{
-    DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget,
+    DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
 };
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
-use types::{ByteCount, ErrorCode, Monotonic, Principal};
+use types::{ByteCount, ErrorCode, Monotonic, Principal, ShardId};
 use wire::frame::Part;
 use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWriter};
 use wire::messages::leader::NodeEndpoint;
@@ -29,7 +30,9 @@ use super::session::{
     FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
 };
 use super::wait::{self, Deadline, Waits};
-use crate::api::{HandlerResult, LeaderHints, RequestContext, is_stale_leader_error, throttle_ms};
+use crate::api::{
+    HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
+};
 use crate::config::Pool;
 use crate::partition::PartitionData;
 use crate::shard::Shard;
@@ -49,6 +52,10 @@ const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 /// The minimum time between two reads for a fetch with `min_bytes` above 1. Each attempt reads all
 /// available data again, and records may arrive one at a time.
 const REREAD_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The longest wait of the last fetch before a connection moves. Nothing is read from the connection
+/// meanwhile, so a client that disconnects would otherwise go unnoticed.
+const MOVING_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
@@ -71,6 +78,24 @@ impl FetchManager {
             waits: Rc::default(),
         }
     }
+
+    /// Sends a connection's fetch sessions ahead to the shard that it moves to.
+    pub(crate) async fn hand_over(&self, shard: &Shard, peer: SocketAddr, to: ShardId) {
+        let sessions = self.sessions.borrow_mut().take_for(peer);
+        if sessions.is_empty() {
+            return;
+        }
+        let adopt = |shard: Rc<Shard>| {
+            let manager = shard.service::<Self>();
+            manager
+                .sessions
+                .borrow_mut()
+                .adopt(sessions, runtime::now());
+            async {}
+        };
+        // A shard that has stopped does not take the connection either.
+        let _result = shard.run_on(to, Queue::Latency, adopt).await.await;
+    }
 }
 
 /// Handles a Fetch request.
@@ -86,7 +111,7 @@ pub(crate) fn fetch(
     let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
     let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
     let access = context.access.clone();
-    let deadline = deadline(&view, request.received);
+    let deadline = deadline(&view, request.received, &session);
     let budget = request.budget;
     // Planning is deferred until the reply is polled, so a connection holds only one plan at a
     // time.
@@ -100,8 +125,7 @@ pub(crate) fn fetch(
         let in_session = manager.sessions.borrow().partition_count(view.session_id());
         let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
         let _work = budget.for_work(work).await;
-        let owner = session.principal().clone();
-        let plan = match plan(&manager, &view, owner) {
+        let plan = match plan(&manager, &view, &session) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
@@ -131,10 +155,18 @@ fn entry_count(view: &RequestView) -> Option<usize> {
         .then_some(requested_count + forgotten)
 }
 
-fn plan(manager: &FetchManager, view: &RequestView, owner: Principal) -> Result<Plan, ErrorCode> {
-    let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
+fn plan(manager: &FetchManager, view: &RequestView, session: &Session) -> Result<Plan, ErrorCode> {
+    let request = session_request(view, session.principal().clone());
+    // Random bytes cost a system call.
+    let candidate = if request.creates_session() {
+        i32::from_be_bytes(runtime::random_bytes()) & i32::MAX
+    } else {
+        0
+    };
     let mut sessions = manager.sessions.borrow_mut();
-    sessions.open(session_request(view, owner), candidate, runtime::now())
+    let plan = sessions.open(request, candidate, runtime::now())?;
+    sessions.set_peer(plan.id, session.peer());
+    Ok(plan)
 }
 
 fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
@@ -175,9 +207,10 @@ fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
     }
 }
 
-fn deadline(view: &RequestView, received: Monotonic) -> Deadline {
-    let wait_ms = u64::try_from(view.max_wait_ms()).unwrap_or(0);
-    Deadline::new(received, Duration::from_millis(wait_ms))
+fn deadline(view: &RequestView, received: Monotonic, session: &Session) -> Deadline {
+    let wait = Duration::from_millis(u64::try_from(view.max_wait_ms()).unwrap_or(0));
+    let wait_max = session.moves_to().map_or(wait, |_| MOVING_WAIT_MAX);
+    Deadline::new(received, wait.min(wait_max))
 }
 
 /// Reads until there is enough data, a partition fails, or the deadline passes. Also returns the
@@ -211,6 +244,7 @@ async fn gather(
     };
     let plan = || ReadPlan::plan(context, &plan.requested, reader, view.rack_id(), size_max);
     let mut read_plan = plan();
+    affinity::record_request(shard, context.session, read_plan.owners());
     loop {
         let (gathered, memory) = read_plan.gather_within(shard, budget).await;
         let enough = gathered.size.0 >= size_min || gathered.is_urgent || read_plan.is_empty();

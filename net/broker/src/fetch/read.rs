@@ -113,6 +113,11 @@ impl ReadPlan {
         self.by_owner.groups().is_empty()
     }
 
+    /// Iterates over the shards that own the valid partitions.
+    pub(super) fn owners(&self) -> impl Iterator<Item = ShardId> {
+        self.by_owner.groups().iter().map(|group| group.owner)
+    }
+
     /// Returns each owner's partitions, with the offset at which new data would start.
     pub(super) fn positions(
         &self,

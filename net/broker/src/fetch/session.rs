@@ -1,9 +1,9 @@
 //! Incremental fetch sessions (KIP-227, and KIP-516 for topic IDs). A client lists its partitions
 //! once and then sends only changes.
 //!
-//! Each shard has its own cache, which does no I/O. A session lives on the shard of its connection.
-//! A client that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND` and creates a new
-//! session, as it would after a broker restart.
+//! Each shard has its own cache, which does no I/O. A session lives on the shard of its connection,
+//! and moves with it. A client that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND`
+//! and creates a new session, as it would after a broker restart.
 //!
 //! Invariants:
 //! 1. A session's epoch starts at 1, increases by one with each fetch, and wraps to 1.
@@ -14,7 +14,8 @@
 //! 5. Only the principal that created a session can use or close it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use types::{ByteCount, ErrorCode, Monotonic, Principal, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
@@ -36,7 +37,7 @@ const SLOT_SIZE: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TopicRef {
     /// Shared by the partitions of one topic in a request.
-    Name(Rc<str>),
+    Name(Arc<str>),
     Id(TopicId),
 }
 
@@ -44,7 +45,7 @@ impl TopicRef {
     /// Makes an owned copy of a topic reference from a request.
     pub(crate) fn of(topic: &WireTopicRef<'_>) -> Self {
         match topic {
-            WireTopicRef::Name(name) => Self::Name(Rc::from(&**name)),
+            WireTopicRef::Name(name) => Self::Name(Arc::from(&**name)),
             WireTopicRef::Id(id) => Self::Id(*id),
         }
     }
@@ -105,7 +106,9 @@ struct Slot {
 }
 
 #[derive(Debug)]
-struct Session {
+pub(super) struct Session {
+    /// The client address of the connection that used the session last.
+    peer: Option<SocketAddr>,
     owner: Principal,
     epoch: i32,
     uses_ids: bool,
@@ -160,6 +163,12 @@ pub(crate) struct SessionRequest {
     pub(super) requested: Vec<(PartitionRef, FetchParams)>,
     /// The partitions to remove from the session.
     pub(crate) forgotten: Vec<PartitionRef>,
+}
+
+impl SessionRequest {
+    pub(super) fn creates_session(&self) -> bool {
+        self.epoch == EPOCH_INITIAL
+    }
 }
 
 /// A fetch request after its session has been resolved.
@@ -271,6 +280,31 @@ impl Sessions {
         }
     }
 
+    /// Records the connection that uses a session.
+    pub(super) fn set_peer(&mut self, id: i32, peer: SocketAddr) {
+        if let Some(session) = self.by_id.get_mut(&id) {
+            session.peer = Some(peer);
+        }
+    }
+
+    /// Removes the sessions of a connection that moves to another shard.
+    pub(super) fn take_for(&mut self, peer: SocketAddr) -> Vec<(i32, Session)> {
+        let taken = self.by_id.extract_if(.., |_, it| it.peer == Some(peer));
+        let taken: Vec<_> = taken.collect();
+        self.size -= taken.iter().map(|(_, it)| it.size).sum::<u64>();
+        taken
+    }
+
+    /// Adds the sessions of a connection from another shard. Those that do not fit count as evicted.
+    pub(super) fn adopt(&mut self, sessions: Vec<(i32, Session)>, now: Monotonic) {
+        for (id, session) in sessions {
+            if !self.by_id.contains_key(&id) && self.evict_to_fit(1, session.size, now) {
+                self.size += session.size;
+                self.by_id.insert(id, session);
+            }
+        }
+    }
+
     /// Records the offsets returned for a partition. Returns `false` if an incremental response can
     /// omit the partition.
     pub(crate) fn record_sent(
@@ -327,6 +361,7 @@ impl Sessions {
             return NO_SESSION;
         }
         let mut session = Session {
+            peer: None,
             owner,
             epoch: 1,
             uses_ids,

@@ -46,7 +46,6 @@ impl Handlers {
     async fn serve(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         match request.key {
             ApiKey::Fetch => {
-                context.session.note_local_request();
                 fetch::fetch(context, &self.services.fetches, request).unwrap_or_else(Reply::Close)
             }
             ApiKey::Produce => {

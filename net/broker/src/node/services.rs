@@ -43,13 +43,15 @@ impl Services {
             config.pool_size(Pool::Replication, shard.mesh.shards()),
             Box::new(on_role_change),
         );
+        let fetches = Rc::new(FetchManager::new(shard));
+        shard.register(Rc::clone(&fetches));
         shard.register(Rc::clone(&replicas));
         shard.register(Rc::clone(&coordinators));
         shard.register(Rc::new(ThrottleSchedule::new()));
         Self {
             replicas,
             coordinators,
-            fetches: Rc::new(FetchManager::new(shard)),
+            fetches,
             producer_ids: ProducerIds::new(),
             usage: Rc::default(),
         }

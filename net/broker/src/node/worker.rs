@@ -64,7 +64,12 @@ impl Worker {
     pub(super) async fn serve_connection(&self, incoming: Box<IncomingConnection>) {
         // The server has already logged any error.
         if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
-            Box::pin(self.hand_over(to, incoming)).await;
+            Box::pin(async move {
+                let (fetches, peer) = (&self.services.fetches, incoming.peer_addr());
+                fetches.hand_over(&self.shard, peer, to).await;
+                self.hand_over(to, incoming).await;
+            })
+            .await;
         }
     }
 

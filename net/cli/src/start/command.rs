@@ -150,6 +150,7 @@ fn run_node(
         warn_if_unusable(path);
     }
     let launch = launch_options(&config)?;
+    warn_if_cores_are_shared(&launch)?;
     let log = logging.0.clone();
     let log_lines_lost = log.lost();
     let limit = runtime::raise_limits();
@@ -281,23 +282,29 @@ struct PreflightFailed {
 fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
     let allowed = runtime::allowed_cpus()?;
     let wanted = config.cores.map_or(allowed.len(), usize::from);
-    if wanted > allowed.len() {
-        return Err(format!(
-            "cores = {wanted}, but this process may use only {}; lower it, or give the process more CPUs",
-            allowed.len()
-        )
-        .into());
-    }
     Ok(LaunchOptions {
-        cpus: allowed.into_iter().take(wanted).collect(),
+        cpus: allowed.iter().copied().cycle().take(wanted).collect(),
         pinning: match config.shards_pinned {
             Some(true) => Pinning::Pinned,
             Some(false) => Pinning::Unpinned,
+            None if wanted > allowed.len() => Pinning::Unpinned,
             None => Pinning::IfAllCores,
         },
         io_memory: config.io_memory,
         tcp_congestion: config.tcp_congestion.clone(),
     })
+}
+
+fn warn_if_cores_are_shared(launch: &LaunchOptions) -> Result<(), Failure> {
+    let (shards, cpus) = (launch.cpus.len(), runtime::allowed_cpus()?.len());
+    if shards > cpus {
+        tracing::warn!(
+            shards,
+            cpus,
+            "there are more shards than CPUs, which raises latency: lower cores, or add CPUs"
+        );
+    }
+    Ok(())
 }
 
 /// Runs the preflight checks and checks the first data directory.
