@@ -44,6 +44,9 @@ impl From<wire::Malformed> for Error {
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The longest wait for a refused peer to close its side.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+
 /// A connection that is unresponsive for this long is dropped and replaced. TCP backs off
 /// exponentially between retransmissions, so after a network fault the old connection could
 /// otherwise stay silent for as long again as the fault lasted.
@@ -262,6 +265,7 @@ pub async fn admit(
         };
         handshake.send_greeting(&challenge, policy).await?;
         let (Some(version), Some(purpose)) = (version, purpose) else {
+            handshake.close().await;
             return Err(unsupported);
         };
         if policy.encrypts(version, purpose, peer_asks) {
@@ -274,7 +278,10 @@ pub async fn admit(
         };
         let refusal = checked.as_ref().err().map(ToString::to_string);
         handshake.send(&Verdict { refusal }).await?;
-        checked?;
+        if let Err(error) = checked {
+            handshake.close().await;
+            return Err(error);
+        }
         let shard = u16::try_from(hello.shard).unwrap_or(0) % own.shards;
         Ok(Admitted {
             peer,
@@ -402,6 +409,14 @@ impl<'a> Handshake<'a> {
                 .await?;
         }
         Ok(is_valid)
+    }
+
+    /// Closes without a reset, which could make the peer lose the reason for its refusal.
+    async fn close(mut self) {
+        if self.writer.close().await.is_ok() {
+            let discard = async { while let Ok(Some(_)) = self.reader.bytes().await {} };
+            let _timed_out = runtime::timeout(LINGER_MAX, discard).await;
+        }
     }
 
     async fn send<M: Structure>(&mut self, message: &M) -> io::Result<()> {

@@ -276,6 +276,28 @@ runtime::both_backends!(a_stranger_gets_no_proof, |_| async {
     assert!(received.proof.is_empty());
 });
 
+#[cfg(feature = "sim")]
+proptest::proptest! {
+    #[test]
+    fn no_bytes_are_admitted_without_the_secret(
+        version_max in 0..3_i16,
+        purpose in 0..4_i8,
+        frames in proptest::collection::vec(proptest::collection::vec(0..40_u8, 0..40), 0..3),
+    ) {
+        runtime::sim::Simulation::new(1).block_on(async move {
+            let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            let mut stranger = runtime::connect(listener.local_addr()).await.unwrap().split();
+            let hello = Hello { version_max, purpose, ..Hello::default() };
+            send(&mut stranger, encode(&hello, 0).unwrap().into_bytes()).await;
+            for frame in frames {
+                send(&mut stranger, frame.into()).await;
+            }
+            let accepted = listener.accept().await.unwrap();
+            assert!(admit(accepted, &node(1, 0), &Secret::new("s")).await.is_err());
+        });
+    }
+}
+
 /// An echo service that responds to shorter requests sooner.
 struct Echo;
 

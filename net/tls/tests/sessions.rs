@@ -6,6 +6,8 @@ use std::process::Command;
 
 use proptest::prelude::*;
 use runtime::{Cipher, Records};
+use tls::rustls::pki_types::CertificateDer;
+use tls::rustls::pki_types::pem::PemObject as _;
 use tls::{
     Authority, Certificate, ClientAuth, ClientTls, Issued, NodeKey, ServerTls, Settings,
     StoreContents, now,
@@ -290,6 +292,20 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_damaged_certificate_has_a_different_name_or_none(at: usize, byte: u8) {
+        let root = Authority::new("Root").unwrap();
+        let pem = root.issue("CN=alice,O=Example", &["a"]).unwrap().certificate_pem;
+        let mut der = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec();
+        let name = der.windows(5).position(|it| it == b"alice").unwrap();
+        let at = at % der.len();
+        let is_renamed = (name..name + 5).contains(&at) && der[at] != byte;
+        der[at] = byte;
+        if let Some(parsed) = Certificate::parse(&der) {
+            prop_assert!(!is_renamed || parsed.subject != "CN=alice,O=Example");
+        }
+    }
 
     #[test]
     fn a_damaged_hello_never_completes_a_handshake(at: usize, bit in 0..8u8, step in 1..300usize) {

@@ -172,11 +172,6 @@ impl ListenerTls {
         Arc::clone(&lock(&self.current))
     }
 
-    /// Returns whether this is the admin port.
-    pub fn is_admin(&self) -> bool {
-        self.name == ADMIN
-    }
-
     /// Logs the certificate in use. This blocks, since it may read the system's authorities.
     pub(crate) fn announce(&self, message: &str) {
         let (listener, current) = (&self.name, self.current());
