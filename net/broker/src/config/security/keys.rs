@@ -1,16 +1,8 @@
 //! The table of security keys, with the rows for listeners and TLS.
 
+use super::row::{SecurityKey, key, secret, text};
 use super::sasl_keys::SASL_KEYS;
-use crate::config::key::Key;
-use crate::config::kind::{Kind, Unit};
-
-/// A key that can have the prefix of a listener.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::config) struct SecurityKey {
-    pub(in crate::config) key: Key,
-    /// Whether the value is read verbatim and never shown.
-    pub(in crate::config) is_secret: bool,
-}
+use crate::config::kind::Kind;
 
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
@@ -29,36 +21,6 @@ pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)
     keys()
         .filter_map(split)
         .min_by_key(|(prefix, _)| prefix.len())
-}
-
-pub(super) const fn key(
-    name: &'static str,
-    kind: Kind,
-    default: Option<&'static str>,
-    doc: &'static str,
-) -> SecurityKey {
-    let key = Key {
-        name,
-        kind,
-        unit: Unit::None,
-        default,
-        doc,
-    };
-    SecurityKey {
-        key,
-        is_secret: false,
-    }
-}
-
-pub(super) const fn text(name: &'static str, doc: &'static str) -> SecurityKey {
-    key(name, Kind::Text, None, doc)
-}
-
-pub(super) const fn secret(name: &'static str, doc: &'static str) -> SecurityKey {
-    SecurityKey {
-        is_secret: true,
-        ..text(name, doc)
-    }
 }
 
 const STORE_TYPES: Kind = Kind::Choice(&["JKS", "PKCS12", "PEM"]);

@@ -7,12 +7,14 @@
 mod given;
 mod keys;
 mod protocol;
+mod row;
 mod sasl_keys;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub(super) use given::{GivenSecurity, is_security_name};
-pub(super) use keys::{SecurityKey, find, keys};
+pub(super) use keys::{find, keys};
 pub use protocol::Protocol;
+pub(super) use row::SecurityKey;
 pub use settings::{ListenerSecurity, Scope, Security};

@@ -1,6 +1,6 @@
 //! The rows for SASL in the table of security keys.
 
-use super::keys::{SecurityKey, key, secret, text};
+use super::row::{SecurityKey, key, secret, text};
 use crate::config::key::INT_MAX;
 use crate::config::kind::{Kind, Unit};
 

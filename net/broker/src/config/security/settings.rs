@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use tls::{ClientAuth, MappingRules};
 use types::Secret;
 
-use super::keys::{SecurityKey, find};
+use super::keys::find;
 use super::protocol::Protocol;
+use super::row::SecurityKey;
 use crate::config::error::{Ignored, Location, NodeConfigError};
 use crate::config::key::normalized;
 use crate::config::listeners::ListenerAddress;
