@@ -200,6 +200,7 @@ impl Dialer {
             return Err(io::Error::other(text).into());
         }
         self.reached.borrow_mut().insert(node, address);
+        self.note_version(node, connected.version);
         Ok(connected)
     }
 
