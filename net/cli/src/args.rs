@@ -1,23 +1,30 @@
 //! Arguments that several subcommands share.
 
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::ValueEnum;
 
-/// The brokers to use for the initial connection.
+/// The options that select a cluster. [`Bootstrap::target`] resolves them.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Bootstrap {
-    /// The broker to connect to, or a comma-separated list to try in order
+    /// The broker to connect to, or a comma-separated list to try in order [default: those of the
+    /// current profile, or 127.0.0.1:9092]
     #[arg(
         short = 'b',
         long = "bootstrap",
         visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
-        default_value = "127.0.0.1:9092",
         value_delimiter = ',',
         global = true
     )]
     pub(crate) addresses: Vec<String>,
+    /// Connect as this profile says [default: $RIVERRUN_PROFILE, or the current profile]
+    #[arg(long, value_name = "NAME", global = true)]
+    pub(crate) profile: Option<String>,
+    /// A file of Kafka client properties, with the settings for TLS and SASL
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) command_config: Option<PathBuf>,
 }
 
 /// The format of a command's output.
@@ -80,7 +87,7 @@ impl FromStr for Rate {
     }
 }
 
-/// The format of records for `produce` and `consume`.
+/// The format of records for `produce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RecordFormat {
     /// One value per line

@@ -13,13 +13,16 @@ use types::{ErrorCode, NodeId};
 
 use crate::args::Bootstrap;
 use crate::failure::{Failure, print_stderr};
+use crate::profile::Target;
 
 /// A notice is printed if the first response takes longer than this.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Connects to the first bootstrap broker that responds.
 pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
-    let addresses: Vec<&str> = bootstrap.addresses.iter().map(String::as_str).collect();
+    let target = bootstrap.target()?;
+    let options = options(&target)?;
+    let addresses: Vec<&str> = target.addresses.iter().map(String::as_str).collect();
     let (done, waiting) = mpsc::channel::<()>();
     let listed = addresses.join(", ");
     let builder = thread::Builder::new().name("patience".to_owned());
@@ -31,7 +34,7 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
             ));
         }
     });
-    let connected = Cluster::connect(&addresses, ClusterOptions::default());
+    let connected = Cluster::connect(&addresses, options);
     drop(done);
     connected.map_err(|error| match error {
         Error::Unreachable { .. } => {
@@ -48,6 +51,16 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
             .into()
         }
     })
+}
+
+/// Returns the client's options for a target.
+pub(crate) fn options(target: &Target) -> Result<ClusterOptions, Failure> {
+    match &target.command_config {
+        Some(path) => {
+            Err(format!("{}: client properties are not supported", path.display()).into())
+        }
+        None => Ok(ClusterOptions::default()),
+    }
 }
 
 /// Formats a client error as one line.

@@ -213,7 +213,8 @@ fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
 
 /// Finds the PID of the local process that listens on the bootstrap port.
 fn node_pid(command: &Bundle) -> Result<u32, Failure> {
-    let address = command.bootstrap.addresses.first();
+    let target = command.bootstrap.target()?;
+    let address = target.addresses.first();
     let port = address.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
     let owner = port.and_then(port_owner::of);
     let owner =
@@ -246,7 +247,7 @@ fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()
         for (node, address) in &nodes {
             for (page, name) in pages {
                 let result = match address {
-                    Some(address) => http::get(address, page),
+                    Some(address) => http::get_with_status(address, page).map(|(_, body)| body),
                     None => Err("the node has no admin.listen".into()),
                 };
                 archive.add_result(&format!("nodes/{node}-{name}.txt"), result)?;

@@ -26,6 +26,7 @@ use wire::cluster::calls::NodeStatus;
 use crate::args::OutputFormat;
 use crate::config::load;
 use crate::failure::{Failure, OutputError};
+use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
 
 /// Arguments of `riverrun doctor`.
@@ -46,6 +47,9 @@ pub(crate) struct Doctor {
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: OutputFormat,
 }
+
+/// The name of the check whose result is a warning.
+const DISCARD: &str = "mount options";
 
 /// The number of samples per measurement.
 const SAMPLES: usize = 500;
@@ -115,6 +119,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
             checks.push(check_ownership(path));
         }
         checks.push(check);
+        checks.extend(check_discard(path));
         checks.extend(unknown_logs_notice(path).map(|detail| Check {
             name: "unknown logs",
             outcome: Outcome::Ok { detail },
@@ -149,6 +154,21 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
 fn check_open_files(config: &NodeConfig) -> Result<Check, Failure> {
     let shards = runtime::allowed_cpus()?.len();
     Ok(descriptors::check(config, shards))
+}
+
+/// Warns about the `discard` mount option. A node runs with it, so the check does not fail.
+fn check_discard(path: &Path) -> Option<Check> {
+    let point = mounted_with_discard(path)?;
+    let detail = format!(
+        "{} is mounted with discard, which can delay syncs while segments are deleted; mount it \
+         with nodiscard and enable fstrim.timer",
+        point.display()
+    );
+    let outcome = Outcome::Ok { detail };
+    Some(Check {
+        name: DISCARD,
+        outcome,
+    })
 }
 
 fn create_failed(path: &Path, error: &io::Error) -> Check {
@@ -289,7 +309,12 @@ fn print_table(
     for check in checks {
         match &check.outcome {
             Outcome::Ok { detail } => {
-                stdout.line(format_args!("ok      {:<28}{detail}", check.name))?;
+                let verdict = if check.name == DISCARD {
+                    "warning"
+                } else {
+                    "ok"
+                };
+                stdout.line(format_args!("{verdict:<8}{:<28}{detail}", check.name))?;
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
                 stdout.line(format_args!("FAILED  {:<28}{what}", check.name))?;
@@ -313,7 +338,8 @@ fn to_json(checks: &[Check], measured: &[Measurement]) -> serde_json::Value {
         .iter()
         .map(|check| match &check.outcome {
             Outcome::Ok { detail } => {
-                serde_json::json!({ "name": check.name, "ok": true, "detail": detail })
+                let (name, warning) = (check.name, check.name == DISCARD);
+                serde_json::json!({ "name": name, "ok": true, "warning": warning, "detail": detail })
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
                 serde_json::json!({ "name": check.name, "ok": false, "detail": what, "fix": fix })

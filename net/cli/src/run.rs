@@ -17,6 +17,7 @@ use crate::group::{self, Group};
 use crate::interrupt::Interrupted;
 use crate::output::Stdout;
 use crate::produce::{self, Produce};
+use crate::profile::{self, Profile};
 use crate::quota::{self, Quota};
 use crate::recover_quorum::{self, RecoverQuorum};
 use crate::start::{self, Dev, Serve};
@@ -50,7 +51,7 @@ pub(crate) enum Command {
     /// Make a stopped node the only voter of the controller quorum, after a majority is permanently
     /// lost
     RecoverQuorum(RecoverQuorum),
-    /// Create, list, describe, alter and delete topics on any Kafka cluster
+    /// Create, list, describe, alter, trim and delete topics on any Kafka cluster
     Topic(Topic),
     /// List, describe, set and unset client quotas on any Kafka cluster
     Quota(Quota),
@@ -58,7 +59,7 @@ pub(crate) enum Command {
     Acl(Acl),
     /// Write lines or JSON to a topic on any Kafka cluster
     Produce(Produce),
-    /// Read a topic on any Kafka cluster as lines or JSON
+    /// Read topics on any Kafka cluster as lines or JSON
     Consume(Consume),
     /// List, describe, reset and delete consumer groups on any Kafka cluster, and show their lag
     Group(Group),
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     Config(Config),
     /// Describe any Kafka cluster, check its health and manage its brokers
     Cluster(Cluster),
+    /// Save the addresses and client settings of clusters under a name
+    Profile(Profile),
     /// Show live activity of the nodes in a riverrun cluster
     Top(Top),
     /// Check whether this machine can run a node, and measure disk and loopback latency
@@ -96,6 +99,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Group(command) => group::run(&command),
         Command::Cluster(command) => cluster::run(&command),
         Command::Config(command) => config::run(&command),
+        Command::Profile(command) => profile::run(&command),
         Command::Top(command) => top::run(&command),
         Command::Doctor(command) => doctor::run(&command),
         Command::Debug(Debug::Bundle(command)) => debug::run(&command),

@@ -38,8 +38,21 @@ impl<const N: usize> Table<N> {
     }
 }
 
-impl<const N: usize> fmt::Display for Table<N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl<const N: usize> Table<N> {
+    /// Formats the table, dropping the columns in `optional` in that order until it fits `width`.
+    pub(crate) fn fitted(&self, width: usize, optional: &[usize]) -> String {
+        let mut text = String::new();
+        for count in 0..=optional.len() {
+            text.clear();
+            let written = self.write(&mut text, &optional[..count]);
+            if written.is_ok() && text.lines().all(|line| columns(line) <= width) {
+                break;
+            }
+        }
+        text
+    }
+
+    fn write(&self, f: &mut impl fmt::Write, hidden: &[usize]) -> fmt::Result {
         let mut widths = [0; N];
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {
@@ -48,7 +61,8 @@ impl<const N: usize> fmt::Display for Table<N> {
         }
         for row in &self.rows {
             let mut line = String::new();
-            for ((cell, width), align) in row.iter().zip(widths).zip(self.alignments) {
+            let cells = row.iter().zip(widths).zip(self.alignments).enumerate();
+            for (_, ((cell, width), align)) in cells.filter(|(index, _)| !hidden.contains(index)) {
                 let padding = " ".repeat(width.saturating_sub(columns(cell)));
                 let (before, after) = match align {
                     Align::Left => ("", padding.as_str()),
@@ -60,6 +74,25 @@ impl<const N: usize> fmt::Display for Table<N> {
         }
         Ok(())
     }
+}
+
+impl<const N: usize> fmt::Display for Table<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &[])
+    }
+}
+
+/// Shortens text to `width` columns, ending it with an ellipsis if anything was removed.
+pub(crate) fn truncated(text: &str, width: usize) -> Cow<'_, str> {
+    if columns(text) <= width {
+        return Cow::Borrowed(text);
+    }
+    let mut used = 1;
+    let kept = text.chars().take_while(|it| {
+        used += columns(it.encode_utf8(&mut [0; 4]));
+        used <= width
+    });
+    Cow::Owned(kept.chain(['…']).collect())
 }
 
 /// Escapes control characters and bidirectional overrides in Rust syntax, so that untrusted text

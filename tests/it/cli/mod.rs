@@ -6,6 +6,7 @@ mod configs;
 mod exit;
 mod fixture;
 mod groups;
+mod habits;
 mod quotas;
 mod reading;
 mod records;

@@ -1,23 +1,33 @@
 //! Arguments of `riverrun consume`.
 
 use clap::builder::NonEmptyStringValueParser;
-use client::consumer::Start;
 
-use crate::args::{Bootstrap, RecordFormat};
-use crate::start_at;
+use super::format::Format;
+use super::position::Position;
+use crate::args::Bootstrap;
+use crate::escapes::Separator;
 
 const CONSUME_HELP: &str = "\
 Start positions:
   beginning, end           the start or the end of the log
   1000                     this offset
+  -10, +10                 10 offsets before the end, or after the start, of each partition
   2026-01-31T12:00:00Z     the first record at or after this time (RFC 3339)
   @1767225600000           the same, in milliseconds since 1970
+  @-15m                    the same, 15 minutes ago
 
 With --format lines, each value is followed by a newline, and null prints as an empty line.
 With --format json, each line is an object:
   {\"topic\":\"t\",\"partition\":0,\"offset\":7,\"timestamp\":1767225600000,\"key\":\"k\",\"value\":\"v\",
    \"headers\":[{\"key\":\"h\",\"value\":\"x\"}]}
 Keys and values that are not UTF-8 are printed as `key_base64` and `value_base64` instead.
+
+A format string, as in kcat and rpk, can contain \\n, \\t, \\r, \\xNN, %% and these fields:
+  %t %p %o    topic, partition and offset
+  %k %v       key and value (%s also works); add {hex} or {base64} to encode them
+  %K %V       their sizes, or -1 for null (%S also works); %R is %V as 4 big-endian bytes
+  %T          timestamp in milliseconds (%d also works)
+  %h %H       headers as name=value,... and their number
 
 Records are in order within each partition. Ctrl-C stops the command with exit code 0.
 
@@ -30,14 +40,16 @@ Examples:
   riverrun consume logs --exit > access.log
   riverrun consume events -o end -f json | jq .value
   riverrun consume events -p 0 -o 1000 -n 10
+  riverrun consume orders payments -o -5 -e -f '%t %o %k %v\\n'
   riverrun consume events --group billing";
 
 /// Arguments of `riverrun consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = CONSUME_HELP)]
 pub(crate) struct Consume {
-    /// The topic to read
-    pub(crate) topic: String,
+    /// The topics to read
+    #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
+    pub(crate) topics: Vec<String>,
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
     /// The position to start reading at
@@ -45,11 +57,10 @@ pub(crate) struct Consume {
         short,
         long,
         default_value = "beginning",
-        value_name = "beginning|end|N|TIME",
-        value_parser = start_at::parse,
+        value_name = "beginning|end|N|-N|TIME",
         allow_negative_numbers = true
     )]
-    pub(crate) offset: Start,
+    pub(crate) offset: Position,
     /// Start at the beginning, which is the default
     #[arg(long, conflicts_with = "offset", hide = true)]
     pub(super) from_beginning: bool,
@@ -66,15 +77,15 @@ pub(crate) struct Consume {
     )]
     pub(crate) group: Option<String>,
     /// Stop after this many records
-    #[arg(short = 'n', long, value_name = "N", allow_negative_numbers = true)]
+    #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N", allow_negative_numbers = true)]
     pub(crate) count: Option<u64>,
     /// Exit at the current end of the topic instead of waiting for more records
     #[arg(short, long)]
     pub(crate) exit: bool,
-    /// The output format of records
-    #[arg(short, long, value_enum, default_value = "lines")]
-    pub(crate) format: RecordFormat,
-    /// Print each key, followed by TEXT, before its value
+    /// The output format of records: lines, json or a format string
+    #[arg(short, long, default_value = "lines")]
+    pub(crate) format: Format,
+    /// Print each key, followed by TEXT such as : or \t, before its value
     #[arg(short = 'K', long, value_name = "TEXT")]
-    pub(crate) key_separator: Option<String>,
+    pub(crate) key_separator: Option<Separator>,
 }

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::PartitionKey;
-use client::blocking::{Cluster, ClusterOptions, Consumer, GroupConsumer, Peer};
+use client::blocking::{Cluster, Consumer, GroupConsumer, Peer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use client::group::MemberOptions;
 use types::{Offset, OffsetRange};
@@ -16,6 +17,7 @@ use wire::api::ApiKey;
 
 use super::args::Consume;
 use super::plan::Plan;
+use super::position::Position;
 use super::printer::{IDLE_WAIT, Printer};
 use crate::connect::{connect, partitions_of, reach_topic, with_fault_details};
 use crate::failure::Failure;
@@ -24,35 +26,54 @@ use crate::offsets::log_ends;
 use crate::output::Stdout;
 use crate::progress::{Progress, Unit};
 
+/// The offset range of each partition, by topic.
+type Logs<'a> = BTreeMap<&'a str, BTreeMap<i32, OffsetRange>>;
+
 pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
     let stdout = Stdout::open()?;
     let mut cluster = connect(&args.bootstrap)?;
-    reach_topic(&mut cluster, &args.topic, false)?;
-    let partitions = selected_partitions(args, &cluster);
-    let logs = log_ends(&mut cluster, &partitions)?;
+    let mut logs = Logs::new();
+    for topic in &args.topics {
+        reach_topic(&mut cluster, topic, false)?;
+        let partitions = selected_partitions(args, topic, &cluster);
+        logs.insert(topic, log_ends(&mut cluster, &partitions)?);
+    }
     if let Some(group) = &args.group {
         return GroupReader::join((args, group), cluster, logs, stdout)?.run(&interrupt);
     }
-    let plan = Plan::new(args, &logs)?;
+    let mut plans = BTreeMap::new();
+    for (&topic, logs) in &logs {
+        plans.insert(topic, Plan::new(args, topic, logs)?);
+    }
+    let span: Option<u64> = plans.values().map(|plan| plan.span).sum();
+    let span = span.into_iter().chain(args.count).min();
     // Show no progress bar if there is no known end, or if records go to the terminal too.
-    let progress = if plan.span.is_none() || io::stdout().is_terminal() {
+    let progress = if span.is_none() || io::stdout().is_terminal() {
         Progress::silent(cluster.now())
     } else {
-        Progress::start(Unit::Records, plan.span, cluster.now())
+        Progress::start(Unit::Records, span, cluster.now())
     };
     let consumer = Consumer::new(cluster, ConsumerOptions::default());
-    PlanReader::new(args, consumer, stdout, progress).run(&plan, &interrupt)
+    PlanReader::new(args, consumer, stdout, progress).run(&plans, &interrupt)
 }
 
 /// Returns the requested partition if the topic has it, and all partitions otherwise.
-fn selected_partitions(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
-    let all = partitions_of(cluster, &args.topic);
+fn selected_partitions(args: &Consume, topic: &str, cluster: &Cluster) -> Vec<PartitionKey> {
+    let all = partitions_of(cluster, topic);
     let one = all.iter().find(|(_, index)| args.partition == Some(*index));
     match one {
         Some(key) => vec![key.clone()],
         None => all,
     }
+}
+
+/// Adds the fault that a broker reports for any of the topics to a failure.
+fn explain(args: &Consume, cluster: &mut Cluster, failure: Failure) -> Failure {
+    let topics = args.topics.iter();
+    topics.fold(failure, |failure, topic| {
+        with_fault_details(cluster, topic, failure)
+    })
 }
 
 /// The number of records between updates of the progress bar.
@@ -65,7 +86,7 @@ struct PlanReader<'a> {
     printer: Printer<'a>,
 
     /// The end offsets of the partitions that are not finished yet. Empty without `--exit`.
-    ends: BTreeMap<i32, Offset>,
+    ends: BTreeMap<(Arc<str>, i32), Offset>,
 }
 
 impl<'a> PlanReader<'a> {
@@ -85,17 +106,23 @@ impl<'a> PlanReader<'a> {
     }
 
     /// Prints records until the plan is complete, an error occurs or a signal arrives.
-    pub(super) fn run(mut self, plan: &Plan, interrupt: &Interrupt) -> Result<(), Failure> {
-        for (&partition, range) in &plan.ranges {
-            self.consumer
-                .assign(&self.args.topic, partition, range.start)?;
-            self.ends.extend(range.end.map(|end| (partition, end)));
+    pub(super) fn run(
+        mut self,
+        plans: &BTreeMap<&str, Plan>,
+        interrupt: &Interrupt,
+    ) -> Result<(), Failure> {
+        for (&topic, plan) in plans {
+            for (&partition, range) in &plan.ranges {
+                self.consumer.assign(topic, partition, range.start)?;
+                self.ends
+                    .extend(range.end.map(|end| ((topic.into(), partition), end)));
+            }
         }
         let read = self.print_all(interrupt);
         // Flush the records that were read before any error.
         self.printer.flush()?;
         let cluster = self.consumer.cluster();
-        read.map_err(|failure| with_fault_details(cluster, &self.args.topic, failure))
+        read.map_err(|failure| explain(self.args, cluster, failure))
     }
 
     fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
@@ -124,7 +151,8 @@ impl<'a> PlanReader<'a> {
     }
 
     fn handle_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
-        let end = self.ends.get(&record.partition);
+        let key = (Arc::clone(&record.topic), record.partition);
+        let end = self.ends.get(&key);
         let (is_wanted, is_last) = match end {
             Some(end) => (record.offset < *end, record.offset.advance(1) >= *end),
             None => (true, false),
@@ -133,7 +161,7 @@ impl<'a> PlanReader<'a> {
             self.print(record)?;
         }
         if is_last {
-            self.ends.remove(&record.partition);
+            self.ends.remove(&key);
             self.consumer.unassign(&record.topic, record.partition);
         }
         Ok(())
@@ -166,9 +194,9 @@ struct GroupReader<'a> {
     printer: Printer<'a>,
 
     /// The offset range of each partition when the command started.
-    logs: BTreeMap<i32, OffsetRange>,
+    logs: Logs<'a>,
     /// The partitions that have been printed to the end of that range.
-    finished: BTreeSet<i32>,
+    finished: BTreeSet<PartitionKey>,
 }
 
 impl<'a> GroupReader<'a> {
@@ -176,31 +204,34 @@ impl<'a> GroupReader<'a> {
     pub(super) fn join(
         (args, group): (&'a Consume, &str),
         mut cluster: Cluster,
-        logs: BTreeMap<i32, OffsetRange>,
+        logs: Logs<'a>,
         stdout: Stdout,
     ) -> Result<Self, Failure> {
-        if matches!(args.offset, Start::At(_)) {
+        let Position::Absolute(start @ (Start::Beginning | Start::End | Start::Since(_))) =
+            args.offset
+        else {
             let group = group.to_owned();
             return Err(OffsetWithGroup { group }.into());
-        }
+        };
         // Fail early if the broker does not support groups, because the member would retry forever.
         cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
         let options = ConsumerOptions {
             // Retention may have deleted the records at the committed offset.
-            out_of_range: match args.offset {
+            out_of_range: match start {
                 Start::End => OutOfRange::End,
                 _ => OutOfRange::Beginning,
             },
             ..ConsumerOptions::default()
         };
-        let addresses = &args.bootstrap.addresses;
-        let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
+        let target = args.bootstrap.target()?;
+        let topics: Vec<&str> = logs.keys().copied().collect();
+        let addresses: Vec<&str> = target.addresses.iter().map(String::as_str).collect();
         let mut consumer = GroupConsumer::connect(
             &addresses,
-            &ClusterOptions::default(),
-            MemberOptions::new(group, &[&args.topic]),
+            cluster.options(),
+            MemberOptions::new(group, &topics),
             options,
-            args.offset,
+            start,
         )?;
         let now = consumer.cluster().now();
         Ok(Self {
@@ -217,7 +248,7 @@ impl<'a> GroupReader<'a> {
     pub(super) fn run(mut self, interrupt: &Interrupt) -> Result<(), Failure> {
         let read = self.print_all(interrupt);
         let cluster = self.consumer.cluster();
-        let read = read.map_err(|failure| with_fault_details(cluster, &self.args.topic, failure));
+        let read = read.map_err(|failure| explain(self.args, cluster, failure));
         let closed = self.consumer.close();
         read?;
         Ok(closed?)
@@ -242,7 +273,7 @@ impl<'a> GroupReader<'a> {
     /// held at the start. The second condition ends the command even if producers keep writing.
     fn is_caught_up(&self) -> bool {
         let assigned = self.consumer.assignment();
-        let is_printed = |(_, partition): &PartitionKey| self.finished.contains(partition);
+        let is_printed = |key: &PartitionKey| self.finished.contains(key);
         let has_all = !assigned.is_empty() && assigned.iter().all(is_printed);
         has_all || self.consumer.is_at_end()
     }
@@ -256,9 +287,11 @@ impl<'a> GroupReader<'a> {
         }
         let now = self.consumer.cluster().now();
         self.printer.on_records(now, 0);
-        let end = self.logs.get(&record.partition).map(|range| range.end);
+        let log = self.logs.get(&*record.topic);
+        let end = log.and_then(|log| Some(log.get(&record.partition)?.end));
         if end.is_some_and(|end| record.offset.advance(1) >= end) {
-            self.finished.insert(record.partition);
+            self.finished
+                .insert((record.topic.to_string(), record.partition));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use client::consumer::Start;
 use types::{Offset, OffsetRange};
 
 use super::args::Consume;
+use super::position::Position;
 
 /// The range to read from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +52,12 @@ impl Plan {
     /// Builds the plan from the current offset range of each partition.
     pub(super) fn new(
         args: &Consume,
+        topic: &str,
         logs: &BTreeMap<i32, OffsetRange>,
     ) -> Result<Self, PlanError> {
         if let Some(partition) = args.partition.filter(|wanted| !logs.contains_key(wanted)) {
             return Err(PlanError::NoPartition {
-                topic: args.topic.clone(),
+                topic: topic.to_owned(),
                 partition,
                 count: logs.len(),
             });
@@ -66,12 +68,13 @@ impl Plan {
             if args.partition.is_some_and(|wanted| wanted != partition) {
                 continue;
             }
-            let lowest = match args.offset {
+            let start = args.offset.within(range);
+            let lowest = match start {
                 Start::Beginning | Start::Since(_) => range.start,
                 Start::End => range.end,
                 Start::At(wanted) if wanted < range.start || wanted > range.end => {
                     return Err(PlanError::OutOfRange {
-                        topic: args.topic.clone(),
+                        topic: topic.to_owned(),
                         partition,
                         range,
                         wanted,
@@ -84,12 +87,11 @@ impl Plan {
                 continue;
             }
             let end = args.exit.then_some(range.end);
-            let start = args.offset;
             ranges.insert(partition, ReadRange { start, end });
             span = span.map(|span| span + left);
         }
         // The total is unknown when starting at a timestamp or waiting for new records.
-        let known = args.exit && !matches!(args.offset, Start::Since(_));
+        let known = args.exit && !matches!(args.offset, Position::Absolute(Start::Since(_)));
         let span = span.filter(|_| known);
         let span = span.into_iter().chain(args.count).min();
         Ok(Self { ranges, span })
@@ -117,7 +119,7 @@ mod tests {
             end: at(end),
         };
         let logs = BTreeMap::from([(0, range(10, 20)), (1, range(0, 0)), (2, range(5, 15))]);
-        Plan::new(&args, &logs)
+        Plan::new(&args, "t", &logs)
     }
 
     fn at(offset: i64) -> Offset {

@@ -7,7 +7,7 @@ use client::consumer::ConsumedRecord;
 use types::Monotonic;
 
 use super::args::Consume;
-use crate::args::RecordFormat;
+use super::format::Format;
 use crate::connect::{describe_error, topic_error};
 use crate::failure::{Failure, OutputError};
 use crate::json_record::JsonRecord;
@@ -22,6 +22,8 @@ pub(super) const IDLE_WAIT: Duration = Duration::from_millis(100);
 pub(super) struct Printer<'a> {
     args: &'a Consume,
     stdout: Stdout,
+    /// The buffer in which a format string is rendered.
+    rendered: Vec<u8>,
     count: u64,
     progress: Progress,
     idle: IdleCheck<'a>,
@@ -37,6 +39,7 @@ impl<'a> Printer<'a> {
         Self {
             args,
             stdout,
+            rendered: Vec::new(),
             count: 0,
             progress,
             idle: IdleCheck::new(args, now),
@@ -54,8 +57,8 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn print(&mut self, record: &ConsumedRecord) -> Result<(), OutputError> {
-        match self.args.format {
-            RecordFormat::Lines => {
+        match &self.args.format {
+            Format::Lines => {
                 if let Some(separator) = &self.args.key_separator {
                     self.stdout
                         .write(record.key.as_deref().unwrap_or_default())?;
@@ -63,10 +66,18 @@ impl<'a> Printer<'a> {
                 }
                 self.stdout
                     .write(record.value.as_deref().unwrap_or_default())?;
+                self.stdout.write(b"\n")?;
             }
-            RecordFormat::Json => self.stdout.json(&JsonRecord(record))?,
+            Format::Json => {
+                self.stdout.json(&JsonRecord(record))?;
+                self.stdout.write(b"\n")?;
+            }
+            Format::Template(template) => {
+                self.rendered.clear();
+                template.render(record, &mut self.rendered);
+                self.stdout.write(&self.rendered)?;
+            }
         }
-        self.stdout.write(b"\n")?;
         self.count += 1;
         Ok(())
     }
@@ -129,9 +140,9 @@ impl<'a> IdleCheck<'a> {
             return Ok(());
         }
         self.last_activity = now;
-        let topic = self.args.topic.as_str();
+        let topics: Vec<&str> = self.args.topics.iter().map(String::as_str).collect();
         match (
-            cluster.refresh(Some(&[topic]), false),
+            cluster.refresh(Some(&topics), false),
             self.unreachable_since,
         ) {
             (Ok(()), gone) => {
@@ -139,17 +150,17 @@ impl<'a> IdleCheck<'a> {
                     self.unreachable_since = None;
                     progress.note("the cluster is reachable again");
                 }
-                let refusal = cluster.metadata().refused.get(topic);
-                match refusal.filter(|refusal| is_final(refusal)).cloned() {
-                    Some(refusal) => {
+                for topic in topics {
+                    let refusal = cluster.metadata().refused.get(topic);
+                    if let Some(refusal) = refusal.filter(|refusal| is_final(refusal)).cloned() {
                         let subject = topic.to_owned();
-                        Err(topic_error(
+                        return Err(topic_error(
                             topic,
                             client::Error::Refused { subject, refusal },
-                        ))
+                        ));
                     }
-                    None => Ok(()),
                 }
+                Ok(())
             }
             (Err(error), Some(since))
                 if self.args.exit && now.since(since) > UNREACHABLE_TIME_MAX =>

@@ -203,9 +203,15 @@ fn ages(
         if left.is_zero() {
             break;
         }
-        // An unreadable partition gets no age, and must not block the others.
-        let Ok(Some(record)) = consumer.next_record(left) else {
-            continue;
+        let record = match consumer.next_record(left) {
+            Ok(Some(record)) => record,
+            Ok(None) => continue,
+            // An unreadable partition gets no age, and must not block the others. It is no longer
+            // fetched, so there is one less to wait for.
+            Err(_) => {
+                wanted -= 1;
+                continue;
+            }
         };
         consumer.unassign(&record.topic, record.partition);
         wanted -= 1;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use clap::builder::NonEmptyStringValueParser;
 
 use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
+use crate::escapes::Separator;
 
 /// The values of `--compression`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,9 +54,9 @@ pub(crate) struct Produce {
     /// The input format
     #[arg(short, long, value_enum, default_value = "lines")]
     pub(crate) format: RecordFormat,
-    /// Split each line into key and value at the first TEXT; a line without TEXT has no key
-    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) key_separator: Option<String>,
+    /// Split each line into key and value at the first TEXT, such as : or \t; a line without TEXT has no key
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = Separator::within_line)]
+    pub(crate) key_separator: Option<Separator>,
     /// Write only to this partition [default: chosen by key, or round-robin without a key]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) partition: Option<i32>,

@@ -7,6 +7,7 @@ use types::ByteCount;
 use super::args::Produce;
 use super::blocks::{Blocks, IDLE_WAIT, InputError, NextBlock};
 use crate::args::RecordFormat;
+use crate::escapes::Separator;
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::json_record::{self, InputRecord};
@@ -45,7 +46,7 @@ impl<'a> LineParser<'a> {
         &self,
         line: &'l [u8],
     ) -> Result<(Option<&'l [u8]>, &'l [u8]), RecordTooLarge> {
-        let separator = self.args.key_separator.as_deref().map(str::as_bytes);
+        let separator = self.args.key_separator.as_ref().map(Separator::as_bytes);
         let (key, value) = separator
             .and_then(|separator| split_at_separator(line, separator))
             .map_or((None, line), |(key, value)| (Some(key), value));

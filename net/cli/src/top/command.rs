@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread;
 use std::time::Duration;
 
 use client::admin::NodeListener;
@@ -9,6 +11,7 @@ use client::blocking::{Admin, Cluster};
 use types::NodeId;
 
 use super::counters::Counters;
+use super::terminal::{self, Keyboard};
 use super::view::{Snapshot, text};
 use crate::args::Bootstrap;
 use crate::connect::connect;
@@ -19,6 +22,7 @@ use crate::{duration, http};
 
 /// Arguments of `riverrun top`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Press q to quit. A wider terminal shows more columns.")]
 pub(crate) struct Top {
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
@@ -33,53 +37,77 @@ pub(crate) struct Top {
 /// The name of the listener that serves metrics.
 const ADMIN_LISTENER: &str = "ADMIN";
 
-/// The interval between checks for signals.
+/// The interval between checks for keys and signals.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Moves the cursor to the top left corner, so that new output overwrites the old.
 const HOME: &[u8] = b"\x1b[H";
 
 /// These erase the rest of the line and the rest of the screen.
-const ERASE_LINE: &str = "\x1b[K\n";
+const ERASE_LINE: &str = "\x1b[K";
 const ERASE_BELOW: &[u8] = b"\x1b[J";
 
-/// Shows node activity until interrupted.
+/// Shows node activity until the user quits or a signal arrives.
 pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let interrupt = Interrupt::listen()?;
     let is_interactive = std::io::stdout().is_terminal() && !command.once;
-    let mut earlier = snapshot(&mut cluster)?;
-    if is_interactive {
-        let mut stdout = Stdout::open()?;
-        stdout.write(HOME)?;
-        stdout.write(ERASE_BELOW)?;
-        stdout.flush()?;
-    }
-    loop {
-        let next = cluster.now().after(command.interval);
-        while cluster.now() < next {
-            if interrupt.is_requested() {
-                return Ok(());
-            }
-            // No request is in flight, so this only sleeps.
-            let _idle = cluster.receive(POLL_INTERVAL);
+    let nodes = admin_addresses(&mut cluster)?;
+    let snapshots = sample(cluster, nodes, command.interval)?;
+    let keyboard = is_interactive.then(Keyboard::open).flatten();
+    let mut earlier = None;
+    while !interrupt.is_requested() {
+        if keyboard.as_ref().is_some_and(Keyboard::wants_to_quit) {
+            break;
         }
-        let now = snapshot(&mut cluster)?;
-        let text = text(&earlier, &now);
+        let now = match snapshots.recv_timeout(POLL_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => continue,
+            received => received?,
+        };
+        let (width, height) = terminal::size().unwrap_or((usize::MAX, usize::MAX));
         let mut stdout = Stdout::open()?;
         if is_interactive {
+            let text = text(earlier.as_ref().unwrap_or(&now), &now, width);
             stdout.write(HOME)?;
-            stdout.write(text.replace('\n', ERASE_LINE).as_bytes())?;
+            // Erase before writing, because erasing after a full line removes its last character.
+            for line in text.lines().take(height.saturating_sub(1)) {
+                stdout.line(format_args!("{ERASE_LINE}{line}"))?;
+            }
             stdout.write(ERASE_BELOW)?;
-        } else {
-            stdout.write(text.as_bytes())?;
+        } else if let Some(earlier) = &earlier {
+            stdout.write(text(earlier, &now, width).as_bytes())?;
         }
         stdout.flush()?;
-        if command.once {
-            return Ok(());
+        if earlier.replace(now).is_some() && command.once {
+            break;
         }
-        earlier = now;
     }
+    Ok(())
+}
+
+/// Takes snapshots on another thread, so that keys work while a node does not respond.
+fn sample(
+    mut cluster: Cluster,
+    mut nodes: BTreeMap<NodeId, Option<String>>,
+    interval: Duration,
+) -> std::io::Result<Receiver<Snapshot>> {
+    let (sender, receiver) = sync_channel(1);
+    thread::Builder::new()
+        .name("sampler".to_owned())
+        .spawn(move || {
+            while sender.send(snapshot(&cluster, &nodes)).is_ok() {
+                let next = cluster.now().after(interval);
+                // Without a quorum, the nodes that were last known still have metrics.
+                if let Ok(current) = admin_addresses(&mut cluster) {
+                    nodes = current;
+                }
+                while cluster.now() < next {
+                    // No request is in flight, so this only sleeps.
+                    let _idle = cluster.receive(POLL_INTERVAL);
+                }
+            }
+        })?;
+    Ok(receiver)
 }
 
 /// Returns the admin address of each node, or `None` for a node without one.
@@ -95,14 +123,14 @@ pub(crate) fn admin_addresses(
 }
 
 /// Fetches the metrics of every node.
-fn snapshot(cluster: &mut Cluster) -> Result<Snapshot, Failure> {
+fn snapshot(cluster: &Cluster, nodes: &BTreeMap<NodeId, Option<String>>) -> Snapshot {
     let mut snapshot = Snapshot::new();
-    for (node, address) in admin_addresses(cluster)? {
-        let page = match &address {
+    for (&node, address) in nodes {
+        let page = match address {
             Some(address) => http::get(address, "/metrics").map_err(|error| error.to_string()),
             None => Err("no metrics; set admin.listen".to_owned()),
         };
         snapshot.insert(node, page.map(|page| Counters::read(&page, cluster.now())));
     }
-    Ok(snapshot)
+    snapshot
 }

@@ -6,32 +6,33 @@ use broker::metrics::samples;
 use types::Monotonic;
 
 /// Cumulative buckets as (upper bound in seconds, count), keyed by the bits of the bound.
-pub(super) type Histogram = BTreeMap<u64, (f64, f64)>;
+pub(crate) type Histogram = BTreeMap<u64, (f64, f64)>;
 
 /// The metrics of one node that `top` shows.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counters {
-    pub(super) at: Monotonic,
-    pub(super) cpu_seconds: f64,
-    pub(super) memory_bytes: f64,
-    pub(super) requests: f64,
-    pub(super) produce: Histogram,
-    pub(super) syncs: Histogram,
-    pub(super) stalls: f64,
-    pub(super) connections: f64,
+pub(crate) struct Counters {
+    pub(crate) at: Monotonic,
+    pub(crate) cpu_seconds: f64,
+    pub(crate) memory_bytes: f64,
+    pub(crate) requests: f64,
+    pub(crate) produce: Histogram,
+    pub(crate) syncs: Histogram,
+    pub(crate) stalls: f64,
+    pub(crate) connections: f64,
     /// The minimum over all data directories.
-    pub(super) disk_free_bytes: Option<f64>,
-    pub(super) partitions_led: f64,
-    pub(super) under_replicated: f64,
-    pub(super) faulty: f64,
-    pub(super) without_leader: f64,
+    pub(crate) disk_free_bytes: Option<f64>,
+    pub(crate) full_disks: f64,
+    pub(crate) partitions_led: f64,
+    pub(crate) under_replicated: f64,
+    pub(crate) faulty: f64,
+    pub(crate) without_leader: f64,
     /// The bytes received and sent for each topic.
-    pub(super) topics: BTreeMap<String, (f64, f64)>,
+    pub(crate) topics: BTreeMap<String, (f64, f64)>,
 }
 
 impl Counters {
     /// Parses a metrics page that was fetched at time `at`.
-    pub(super) fn read(page: &str, at: Monotonic) -> Self {
+    pub(crate) fn read(page: &str, at: Monotonic) -> Self {
         let mut counters = Self {
             at,
             ..Self::default()
@@ -45,6 +46,7 @@ impl Counters {
                 "riverrun_requests_total" => counters.requests += value,
                 "riverrun_shard_stalls_total" => counters.stalls += value,
                 "riverrun_connections" => counters.connections += value,
+                "riverrun_disk_full" => counters.full_disks += value,
                 "riverrun_partitions_led" => counters.partitions_led += value,
                 "riverrun_partitions_under_replicated" => counters.under_replicated += value,
                 "riverrun_partitions_faulty" => counters.faulty += value,
@@ -73,17 +75,17 @@ impl Counters {
 
     /// Returns a counter's increase per second since `earlier`, or `None` if it went down because
     /// the node restarted.
-    pub(super) fn rate(&self, earlier: &Self, counter: impl Fn(&Self) -> f64) -> Option<f64> {
+    pub(crate) fn rate(&self, earlier: &Self, counter: impl Fn(&Self) -> f64) -> Option<f64> {
         let time = self.at.since(earlier.at).as_secs_f64();
         let more = counter(self) - counter(earlier);
         (time > 0.0 && more >= 0.0).then(|| more / time)
     }
 
-    pub(super) fn received(&self) -> f64 {
+    pub(crate) fn received(&self) -> f64 {
         self.topics.values().map(|(received, _)| received).sum()
     }
 
-    pub(super) fn sent(&self) -> f64 {
+    pub(crate) fn sent(&self) -> f64 {
         self.topics.values().map(|(_, sent)| sent).sum()
     }
 }
@@ -98,7 +100,7 @@ fn add(histogram: &mut Histogram, end: Option<&str>, count: f64) {
 
 /// Returns a quantile of the observations between two samples, as the upper bound of its bucket in
 /// seconds.
-pub(super) fn percentile(now: &Histogram, earlier: &Histogram, quantile: f64) -> Option<f64> {
+pub(crate) fn percentile(now: &Histogram, earlier: &Histogram, quantile: f64) -> Option<f64> {
     let since = |(key, (end, count)): (&u64, &(f64, f64))| {
         let before = earlier.get(key).map_or(0.0, |(_, count)| *count);
         (*end, count - before)

@@ -2,6 +2,8 @@
 
 mod command;
 mod counters;
+mod terminal;
 mod view;
 
 pub(crate) use command::{Top, admin_addresses, run};
+pub(crate) use counters::{Counters, Histogram};

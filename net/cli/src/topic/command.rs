@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use broker::causes::with_causes;
 use broker::config::kafka_text;
 use clap::Subcommand;
 use client::admin::{ConfigChange, ConfigResource, NewTopic};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::NodeId;
+use types::{ErrorCode, NodeId};
 
 use super::description::{describe, format_size, known_id, size};
 use super::recovery::recover;
+use super::trim::{Trim, trim};
 use crate::args::{Bootstrap, OutputFormat, Setting};
 use crate::config::{changes, format_changes, to_json, unknown_key};
 use crate::connect::{connect, find_topic, topic_error};
@@ -23,30 +25,25 @@ use crate::placement::Placement;
 pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let report = match &command.action {
-        TopicAction::Create {
-            name,
-            partitions,
-            replication,
-            configs,
-        } => {
-            let topic = NewTopic {
-                name: name.clone(),
-                partitions: *partitions,
-                replication: *replication,
-                configs: configs.iter().map(pair).collect(),
-            };
-            create(&mut cluster, topic)?
+        TopicAction::Create(args) => {
+            return for_each(&args.names, command.output, |name| {
+                create(&mut cluster, name, args)
+            });
         }
         TopicAction::List => list(&mut cluster)?,
-        TopicAction::Describe { name } => describe(&mut cluster, name)?,
+        TopicAction::Describe { names } => {
+            return for_each(names, command.output, |name| describe(&mut cluster, name));
+        }
         TopicAction::Alter {
-            name,
+            names,
             configs,
             unset,
             partitions,
         } => {
             let changes = changes(configs, unset);
-            alter(&mut cluster, name, &changes, *partitions)?
+            return for_each(names, command.output, |name| {
+                alter(&mut cluster, name, &changes, *partitions)
+            });
         }
         TopicAction::Reassign {
             name,
@@ -66,9 +63,36 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
             }
         }
         TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
-        TopicAction::Delete { name } => delete(&mut cluster, name)?,
+        TopicAction::Trim(args) => trim(&mut cluster, args)?,
+        TopicAction::Delete { names, if_exists } => {
+            return for_each(names, command.output, |name| {
+                delete(&mut cluster, name, *if_exists)
+            });
+        }
     };
     Ok(report.print(command.output)?)
+}
+
+/// Runs an action for each topic and prints its report, so JSON output has a line per topic. A
+/// failure does not stop the remaining topics, and all failures are returned at the end.
+fn for_each(
+    names: &[String],
+    format: OutputFormat,
+    mut action: impl FnMut(&str) -> Result<Report, Failure>,
+) -> Result<(), Failure> {
+    let (mut seen, mut failures, mut printed) = (BTreeSet::new(), Vec::new(), Ok(()));
+    for name in names.iter().filter(|name| seen.insert(*name)) {
+        match action(name) {
+            // A closed pipe must not leave the work half done with exit code 0.
+            Ok(report) => printed = printed.and_then(|()| report.print(format)),
+            Err(failure) => failures.push(with_causes(failure.as_ref())),
+        }
+    }
+    if failures.is_empty() {
+        Ok(printed?)
+    } else {
+        Err(failures.join("\nriverrun: ").into())
+    }
 }
 
 fn pair(setting: &Setting) -> (String, String) {
@@ -76,13 +100,29 @@ fn pair(setting: &Setting) -> (String, String) {
     (key.clone(), kafka_text(key, value))
 }
 
-fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Report, Failure> {
-    let name = topic.name.clone();
+fn create(cluster: &mut Cluster, name: &str, args: &Create) -> Result<Report, Failure> {
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: args.partitions,
+        replication: args.replication,
+        configs: args.configs.iter().map(pair).collect(),
+    };
     let results = Admin::new(cluster).create_topics(&[topic])?;
     let result = results.into_iter().next().map(|(_, result)| result);
-    let created = result
+    let created = match result
         .ok_or_else(|| format!("the broker's response does not mention {name}"))?
-        .map_err(|refusal| format!("{name}: {refusal}"))?;
+    {
+        Ok(created) => created,
+        Err(refusal)
+            if args.if_not_exists && refusal.known() == Some(ErrorCode::TopicAlreadyExists) =>
+        {
+            return Ok(Report {
+                text: format!("{name} already exists\n"),
+                json: json!({ "name": name, "id": null, "partitions": null, "replication": null, "existed": true }),
+            });
+        }
+        Err(refusal) => return Err(format!("{name}: {refusal}").into()),
+    };
     let size = match (created.partitions, created.replication) {
         (Some(partitions), Some(replication)) => {
             format!(" with {}", format_size(partitions, replication))
@@ -194,9 +234,16 @@ fn reassign(
     })
 }
 
-fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+fn delete(cluster: &mut Cluster, name: &str, if_exists: bool) -> Result<Report, Failure> {
     let results = Admin::new(cluster).delete_topics(&[name])?;
     for (_, result) in results {
+        let code = result.as_ref().err().and_then(client::BrokerError::known);
+        if if_exists && code == Some(ErrorCode::UnknownTopicOrPartition) {
+            return Ok(Report {
+                text: format!("{name} does not exist\n"),
+                json: json!({ "name": name, "existed": false }),
+            });
+        }
         result.map_err(|refusal| delete_error(name, refusal))?;
     }
     Ok(Report {
@@ -223,34 +270,50 @@ pub(crate) struct Topic {
     pub(crate) output: OutputFormat,
 }
 
+/// Arguments of `riverrun topic create`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// The topic names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// The number of partitions [default: set by the broker]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// The replication factor [default: set by the broker]
+    #[arg(short, long, aliases = ["replicas", "replication-factor"], value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication: Option<i16>,
+    /// Set a topic configuration; can be repeated
+    #[arg(
+        short,
+        long = "config",
+        alias = "topic-config",
+        value_name = "KEY=VALUE"
+    )]
+    configs: Vec<Setting>,
+    /// Leave an existing topic as it is, instead of failing
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicAction {
-    /// Create a topic
-    Create {
-        /// The topic name
-        name: String,
-        /// The number of partitions [default: set by the broker]
-        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
-        partitions: Option<i32>,
-        /// The replication factor [default: set by the broker]
-        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
-        replication: Option<i16>,
-        /// Set a topic configuration; can be repeated
-        #[arg(short, long = "config", value_name = "KEY=VALUE")]
-        configs: Vec<Setting>,
-    },
+    /// Create topics
+    Create(Create),
     /// List topics
+    #[command(alias = "ls")]
     List,
-    /// Show a topic's partitions, offsets and configuration
+    /// Show the partitions, offsets and configuration of topics
     Describe {
-        /// The topic name
-        name: String,
+        /// The topic names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
-    /// Change a topic's configuration or partition count
+    /// Change the configuration or partition count of topics
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Alter {
-        /// The topic name
-        name: String,
+        /// The topic names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
         /// Set a topic configuration; can be repeated
         #[arg(short, long = "config", value_name = "KEY=VALUE", group = "change")]
         configs: Vec<Setting>,
@@ -306,9 +369,16 @@ pub(crate) enum TopicAction {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
-    /// Delete a topic and its records
+    /// Delete the records before an offset or a time
+    #[command(alias = "trim-prefix")]
+    Trim(Trim),
+    /// Delete topics and their records
     Delete {
-        /// The topic name
-        name: String,
+        /// The topic names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Skip a topic that does not exist, instead of failing
+        #[arg(long)]
+        if_exists: bool,
     },
 }
