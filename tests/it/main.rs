@@ -21,6 +21,7 @@ mod durability;
 mod faults;
 mod groups;
 mod hostile;
+mod kafka_setups;
 mod lag;
 mod large_batches;
 mod limits;

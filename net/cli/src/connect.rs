@@ -9,6 +9,8 @@ use broker::causes::with_causes;
 use client::Error;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster, ClusterOptions, Peer};
+use client::properties::Properties;
+use client::security::Security;
 use types::{ErrorCode, NodeId};
 
 use crate::args::Bootstrap;
@@ -55,12 +57,15 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
 
 /// Returns the client's options for a target.
 pub(crate) fn options(target: &Target) -> Result<ClusterOptions, Failure> {
-    match &target.command_config {
-        Some(path) => {
-            Err(format!("{}: client properties are not supported", path.display()).into())
-        }
-        None => Ok(ClusterOptions::default()),
-    }
+    let Some(path) = &target.command_config else {
+        return Ok(ClusterOptions::default());
+    };
+    let security = Security::from_properties(&Properties::read(path)?);
+    let invalid = |error| format!("{}: {}", path.display(), with_causes(&error));
+    Ok(ClusterOptions {
+        security: security.map_err(invalid)?,
+        ..ClusterOptions::default()
+    })
 }
 
 /// Formats a client error as one line.

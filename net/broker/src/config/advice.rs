@@ -26,7 +26,11 @@ const UNITS: &[(&str, &str)] = &[
 /// Prefixes of Kafka keys that have no equivalent, each with the reason.
 const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
     ("zookeeper.", "there is no ZooKeeper"),
-    ("controller.", "each node is a broker and a controller"),
+    (
+        "controller.",
+        "`quorum.voters` and `cluster.listen` configure the controller quorum",
+    ),
+    ("cluster.id", "a new cluster generates its own ID"),
     (
         "metadata.log.",
         "the first data directory stores the metadata",

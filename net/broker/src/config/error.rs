@@ -83,9 +83,9 @@ pub enum NodeConfigError {
         /// Whether the key takes a list.
         is_list: bool,
     },
-    /// The file requires a security feature that is not supported.
+    /// A Kafka setting cannot be honoured, and ignoring it would split or expose the cluster.
     #[error("{location}: {name} = {typed}: {why}")]
-    UnsupportedSecurity {
+    Untranslatable {
         location: Location,
         name: String,
         typed: String,

@@ -103,12 +103,6 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         "classic",
         "Consumer groups use the classic protocol.",
     ),
-    fixed(
-        "process.roles",
-        ConfigType::List,
-        "broker,controller",
-        "Each node is a broker and a controller.",
-    ),
     row("listener.security.protocol.map", Equivalent::Protocols),
     fixed(
         "inter.broker.listener.name",

@@ -40,6 +40,7 @@ const AUTHORIZERS: &[&str] = &[
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "",
 ];
+const ROLES: &[&str] = &["broker", "controller"];
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 const LOG_FORMATS: &[&str] = &["human", "json"];
 const BYTES_MAX: i64 = 1 << 50;
@@ -105,6 +106,9 @@ node_keys! {
     /// The ID of this node, unique within the cluster. It is stored in the data directory and
     /// cannot be changed later.
     node_id: NodeId = "node.id", Kind::Integer { min: 0, max: COUNT_MAX }, None, Some("1");
+    /// The roles of this node. Without `broker`, it is a dedicated controller, which has no
+    /// partitions and no listeners for clients. `quorum.voters` determines which nodes vote.
+    roles: Vec<&'static str> = "process.roles", Kind::List(ROLES), None, Some("broker,controller");
     /// The rack of this broker, reported to clients in Metadata responses.
     rack: Option<String> = "rack", Kind::Text, None, None;
     /// The address on which the broker accepts client connections. Port 0 selects a free port. To
@@ -128,6 +132,14 @@ node_keys! {
     /// The address on which this node accepts connections from other nodes. If not set, this node's
     /// address in `quorum.voters` is used.
     cluster_listen: Option<Address> = "cluster.listen", Kind::Address(AddressUse::Listen), None, None;
+    /// The address at which other nodes reach this node, if it is not in `quorum.voters`. If not
+    /// set, `cluster.listen` is used.
+    cluster_advertised: Option<Address> = "cluster.advertised",
+        Kind::Address(AddressUse::Advertise), None, None;
+    /// If false, a cluster may run without `cluster.secret.file`, and anyone who can reach
+    /// `cluster.listen` can act as a node. Kafka's settings imply false. A node with TLS, SASL or
+    /// ACLs always requires the secret.
+    cluster_secret_required: bool = "cluster.secret.required", Kind::Boolean, None, Some("true");
     /// The path of a file with the shared secret that the nodes of a cluster use to authenticate
     /// each other. Required if `quorum.voters` is set.
     cluster_secret_file: Option<PathBuf> = "cluster.secret.file",
@@ -355,6 +367,26 @@ impl NodeConfig {
         !self.authorizer_class.is_empty()
     }
 
+    /// Returns whether the node serves clients, which a dedicated controller does not.
+    pub fn is_broker(&self) -> bool {
+        self.roles != ["controller"]
+    }
+
+    /// Returns a warning if the node is in a cluster that does not authenticate its nodes.
+    pub fn missing_secret_warning(&self) -> Option<String> {
+        let own = self.quorum_voters.iter().find(|it| it.node == self.node_id);
+        let address = self
+            .cluster_listen
+            .as_ref()
+            .or_else(|| Some(&own?.address))?;
+        (self.cluster_secret_file.is_none() && !self.quorum_voters.is_empty()).then(|| {
+            format!(
+                "other nodes connect to {address} without authentication, as to a PLAINTEXT \
+                 listener of Kafka; let only them reach it, or set cluster.secret.file on all nodes"
+            )
+        })
+    }
+
     /// Returns each explicitly set key with its value.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(&key, text)| (key, text.as_str()))
@@ -467,6 +499,15 @@ impl Setting for Option<PathBuf> {
         match value {
             Some(Value::Paths(paths)) => paths.into_iter().next(),
             _ => None,
+        }
+    }
+}
+
+impl Setting for Vec<&'static str> {
+    fn from_value(value: Option<Value>) -> Self {
+        match value {
+            Some(Value::List(words)) => words,
+            _ => Self::new(),
         }
     }
 }

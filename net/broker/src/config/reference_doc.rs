@@ -68,7 +68,8 @@ Durations and sizes can have units, both here and in `riverrun config set`: `7d`
 key that riverrun does not have, the error message suggests what to use instead.
 
 A file whose name ends in `.properties` is read as Kafka's `server.properties`. Its keys are translated, and those that have
-no effect are logged. A security setting that riverrun does not support stops the start.
+no effect are logged. A security setting that riverrun does not support stops the start. The `KAFKA_*` variables of container
+images work too; see [Using an existing Kafka setup](kafka-setups.md).
 
 ## Listeners
 

@@ -3,40 +3,41 @@
 //!
 //! Security settings are passed on verbatim, to be checked together with those from other sources.
 
-use std::collections::BTreeMap;
-
-use super::address::PLAINTEXT;
-use super::file::{Given, Ignored, Location, NodeConfigError, check, normalized, unquoted};
+use super::file::{Given, Ignored, Location, NodeConfigError, check};
+use super::kafka_cluster::{self, Context};
 use super::kafka_names::{Equivalent, KAFKA_NAMES};
-use super::properties::{self, Property};
+use super::kafka_sources::{KafkaSetting, KafkaSettings};
 use super::security::is_security_name;
 use super::{advice, node};
 
-/// Translates a file, and returns the resulting values and the ignored properties.
-pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
-    let (mut given, mut properties) = (Given::new(), properties::parse(text));
-    for it in properties.extract_if(.., |it| is_security_name(&normalized(&it.name))) {
-        given
-            .security
-            .set(Location::Line(it.line), &it.name, &it.value);
-    }
-    let properties = properties.into_iter().map(|mut property| {
-        // Kafka would keep quotes and the spaces inside them, but they are never intended.
-        property.value = unquoted(&property.value).trim().to_owned();
-        (normalized(&property.name), property)
-    });
+/// Translates settings, and returns the resulting values and the ignored settings.
+pub(super) fn read(
+    settings: Vec<KafkaSetting>,
+    context: &Context<'_>,
+) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
     let mut reader = Reader {
-        // As in Java, the last occurrence of a name wins.
-        properties: properties.collect(),
-        given,
+        properties: KafkaSettings::default(),
+        given: Given::new(),
         ignored: Vec::new(),
     };
-    reader.listeners()?;
-    reader.quorum()?;
+    for setting in settings {
+        reader.properties.insert(setting);
+    }
+    reader.ignored = kafka_cluster::translate(&mut reader.properties, context)?;
+    for (_, it) in reader
+        .properties
+        .0
+        .extract_if(.., |key, _| is_security_name(key))
+    {
+        reader
+            .given
+            .security
+            .set(it.location, &it.property, &it.verbatim);
+    }
     reader.same_names()?;
     reader.aliases()?;
     reader.other_units()?;
-    let rest = std::mem::take(&mut reader.properties);
+    let rest = std::mem::take(&mut reader.properties.0);
     for (name, property) in rest {
         let why = advice::no_effect(&name);
         let nearest = || match advice::nearest_key(&name) {
@@ -55,114 +56,34 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
 
 struct Reader {
     /// The properties that have not been processed yet.
-    properties: BTreeMap<String, Property>,
+    properties: KafkaSettings,
     given: Given,
     ignored: Vec<Ignored>,
 }
 
 impl Reader {
-    fn take(&mut self, name: &str) -> Option<Property> {
-        let found = self.properties.remove(name);
-        found.filter(|property| !property.value.is_empty())
+    fn take(&mut self, name: &str) -> Option<KafkaSetting> {
+        self.properties.take(name)
     }
 
-    /// Removes a list property and returns its items in upper case. A missing property is an empty
-    /// list.
-    fn take_words(&mut self, name: &str) -> Vec<String> {
-        let value = self.take(name).map(|property| property.value);
-        let value = value.unwrap_or_default();
-        let words = value
-            .split(',')
-            .map(|word| word.trim().to_ascii_uppercase());
-        words.filter(|word| !word.is_empty()).collect()
-    }
-
-    fn ignore(&mut self, property: Property, why: impl Into<String>) {
-        self.ignored.push(Ignored {
-            location: Location::Line(property.line),
-            name: property.name,
-            why: why.into(),
-        });
+    fn ignore(&mut self, property: KafkaSetting, why: impl Into<String>) {
+        self.ignored.push(property.ignored(why));
     }
 
     /// Sets a key from a property. If the key is already set, the property is ignored.
-    fn set(&mut self, key: &str, property: Property, typed: &str) -> Result<(), NodeConfigError> {
+    fn set(
+        &mut self,
+        key: &str,
+        property: KafkaSetting,
+        typed: &str,
+    ) -> Result<(), NodeConfigError> {
         let key = node::find(key).expect("the tables refer to existing keys");
         if self.given.contains_key(key.name) {
             self.ignore(property, format!("{} is already set", key.name));
             return Ok(());
         }
-        let text = check(Location::Line(property.line), key, typed)?;
+        let text = check(property.location, key, typed)?;
         self.given.insert(key.name, text);
-        Ok(())
-    }
-
-    /// Translates the client listeners. Controller listeners are skipped, because the list of
-    /// voters has their addresses.
-    fn listeners(&mut self) -> Result<(), NodeConfigError> {
-        let controllers = self.take_words("controller.listener.names");
-        if !self.properties.contains_key("listeners") {
-            // Use Kafka's default.
-            self.given.insert("listen", "0.0.0.0:9092".to_owned());
-        }
-        for (name, key) in [
-            ("listeners", "listen"),
-            ("advertised.listeners", "advertised"),
-        ] {
-            let Some(property) = self.take(name) else {
-                continue;
-            };
-            let mut kept = Vec::new();
-            for item in property.value.split(',').map(str::trim) {
-                let (listener, address) = item.split_once("://").unwrap_or((PLAINTEXT, item));
-                let listener = listener.to_ascii_uppercase();
-                if controllers.contains(&listener) {
-                    continue;
-                }
-                if !self.given.security.has_protocol(&listener) {
-                    let why = format!(
-                        "{listener} is neither in listener.security.protocol.map nor in controller.listener.names"
-                    );
-                    return Err(unsupported_security(&property, why));
-                }
-                match address.strip_prefix(':') {
-                    Some(port) if key == "listen" => {
-                        kept.push(format!("{listener}://0.0.0.0:{port}"));
-                    }
-                    // With no advertised host, clients get the address that they connected to.
-                    Some(_) => {}
-                    None => kept.push(format!("{listener}://{address}")),
-                }
-            }
-            if !kept.is_empty() {
-                self.set(key, property, &kept.join(","))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Translates the voters if there are several. A standalone node needs no quorum.
-    fn quorum(&mut self) -> Result<(), NodeConfigError> {
-        const STANDALONE: &str = "a standalone node needs no list of voters";
-        if let Some(property) = self.take("controller.quorum.voters") {
-            if property.value.contains(',') {
-                let voters = property.value.clone();
-                self.set("quorum.voters", property, &voters)?;
-            } else {
-                self.ignore(property, STANDALONE);
-            }
-        }
-        if let Some(property) = self.take("controller.quorum.bootstrap.servers") {
-            if property.value.contains(',') && !self.given.contains_key("quorum.voters") {
-                return Err(NodeConfigError::Foreign {
-                    location: Location::Line(property.line),
-                    name: property.name,
-                    advice: "use controller.quorum.voters = id@host:port,... with all voters"
-                        .to_owned(),
-                });
-            }
-            self.ignore(property, STANDALONE);
-        }
         Ok(())
     }
 
@@ -170,7 +91,7 @@ impl Reader {
     fn same_names(&mut self) -> Result<(), NodeConfigError> {
         for key in node::keys() {
             if let Some(property) = self.take(key.name) {
-                let typed = property.value.clone();
+                let typed = property.value().to_owned();
                 self.set(key.name, property, &typed)?;
             }
         }
@@ -184,12 +105,13 @@ impl Reader {
                 continue;
             };
             match row.equivalent {
-                Equivalent::Key("node.id") if property.value == "-1" => {}
+                Equivalent::Key("node.id") if property.value() == "-1" => {}
                 Equivalent::Key(key) | Equivalent::Listener(key) => {
-                    let typed = property.value.clone();
+                    let typed = property.value().to_owned();
                     self.set(key, property, &typed)?;
                 }
-                Equivalent::Fixed { value, .. } if property.value.eq_ignore_ascii_case(value) => {}
+                Equivalent::Fixed { value, .. } if property.value().eq_ignore_ascii_case(value) => {
+                }
                 Equivalent::Fixed { .. } | Equivalent::Shards | Equivalent::Protocols => {
                     let why = advice::no_effect(row.name);
                     self.ignore(property, why.expect("the table has a reason"));
@@ -202,7 +124,7 @@ impl Reader {
     /// Translates properties in other units, such as `log.retention.hours`. As in Kafka, the
     /// smallest unit wins if there are several.
     fn other_units(&mut self) -> Result<(), NodeConfigError> {
-        let found = self.properties.keys().filter_map(|name| {
+        let found = self.properties.0.keys().filter_map(|name| {
             let (key, unit) = advice::in_another_unit(name)?;
             Some((advice::rank(unit), name.clone(), key.name, unit))
         });
@@ -210,7 +132,7 @@ impl Reader {
         found.sort_unstable();
         for (_, name, key, unit) in found {
             if let Some(property) = self.take(&name) {
-                let typed = advice::with_unit(&property.value, unit);
+                let typed = advice::with_unit(property.value(), unit);
                 self.set(key, property, &typed)?;
             }
         }
@@ -218,19 +140,18 @@ impl Reader {
     }
 }
 
-fn unsupported_security(property: &Property, why: String) -> NodeConfigError {
-    NodeConfigError::UnsupportedSecurity {
-        location: Location::Line(property.line),
-        name: property.name.clone(),
-        typed: property.value.clone(),
-        why,
-    }
-}
-
 #[cfg(test)]
 mod tests {
 
     use super::*;
+
+    fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
+        let context = Context {
+            host_name: None,
+            overridden: &|_| None,
+        };
+        super::read(crate::config::read_properties(text.as_bytes())?, &context)
+    }
 
     fn read_ok(text: &str) -> (Given, Vec<Ignored>) {
         read(text).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -300,7 +221,6 @@ log.retention.check.interval.ms=300000
     #[test]
     fn properties_are_translated_to_keys() {
         for (text, key, want) in [
-            ("", "listen", Some("0.0.0.0:9092")),
             (
                 "log.retention.hours=1\nlog.retention.minutes=1",
                 "log.retention.ms",

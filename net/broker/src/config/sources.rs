@@ -2,16 +2,23 @@
 //! precedence.
 
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
+use super::kafka_cluster::Context;
+use super::kafka_sources::{read_properties, read_variables, variable_name};
 use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::{advice, server_properties};
 
 /// The prefix of environment variables that set keys.
-pub const VARIABLE_PREFIX: &str = "RIVERRUN_";
+const VARIABLE_PREFIX: &str = "RIVERRUN_";
+
+/// The prefix of variables that set a key only if no other source does, for container images.
+const FALLBACK_PREFIX: &str = "RIVERRUN_FALLBACK_";
 
 /// The contents of a configuration file, tagged with its format.
 #[derive(Clone, Copy, Debug)]
 pub enum ConfigText<'a> {
+    /// There is no file, so Kafka's environment variables may take its place.
+    None,
     /// Riverrun's native format.
     Toml(&'a [u8]),
     /// Kafka's `server.properties`.
@@ -20,7 +27,7 @@ pub enum ConfigText<'a> {
 
 impl NodeConfig {
     /// Reads a file, then environment variables, then `key=value` settings. Later sources override
-    /// earlier ones.
+    /// earlier ones. `HOSTNAME` in the environment is the name that Kafka would advertise.
     ///
     /// Returns the first error in that order.
     pub fn load<S: AsRef<str>>(
@@ -28,30 +35,71 @@ impl NodeConfig {
         environment: &[(String, String)],
         settings: &[S],
     ) -> Result<(Self, Vec<Ignored>), NodeConfigError> {
+        let overridden = |key: &str| overriding_value(key, environment, settings);
+        let host_name = environment.iter().find(|(name, _)| name == "HOSTNAME");
+        let context = Context {
+            host_name: host_name.map(|(_, value)| value.as_str()),
+            overridden: &overridden,
+        };
+        let variables = read_variables(environment);
         let (mut given, mut ignored) = match text {
+            ConfigText::None => server_properties::read(variables, &context)?,
             ConfigText::Toml(bytes) => {
                 let mut text = file::decode(bytes)?;
                 if !text.contains('\n') {
                     // Classic Mac OS editors end lines with a lone carriage return.
                     text = text.replace('\r', "\n");
                 }
-                (file::read(&text)?, Vec::new())
+                let why = "Kafka's variables apply to `serve` with a .properties file or no file";
+                let ignored = variables.into_iter().map(|it| it.ignored(why));
+                (file::read(&text)?, ignored.collect())
             }
             ConfigText::Properties(bytes) => {
-                let text = file::decode(bytes);
-                // Fall back to Latin-1, the traditional encoding of properties files.
-                let latin = |_| bytes.iter().copied().map(char::from).collect();
-                server_properties::read(&text.unwrap_or_else(latin))?
+                let mut all = read_properties(bytes)?;
+                all.extend(variables);
+                let (mut given, ignored) = server_properties::read(all, &context)?;
+                // This is Kafka's default.
+                given
+                    .entry("listen")
+                    .or_insert_with(|| "0.0.0.0:9092".to_owned());
+                (given, ignored)
             }
         };
         for (variable, value) in environment {
-            apply_variable(variable, value, &mut given, &mut ignored)?;
+            let value = file::unquoted(value.trim());
+            apply_variable(&variable_name(variable), value, &mut given, &mut ignored)?;
         }
         file::settings(&mut given, settings)?;
-        let config = Self::from_checked(given)?;
+        let mut config = Self::from_checked(given)?;
+        // Whatever source enables security, an open port for nodes must not bypass it.
+        let mut listeners = config.security.listeners().iter();
+        config.cluster_secret_required |= listeners
+            .any(|it| it.protocol.has_tls() || it.protocol.has_sasl())
+            || config.has_authorizer();
         ignored.extend_from_slice(config.security.ignored());
         Ok((config, ignored))
     }
+}
+
+/// Returns the value that a `RIVERRUN_*` variable or a setting gives to a key.
+fn overriding_value<S: AsRef<str>>(
+    key: &str,
+    environment: &[(String, String)],
+    settings: &[S],
+) -> Option<String> {
+    let variables = environment.iter().filter_map(|(name, value)| {
+        Some((
+            variable_name(name)
+                .strip_prefix(VARIABLE_PREFIX)?
+                .to_owned(),
+            value.as_str(),
+        ))
+    });
+    let settings = settings.iter().filter_map(|it| it.as_ref().split_once('='));
+    let all = variables.chain(settings.map(|(name, value)| (name.to_owned(), value)));
+    let values = all.filter(|(name, _)| file::normalized(name.trim()) == key);
+    let mut values = values.map(|(_, value)| file::unquoted(value.trim()));
+    values.rfind(|it| !it.is_empty()).map(str::to_owned)
 }
 
 /// Applies an environment variable if it names a key. Other variables with the prefix are not
@@ -62,19 +110,21 @@ fn apply_variable(
     given: &mut Given,
     ignored: &mut Vec<Ignored>,
 ) -> Result<(), NodeConfigError> {
-    let Some(name) = variable.strip_prefix(VARIABLE_PREFIX) else {
+    let fallback = variable.strip_prefix(FALLBACK_PREFIX);
+    let Some(name) = fallback.or_else(|| variable.strip_prefix(VARIABLE_PREFIX)) else {
         return Ok(());
     };
     let name = name.to_ascii_lowercase().replace('_', ".");
     let is_of_service = name
         .split('.')
         .any(|word| ["service", "port"].contains(&word));
-    if is_security_name(&name) && !is_of_service {
+    if is_security_name(&name) && !is_of_service && fallback.is_none() {
         if !value.trim().is_empty() {
             given.security.set(Location::Environment, &name, value);
         }
     } else if let Some(key) = node::find(&name) {
-        if !value.trim().is_empty() {
+        let is_overridden = fallback.is_some() && given.contains_key(key.name);
+        if !value.trim().is_empty() && !is_overridden {
             given.insert(key.name, file::check(Location::Environment, key, value)?);
         }
     } else if let Some(nearest) = advice::nearest_key(&name) {

@@ -40,10 +40,29 @@ pub enum ConsoleQuery {
         from: Option<String>,
         count: usize,
     },
+    /// One bounded step of a search in a topic.
+    Search(RecordSearch),
+    /// The counters of all nodes.
+    Nodes,
     Groups,
     Group {
         name: String,
     },
+}
+
+/// A search for the records that contain all of the given texts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordSearch {
+    pub topic: String,
+    pub partition: Option<i32>,
+    /// Where to start in each partition, in the format of `riverrun consume --offset`.
+    pub from: Option<String>,
+    pub key: Option<String>,
+    pub value: Option<String>,
+    /// A part of a header that is written as `name=value`.
+    pub header: Option<String>,
+    /// The place at which the previous step stopped.
+    pub cursor: Option<String>,
 }
 
 /// A console query, with the connection that is waiting for the response.
@@ -91,6 +110,10 @@ impl ConsoleQuery {
                 .map(|(_, value)| value.to_string())
                 .filter(|it| !it.is_empty())
         };
+        let partition = || match value("partition") {
+            Some(number) => number.parse().ok().filter(|it| *it >= 0).map(Some),
+            None => Some(None),
+        };
         Some(match path {
             "/api/cluster" => Self::Cluster,
             "/api/configs" => Self::Configs,
@@ -100,16 +123,23 @@ impl ConsoleQuery {
             },
             "/api/records" => Self::Records {
                 topic: value("topic")?,
-                partition: match value("partition") {
-                    Some(number) => Some(number.parse().ok().filter(|it| *it >= 0)?),
-                    None => None,
-                },
+                partition: partition()?,
                 from: value("from"),
                 count: match value("count") {
                     Some(number) => number.parse::<usize>().ok()?.clamp(1, RECORDS_MAX),
                     None => RECORDS_DEFAULT,
                 },
             },
+            "/api/search" => Self::Search(RecordSearch {
+                topic: value("topic")?,
+                partition: partition()?,
+                from: value("from"),
+                key: value("key"),
+                value: value("value"),
+                header: value("header"),
+                cursor: value("cursor"),
+            }),
+            "/api/nodes" => Self::Nodes,
             "/api/groups" => Self::Groups,
             "/api/group" => Self::Group {
                 name: value("name")?,
@@ -135,6 +165,26 @@ const FILES: &[(&str, &str, &[u8])] = &[
         "/console.js",
         "text/javascript; charset=utf-8",
         include_bytes!("console/console.js"),
+    ),
+    (
+        "/common.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("console/common.js"),
+    ),
+    (
+        "/incidents.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("console/incidents.js"),
+    ),
+    (
+        "/overview.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("console/overview.js"),
+    ),
+    (
+        "/records.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("console/records.js"),
     ),
 ];
 
@@ -202,6 +252,7 @@ pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &
             "size_bytes": space.total.0,
             "free_bytes": space.free.0,
         })).collect::<Vec<_>>(),
+        "disk_full": reports.iter().flat_map(|it| &it.stores).any(|it| it.is_full),
         "faults": faults.take(FAULTS_MAX).map(ToString::to_string).collect::<Vec<_>>(),
     })
 }

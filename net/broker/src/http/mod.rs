@@ -2,6 +2,7 @@
 //! connection carries one request.
 
 mod console;
+mod incidents;
 mod kafka_metrics;
 mod listener;
 mod metrics;
@@ -10,7 +11,7 @@ mod metrics_doc;
 mod pages;
 mod protocol;
 
-pub use console::{ConsoleQuery, ConsoleRequest, Reply};
+pub use console::{ConsoleQuery, ConsoleRequest, RecordSearch, Reply};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
 pub(crate) use pages::Pages;
 pub use pages::unknown_logs_notice;

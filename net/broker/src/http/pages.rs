@@ -16,6 +16,7 @@ use server::Acceptor;
 use types::NodeId;
 
 use super::console::{ConsoleQuery, ConsoleRequest, Reply, live_document, static_file};
+use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
 use super::metrics::render;
 use super::protocol::{HttpRequest, Part, Response};
@@ -50,6 +51,7 @@ pub(crate) struct Pages {
     log_lines_lost: Arc<AtomicU64>,
     is_stopping: Rc<Watch<bool>>,
     lags: LagMonitor,
+    incidents: Rc<Incidents>,
 }
 
 impl Pages {
@@ -61,6 +63,7 @@ impl Pages {
         is_stopping: Rc<Watch<bool>>,
     ) -> Self {
         Self {
+            incidents: Incidents::watch(&shard),
             shard,
             acceptor,
             serve_console,
@@ -85,10 +88,15 @@ impl Pages {
             }
             if path == "/api/live" {
                 let reports = self.shard.reports().await;
-                let document = live_document(&self.report().await, &reports, &self.shard);
+                let mut document = live_document(&self.report().await, &reports, &self.shard);
+                document["cluster"] = self.incidents.document(&self.shard);
                 return Page::Ready(Response::json("200 OK", &document));
             }
             if let Some(query) = ConsoleQuery::parse(path, &request.query) {
+                if self.acceptor.local_addrs().is_empty() {
+                    let text = "this node is a dedicated controller: use the console of a broker\n";
+                    return Page::Ready(Response::text(UNAVAILABLE, text));
+                }
                 return Page::Console(query);
             }
         }
@@ -184,13 +192,18 @@ impl Pages {
     fn cluster(&self) -> ClusterReport {
         let shard = &self.shard;
         let image = shard.image();
-        let brokers_down = image.brokers().filter(|(_, it)| it.is_fenced).count();
+        let brokers = || {
+            image
+                .brokers()
+                .filter(|(_, it)| !it.is_dedicated_controller())
+        };
+        let brokers_down = brokers().filter(|(_, it)| it.is_fenced).count();
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
         ClusterReport {
             is_active_controller: shard
                 .try_service::<ControllerDriver>()
                 .is_some_and(|it| it.leads()),
-            brokers_up: image.brokers().count() - brokers_down,
+            brokers_up: brokers().count() - brokers_down,
             brokers_down,
             partitions_without_leader: partitions.filter(|it| it.leader.is_none()).count(),
         }

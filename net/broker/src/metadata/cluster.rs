@@ -1,6 +1,6 @@
 //! ApiVersions (18), DescribeCluster (60) and DescribeQuorum (55).
 
-use controller::image::Endpoint;
+use controller::image::{Broker, Endpoint};
 use quorum::{Replica, Status, TICK};
 use server::{ClientSoftware, Outcome, Request, Session};
 use types::{ErrorCode, NodeId};
@@ -75,9 +75,20 @@ fn is_valid_software(text: &str) -> bool {
         && text.chars().all(inner)
 }
 
-/// Returns the node ID of the active controller, or -1 if it is unknown.
+/// Returns the node ID of the active controller, or -1 if it is unknown. Clients cannot reach a
+/// dedicated controller, so they are sent to this broker, which forwards their requests.
 pub(super) fn controller_id(shard: &Shard) -> i32 {
-    shard.controller_node.get().map_or(NO_NODE, |node| node.0)
+    let image = shard.image();
+    match shard.controller_node.get() {
+        Some(node)
+            if image
+                .broker(node)
+                .is_some_and(Broker::is_dedicated_controller) =>
+        {
+            shard.node().0
+        }
+        node => node.map_or(NO_NODE, |node| node.0),
+    }
 }
 
 /// Returns the client's authorized operations on the cluster, which are none without Describe.
@@ -135,10 +146,16 @@ pub(super) struct KnownBroker {
     internal: Vec<Endpoint>,
     pub(super) rack: Option<String>,
     pub(super) is_fenced: bool,
+    is_dedicated_controller: bool,
 }
 
 /// Returns every registered broker.
 pub(super) fn brokers(shard: &Shard, session: &Session) -> impl Iterator<Item = KnownBroker> {
+    nodes(shard, session).filter(|it| !it.is_dedicated_controller)
+}
+
+/// Returns every registered broker and dedicated controller.
+fn nodes(shard: &Shard, session: &Session) -> impl Iterator<Item = KnownBroker> {
     let image = shard.image();
     let known = image.brokers().map(|(node, broker)| KnownBroker {
         node,
@@ -146,6 +163,7 @@ pub(super) fn brokers(shard: &Shard, session: &Session) -> impl Iterator<Item = 
         internal: broker.internal_endpoints.clone(),
         rack: broker.rack.clone(),
         is_fenced: broker.is_fenced,
+        is_dedicated_controller: broker.is_dedicated_controller(),
     });
     known.collect::<Vec<_>>().into_iter()
 }
@@ -202,7 +220,7 @@ pub(crate) async fn describe_quorum(
     } else {
         0
     };
-    let nodes = brokers(shard, session)
+    let nodes = nodes(shard, session)
         .take(nodes_max)
         .map(|broker| describe_quorum::Node {
             node_id: broker.node.0,
@@ -230,7 +248,8 @@ fn listeners(broker: KnownBroker) -> Vec<describe_quorum::Listener> {
         host: endpoint.host,
         port: endpoint.port,
     });
-    std::iter::once(for_clients).chain(others).collect()
+    let for_clients = (!broker.is_dedicated_controller).then_some(for_clients);
+    for_clients.into_iter().chain(others).collect()
 }
 
 /// Returns whether the request names exactly the metadata partition, the only one that can be

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter};
 
-use controller::image::{Endpoint, LEVEL_NEWEST};
+use controller::image::{Broker, Endpoint, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
 use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
 use storage::{DataDir, DataDirs, MetadataLog};
@@ -24,7 +24,7 @@ use crate::controller::{
     introduce, wanted_voters,
 };
 use crate::replication::{Conditions, Replicas, restored};
-use crate::rpc::{ClusterSettings, Dialer, RpcClient, registered_address};
+use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};
 use crate::shard::{Shard, ShardMesh, run_on};
 
 /// The capacity of the Raft inbox and outbox. Further messages are dropped.
@@ -57,7 +57,7 @@ pub(super) struct Joined {
 
 /// The node's addresses, other than the one for other nodes.
 pub(super) struct Addresses {
-    /// The addresses for clients, one per listener.
+    /// The addresses for clients, one per listener. A dedicated controller has none.
     pub(super) advertised: Vec<Endpoint>,
     /// The admin port's address, if it is enabled.
     pub(super) admin: Option<SocketAddr>,
@@ -338,6 +338,7 @@ impl Joined {
         start: BrokerStart<'_>,
     ) -> Result<(), StartError> {
         let shard = &node.shard;
+        self.check_role(shard.node())?;
         shard
             .tasks
             .spawn(Queue::Latency, Rc::clone(&self.active).run());
@@ -370,6 +371,21 @@ impl Joined {
         shard.register(Rc::clone(&self.broker));
         if self.is_new {
             self.await_voters().await;
+        }
+        Ok(())
+    }
+
+    /// Refuses to turn a broker that has replicas into a dedicated controller, because clients could
+    /// no longer reach them.
+    fn check_role(&self, node: NodeId) -> Result<(), CallError> {
+        let image = self.controller.image();
+        let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
+        if self.addresses.advertised.is_empty() && partitions.any(|it| it.replica(node).is_some()) {
+            let reason = format!(
+                "process.roles has no broker, but node {node} has replicas; start it with both \
+                 roles and run `riverrun cluster drain {node}` first"
+            );
+            return Err(CallError::Refused { reason });
         }
         Ok(())
     }
@@ -415,7 +431,11 @@ impl Joined {
             port: it.port,
         };
         let internal = calls::Endpoint {
-            listener: "CLUSTER".to_owned(),
+            listener: if self.addresses.advertised.is_empty() {
+                Broker::CONTROLLER_LISTENER.to_owned()
+            } else {
+                "CLUSTER".to_owned()
+            },
             host: self.settings.advertised.host().to_owned(),
             port: self.settings.advertised.port(),
         };

@@ -96,7 +96,8 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         tracing::info!(listener = listener.name, %address, "listening");
     }
     (plan.announce)(Milestone::Listening {
-        address: listening.clients[0],
+        // A dedicated controller has no listener for clients.
+        address: (listening.clients.first().copied()).unwrap_or_else(|| ([0; 4], 0).into()),
         admin: listening.admin,
     });
     let connections = Rc::new(TaskGroup::new());

@@ -8,6 +8,9 @@ use wire::cluster::calls::Introduction;
 
 use crate::config::{Address, AddressUse, NodeConfig, Voter};
 
+/// Stands in for the secret of a cluster that has none. It protects nothing.
+const PUBLIC_SECRET: &str = "this cluster does not authenticate its nodes";
+
 /// The cluster settings of a node, shared by its shards.
 #[derive(Clone, Debug)]
 pub struct ClusterSettings {
@@ -26,6 +29,8 @@ pub struct ClusterSettings {
 pub enum SettingsError {
     #[error("quorum.voters is set, but cluster.secret.file is not")]
     NoSecret,
+    #[error("process.roles has no broker, so quorum.voters must be set")]
+    NoVoters,
     #[error("cannot read cluster.secret.file {path}")]
     Secret {
         path: PathBuf,
@@ -44,10 +49,17 @@ impl ClusterSettings {
     /// Reads the settings and the secret file. Returns `None` for a standalone node.
     pub fn read(config: &NodeConfig) -> Result<Option<Self>, SettingsError> {
         if config.quorum_voters.is_empty() {
+            if !config.is_broker() {
+                return Err(SettingsError::NoVoters);
+            }
             return Ok(None);
         }
-        let path = config.cluster_secret_file.clone();
-        let path = path.ok_or(SettingsError::NoSecret)?;
+        let Some(path) = config.cluster_secret_file.clone() else {
+            if config.cluster_secret_required {
+                return Err(SettingsError::NoSecret);
+            }
+            return Self::with_secret(config, PUBLIC_SECRET).map(Some);
+        };
         let secret = std::fs::read_to_string(&path).map_err(|source| {
             let path = path.clone();
             SettingsError::Secret { path, source }
@@ -73,6 +85,7 @@ impl ClusterSettings {
             Address::parse(&text, AddressUse::Advertise).is_ok()
         });
         let advertised = listed
+            .or_else(|| config.cluster_advertised.clone())
             .or(advertisable)
             .ok_or(SettingsError::NoAddress { node })?;
         let listen = config.cluster_listen.clone();

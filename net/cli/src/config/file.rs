@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError, VARIABLE_PREFIX};
+use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use broker::rpc::ClusterSettings;
 use serde_json::json;
 
@@ -55,6 +55,9 @@ impl Loaded {
         for ignored in &self.ignored {
             tracing::warn!("{ignored}");
         }
+        if let Some(warning) = self.config.missing_secret_warning() {
+            tracing::warn!("{warning}");
+        }
     }
 }
 
@@ -63,7 +66,7 @@ impl Loaded {
 pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failure> {
     let environment = environment();
     let Some(path) = path else {
-        let (config, ignored) = NodeConfig::load(ConfigText::Toml(b""), &environment, set)?;
+        let (config, ignored) = NodeConfig::load(ConfigText::None, &environment, set)?;
         return Ok(Loaded { config, ignored });
     };
     let file = std::fs::read(path).map_err(|source| ConfigFileError::Read {
@@ -84,12 +87,21 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
     Ok(Loaded { config, ignored })
 }
 
-/// Returns the `RIVERRUN_*` environment variables. Those that are not UTF-8 are skipped.
+/// Loads the configuration of `riverrun dev`, to which the `KAFKA_*` variables of a developer's
+/// shell do not apply.
+pub(crate) fn load_for_dev(set: &[String]) -> Result<Loaded, Failure> {
+    let (config, ignored) = NodeConfig::load(ConfigText::Toml(b""), &environment(), set)?;
+    Ok(Loaded { config, ignored })
+}
+
+/// Returns the environment, with the machine's name as `HOSTNAME`.
 fn environment() -> Vec<(String, String)> {
-    let all = std::env::vars_os();
-    let text =
-        all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    text.filter(|(name, _)| name.starts_with(VARIABLE_PREFIX))
+    let all = std::env::vars_os().filter(|(name, _)| name != "HOSTNAME");
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+    let host = host.map(|host| ("HOSTNAME".to_owned(), host.trim().to_owned()));
+    all.map(|(name, value)| (text(name), text(value)))
+        .chain(host)
         .collect()
 }
 
@@ -108,6 +120,9 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     }
     for ignored in &ignored {
         writeln!(text, "{ignored}")?;
+    }
+    if let Some(warning) = config.missing_secret_warning() {
+        writeln!(text, "{warning}")?;
     }
     let ignored = ignored
         .iter()

@@ -11,7 +11,8 @@ pub(crate) struct Dev {
     /// The address to listen on for clients; port 0 selects a free port [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
-    /// The HTTP address for metrics and health checks
+    /// The HTTP address for the console, metrics and health checks; with --nodes, the first of
+    /// consecutive ports
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
     /// The number of shards, one per core [default: all available cores]
@@ -22,7 +23,7 @@ pub(crate) struct Dev {
     #[arg(
         long,
         value_name = "N",
-        conflicts_with_all = ["admin", "ephemeral"],
+        conflicts_with = "ephemeral",
         value_parser = clap::value_parser!(u16).range(2..=9)
     )]
     pub(crate) nodes: Option<u16>,

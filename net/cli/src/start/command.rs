@@ -23,7 +23,7 @@ use runtime::{LaunchOptions, Pinning};
 use super::args::{Dev, Serve};
 use super::logging::{LogWriter, Logging};
 use super::{dev_cluster, mounts};
-use crate::config::{Loaded, load};
+use crate::config::{Loaded, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
 use crate::{port_owner, web};
 
@@ -51,7 +51,7 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
     );
     settings.extend(args.cores.map(|cores| format!("cores={cores}")));
     settings.extend(args.set.iter().cloned());
-    let loaded = load(None, &settings)?;
+    let loaded = load_for_dev(&settings)?;
     let config = &loaded.config;
     let banner = Banner {
         shards: launch_options(config)?.cpus.len(),
@@ -91,6 +91,9 @@ pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
         SERVE_OPTIONS,
         heartbeat,
         |_, milestone| match milestone {
+            Milestone::Listening { address, .. } if address.port() == 0 => {
+                tracing::info!("this controller serves no clients");
+            }
             Milestone::Listening { address, .. } => tracing::info!(%address, "listening"),
             Milestone::Ready => {
                 tracing::info!("ready");
@@ -133,7 +136,8 @@ fn run_node(
     let logging = Logging::start(&loaded.config)?;
     loaded.warn();
     let mut config = loaded.config;
-    let listen = config.listen.iter().map(|it| resolve(&it.address));
+    let listen = config.listen.iter().filter(|_| config.is_broker());
+    let listen = listen.map(|it| resolve(&it.address));
     let listen = listen.collect::<Result<Vec<_>, _>>()?;
     let admin = config.admin_listen.as_ref().map(resolve).transpose()?;
     let cluster = ClusterSettings::read(&config)?.map(Arc::new);
@@ -340,7 +344,12 @@ fn cannot_listen(
             address_in_use(address, options.admin)
         }
         (io::ErrorKind::AddrInUse, _) if plan.listen.len() > 1 => {
-            address_in_use(address, "the listener's address in ")
+            let mut listeners = plan.config.listen.iter().zip(&plan.listen);
+            let name = listeners
+                .find(|(_, it)| **it == address)
+                .map(|(it, _)| &*it.name);
+            let (taken, name) = (port_in_use(address), name.unwrap_or_default());
+            format!("{taken}; stop it, or give the listener {name} another port").into()
         }
         (io::ErrorKind::AddrInUse, _) => address_in_use(address, options.clients),
         // The congestion control algorithm is the only listener option that the kernel may lack.
@@ -360,16 +369,17 @@ fn no_congestion_control(name: &str) -> Failure {
 
 /// Builds the error for an address in use, naming the owning process and suggesting another port.
 fn address_in_use(address: SocketAddr, option: &str) -> Failure {
+    let next = SocketAddr::new(address.ip(), address.port().checked_add(1).unwrap_or(0));
+    let taken = port_in_use(address);
+    format!("{taken}; stop it, or choose another address: {option}{next}").into()
+}
+
+fn port_in_use(address: SocketAddr) -> String {
     let by = match port_owner::of(address.port()) {
         Some(owner) => format!("{} (process {})", owner.command, owner.pid),
         None => "another process".to_owned(),
     };
-    let port = address.port();
-    format!(
-        "port {port} is in use by {by}; stop it, or choose another address: {option}{}",
-        SocketAddr::new(address.ip(), port.checked_add(1).unwrap_or(0))
-    )
-    .into()
+    format!("port {} is in use by {by}", address.port())
 }
 
 /// The data directory for `--ephemeral`, which is deleted on drop.

@@ -1,9 +1,13 @@
 //! `riverrun dev --nodes N`: runs a local cluster with one process per node.
 //!
 //! ```text
-//! DIR/cluster.toml, DIR/cluster.secret     shared by all nodes and reused by later runs
+//! DIR/cluster.toml, DIR/cluster.secret     shared by all nodes
 //! DIR/N/                                   the data of node N, and its process ID in `pid`
 //! ```
+//!
+//! The voters' ports and the secret are chosen anew whenever no node is running, so the directory
+//! can be moved. A copy has the same cluster ID and knows the original's addresses, and only the new
+//! secret keeps the two apart.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead as _, BufReader, Read as _};
@@ -34,8 +38,8 @@ const REPLICAS_MAX: u16 = 3;
 /// An event for the supervisor loop.
 #[derive(Debug)]
 enum Event {
-    /// A node is ready to serve partitions.
-    Ready,
+    /// This node is ready to serve partitions.
+    Ready(u16),
     /// The process of this node has exited.
     Exited(u16),
     /// SIGINT or SIGTERM was received.
@@ -55,9 +59,18 @@ struct Node {
 pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     let base = base(args);
     fs::create_dir_all(base)?;
-    let first = first_address(args.listen.as_deref().unwrap_or("127.0.0.1:9092"))?;
-    if first.port() != 0 && first.port().checked_add(count - 1).is_none() {
-        return Err("there are not enough ports above the --listen port".into());
+    let listen = args.listen.as_deref().unwrap_or("127.0.0.1:9092");
+    let first = first_address(listen, "--listen", count)?;
+    let admin = first_address(
+        args.admin.as_deref().unwrap_or("127.0.0.1:0"),
+        "--admin",
+        count,
+    )?;
+    if first.port() != 0 && admin.port() != 0 && first.port().abs_diff(admin.port()) < count {
+        return Err(format!(
+            "--listen and --admin each need {count} consecutive ports, which overlap"
+        )
+        .into());
     }
     // Validate the settings here, or every node would print the same error.
     NodeConfig::parse("", &args.set)?;
@@ -69,7 +82,7 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
             print_stderr(&format!("node {number} is already running (process {pid})"));
             continue;
         }
-        match start(args, &config, first, number, &events) {
+        match start(args, &config, [first, admin], number, &events) {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 signal(&nodes, Signal::TERM);
@@ -90,23 +103,31 @@ fn base(args: &Dev) -> &Path {
     given.unwrap_or_else(|| Path::new("./riverrun-data"))
 }
 
-fn first_address(listen: &str) -> Result<SocketAddr, Failure> {
+/// Resolves the first of `count` consecutive addresses.
+fn first_address(listen: &str, option: &str, count: u16) -> Result<SocketAddr, Failure> {
     let config = NodeConfig::parse("", &[format!("listen={listen}")])?;
     let [ListenerAddress { address, .. }] = &config.listen[..] else {
-        return Err("with --nodes, --listen takes one address".into());
+        return Err(format!("with --nodes, {option} takes one address").into());
     };
     let mut found = (address.host(), address.port()).to_socket_addrs()?;
     let found = found.next();
-    found.ok_or_else(|| format!("cannot resolve {listen}").into())
+    let found = found.ok_or_else(|| format!("cannot resolve {listen}"))?;
+    if found.port().checked_add(count - 1).is_none() {
+        return Err(format!("there are not enough ports above the {option} port").into());
+    }
+    Ok(found)
 }
 
-/// Returns the path of the shared configuration file, creating it on the first run.
+/// Returns the path of the shared configuration file, which is renewed unless a node is running.
 fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failure> {
     let path = base.join(CONFIG_FILE);
     let secret = base.join(SECRET_FILE);
-    let known = fs::read(&path).ok();
-    if let Some(known) = known {
-        let config = NodeConfig::read(&known, &[] as &[&str])?;
+    let known = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        read => Some(read.map_err(|error| format!("cannot read {}: {error}", path.display()))?),
+    };
+    if let Some(known) = &known {
+        let config = NodeConfig::read(known.as_bytes(), &[] as &[&str])?;
         let had = config.quorum_voters.len();
         if had != usize::from(count) {
             let path = path.display();
@@ -115,17 +136,21 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
             )
             .into());
         }
-        return Ok(path);
+        if (1..=count).any(|number| running(base, number).is_some()) {
+            return Ok(path);
+        }
     }
     let host = if host.is_unspecified() {
         IpAddr::from([127, 0, 0, 1])
     } else {
         host
     };
-    let mut voters = Vec::new();
+    let (mut voters, mut reserved) = (Vec::new(), Vec::new());
     for number in 1..=count {
-        let address = free_address(host)?.to_string();
-        voters.push(format!("{number}@{address}"));
+        // Keep each port bound, so that the next one differs.
+        let listener = TcpListener::bind((host, 0))?;
+        voters.push(format!("{number}@{}", listener.local_addr()?));
+        reserved.push(listener);
     }
     let random = fs::File::open("/dev/urandom").and_then(|mut file| {
         let mut bytes = [0; 16];
@@ -138,11 +163,22 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
     fs::write(&secret, text + "\n")?;
     let secret = fs::canonicalize(&secret)?;
     let replicas = count.min(REPLICAS_MAX);
+    let others = known.unwrap_or_else(|| {
+        format!("default.replication.factor = {replicas}\noffsets.topic.replication.factor = {replicas}\n")
+    });
+    let is_renewed = |line: &str| {
+        ["quorum.voters", "cluster.secret.file"]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
+    let others = others.trim_start_matches('\u{feff}').split_inclusive('\n');
+    let others: String = others
+        .filter(|line| !is_renewed(line.trim_start()))
+        .collect();
     let settings = format!(
         "quorum.voters = {:?}\n\
          cluster.secret.file = {:?}\n\
-         default.replication.factor = {replicas}\n\
-         offsets.topic.replication.factor = {replicas}\n",
+         {others}",
         voters.join(","),
         secret.display().to_string()
     );
@@ -164,6 +200,13 @@ fn data_dir(base: &Path, number: u16) -> PathBuf {
     }
 }
 
+/// Returns the setting for a node's data directory. The path is absolute, because it identifies the
+/// process.
+fn data_setting(base: &Path, number: u16) -> io::Result<String> {
+    let data = data_dir(&fs::canonicalize(base)?, number);
+    Ok(format!("data.dir={}", data.display()))
+}
+
 fn pid_file(base: &Path, number: u16) -> PathBuf {
     data_dir(base, number).join("pid")
 }
@@ -174,7 +217,7 @@ fn running(base: &Path, number: u16) -> Option<u32> {
     let pid: u32 = text.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     // Check the command line, because the PID may have been reused.
-    let setting = format!("data.dir={}", data_dir(base, number).display());
+    let setting = data_setting(base, number).ok()?;
     let mut arguments = command.split(|&byte| byte == 0);
     arguments.any(|it| it == setting.as_bytes()).then_some(pid)
 }
@@ -182,21 +225,21 @@ fn running(base: &Path, number: u16) -> Option<u32> {
 fn start(
     args: &Dev,
     config: &Path,
-    first: SocketAddr,
+    firsts: [SocketAddr; 2],
     number: u16,
     events: &Sender<Event>,
 ) -> Result<Node, Failure> {
     let data = data_dir(base(args), number);
-    let listen = match first.port() {
-        0 => free_address(first.ip())?,
-        port => SocketAddr::new(first.ip(), port + (number - 1)),
-    };
-    let admin = free_address(IpAddr::from([127, 0, 0, 1]))?;
+    let [listen, admin] = firsts.map(|first| match first.port() {
+        0 => free_address(first.ip()),
+        port => Ok(SocketAddr::new(first.ip(), port + (number - 1))),
+    });
+    let (listen, admin) = (listen?, admin?);
     // The nodes share the machine, so each gets one core by default.
     let cores = args.cores.unwrap_or(1);
     let mut settings = vec![
         format!("node.id={number}"),
-        format!("data.dir={}", data.display()),
+        data_setting(base(args), number)?,
         format!("listen={listen}"),
         format!("admin.listen={admin}"),
         format!("cores={cores}"),
@@ -260,7 +303,7 @@ fn watch(
                 if let Err(error) = fs::write(&pid_file, format!("{pid}\n")) {
                     print_stderr(&format!("cannot write {}: {error}", pid_file.display()));
                 }
-                let _ignored = on_ready.send(Event::Ready);
+                let _ignored = on_ready.send(Event::Ready(number));
             }
         }
     })?;
@@ -291,18 +334,16 @@ fn forward_signals(events: Sender<Event>) -> io::Result<()> {
 
 /// Waits until all nodes have exited, and stops them when a signal arrives.
 fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<(), Failure> {
-    let (mut starting, mut running) = (nodes.len(), nodes.len());
+    let mut starting: Vec<u16> = nodes.iter().map(|it| it.number).collect();
+    let mut running: Vec<&Node> = nodes.iter().collect();
     let mut signals = 0;
-    while running > 0 {
+    while !running.is_empty() {
+        let was_starting = !starting.is_empty();
         match received.recv()? {
-            Event::Ready => {
-                starting -= 1;
-                if starting == 0 {
-                    print_banner(nodes, base)?;
-                }
-            }
+            Event::Ready(number) => starting.retain(|&it| it != number),
             Event::Exited(number) => {
-                running -= 1;
+                starting.retain(|&it| it != number);
+                running.retain(|it| it.number != number);
                 if signals == 0 {
                     print_stderr(&format!(
                         "node {number} has exited; run the same command again to restart it"
@@ -317,8 +358,11 @@ fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<
                 } else {
                     Signal::KILL
                 };
-                signal(nodes, kind);
+                signal(running.iter().copied(), kind);
             }
+        }
+        if was_starting && starting.is_empty() && !running.is_empty() && signals == 0 {
+            print_banner(&running, base)?;
         }
     }
     if signals == 0 {
@@ -327,14 +371,14 @@ fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<
     Ok(())
 }
 
-fn signal(nodes: &[Node], signal: Signal) {
+fn signal<'a>(nodes: impl IntoIterator<Item = &'a Node>, signal: Signal) {
     for node in nodes {
         // The process may have exited already.
         let _gone = kill_process(node.pid, signal);
     }
 }
 
-fn print_banner(nodes: &[Node], base: &Path) -> Result<(), Failure> {
+fn print_banner(nodes: &[&Node], base: &Path) -> Result<(), Failure> {
     let mut stdout = Stdout::open()?;
     let version = env!("CARGO_PKG_VERSION");
     stdout.line(format_args!(
@@ -375,14 +419,22 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_keeps_its_addresses() {
+    fn a_stopped_cluster_gets_a_new_secret_and_keeps_other_settings() {
         let base = std::env::temp_dir().join(format!("riverrun-nodes-{}", std::process::id()));
         fs::create_dir_all(&base).unwrap();
         let host = IpAddr::from([127, 0, 0, 1]);
         let path = common_config(&base, host, 3).unwrap();
         let first = voters(&path);
         assert_eq!(first.len(), 3);
-        assert_eq!(voters(&common_config(&base, host, 3).unwrap()), first);
+        let secret = fs::read(base.join(SECRET_FILE)).unwrap();
+        fs::write(&path, fs::read_to_string(&path).unwrap() + "rack = 'a'\n").unwrap();
+        assert_eq!(voters(&common_config(&base, host, 3).unwrap()).len(), 3);
+        assert_ne!(fs::read(base.join(SECRET_FILE)).unwrap(), secret);
+        assert!(
+            fs::read_to_string(&path)
+                .unwrap()
+                .ends_with("factor = 3\nrack = 'a'\n")
+        );
         let message = common_config(&base, host, 5).unwrap_err().to_string();
         assert!(message.contains("--nodes 3"), "{message}");
         assert_eq!(data_dir(&base, 1), base.join("1"));

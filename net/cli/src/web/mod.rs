@@ -2,7 +2,9 @@
 //! broker delays only the console.
 
 mod groups;
+mod nodes;
 mod records;
+mod search;
 mod topics;
 mod workers;
 

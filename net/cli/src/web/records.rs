@@ -2,14 +2,14 @@
 //! timestamp.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::blocking::{Cluster, Consumer};
-use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
+use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
-use types::{ByteCount, Offset, OffsetRange, TimestampMs};
+use types::{ByteCount, Monotonic, Offset, OffsetRange, TimestampMs};
 
 use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
@@ -19,9 +19,6 @@ use crate::start_at;
 
 /// The maximum bytes shown of a key, of a value, and of all headers of a record together.
 const SHOWN_MAX: usize = 16 * 1024;
-
-/// Reading stops once the records add up to this size.
-const BYTES_MAX: usize = 8 << 20;
 
 /// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 100;
@@ -51,84 +48,119 @@ pub(super) fn read(
     from: Option<&str>,
     count: usize,
 ) -> Result<Value, Failure> {
-    find_topic(&mut cluster, topic)?;
-    let mut keys = partitions_of(&cluster, topic);
-    keys.retain(|(_, index)| partition.is_none_or(|wanted| wanted == *index));
-    if keys.is_empty() {
-        return Err(format!("{topic} has no such partition").into());
-    }
-    let ends = log_ends(&mut cluster, &keys)?;
+    let logs = logs(&mut cluster, topic, partition)?;
     let start = from.map(start_at::parse).transpose()?;
-    let _guard = READ_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    let options = ConsumerOptions {
-        wait_max: Duration::ZERO,
-        fetch_size: FETCH_SIZE,
-        buffer_max: FETCH_SIZE,
-        headers_max: HEADERS_MAX,
-        ..ConsumerOptions::default()
-    };
-    let mut consumer = Consumer::new(cluster, options);
-    let unread = ends
-        .iter()
-        .filter_map(|(&index, &range)| Some((index, start_in(range, start, count)?)));
-    let unread: Vec<_> = unread.collect();
+    let (_guard, mut consumer) = consumer(cluster);
     let deadline = consumer.cluster().now().after(TIME_MAX);
-    let (mut shown, mut size) = (BTreeMap::new(), 0);
-    // Without a start position, the newest records are known only after all partitions have been
-    // read.
-    let is_enough = |shown: usize| start.is_some() && shown == count;
-    let mut groups = unread.chunks(PARTITIONS_AT_ONCE);
-    let mut reading = BTreeSet::new();
-    while !is_enough(shown.len()) && size < BYTES_MAX {
-        if reading.is_empty() || consumer.is_at_end() {
-            let is_in_time = consumer.cluster().now() <= deadline;
-            let Some(group) = groups.next().filter(|_| is_in_time) else {
-                break;
-            };
-            reading = assign(&mut consumer, topic, &reading, group)?;
-        }
-        let Some(record) = consumer.next_record(POLL_TIMEOUT)? else {
-            if consumer.cluster().now() > deadline {
-                break;
+    let mut shown = BTreeMap::new();
+    // The offsets before `logs[..].end` are unread, and `wanted` more records are needed of them.
+    let (mut logs, mut window) = (logs, count);
+    let mut wanted: BTreeMap<i32, usize> = logs.keys().map(|&index| (index, count)).collect();
+    while !logs.is_empty() && consumer.cluster().now() <= deadline {
+        let unread = logs
+            .iter()
+            .filter_map(|(&index, &log)| Some((index, start_in(log, start, window)?)));
+        let unread: Vec<_> = unread.collect();
+        scan(&mut consumer, (topic, &logs), &unread, deadline, |record| {
+            wanted
+                .entry(record.partition)
+                .and_modify(|it| *it = it.saturating_sub(1));
+            let record = Preview::of(record);
+            shown.insert(record.order(), record);
+            if shown.len() > count {
+                shown.pop_first();
             }
-            continue;
-        };
-        let end = ends
-            .get(&record.partition)
-            .map_or(Offset::ZERO, |it| it.end);
-        if record.offset.advance(1) >= end {
-            consumer.unassign(topic, record.partition);
-            reading.remove(&record.partition);
-        }
-        let record = Preview::of(record);
-        size += record.size();
-        shown.insert(record.order(), record);
-        if shown.len() > count {
-            shown.pop_first();
-        }
+            // The newest records are known only after all partitions have been read.
+            start.is_none() || shown.len() < count
+        })?;
+        // Compaction and transaction markers leave offsets without records, so look further back.
+        let earlier = unread.into_iter().filter_map(|(index, first)| match first {
+            Start::At(end) if start.is_none() && wanted.get(&index) != Some(&0) => Some((
+                index,
+                OffsetRange {
+                    end,
+                    ..*logs.get(&index)?
+                },
+            )),
+            _ => None,
+        });
+        logs = earlier.collect();
+        window = window.saturating_mul(4);
     }
     let documents: Result<Vec<Value>, _> = shown.into_values().map(Preview::into_json).collect();
     Ok(documents?.into())
 }
 
-/// Replaces the `former` assignment with `group`, and returns the new partition indexes.
-fn assign(
-    consumer: &mut Consumer,
+/// Returns the offsets of one partition, or of all partitions of a topic.
+pub(super) fn logs(
+    cluster: &mut Cluster,
     topic: &str,
-    former: &BTreeSet<i32>,
-    group: &[(i32, Start)],
-) -> Result<BTreeSet<i32>, Failure> {
-    for &index in former {
-        consumer.unassign(topic, index);
+    partition: Option<i32>,
+) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
+    find_topic(cluster, topic)?;
+    let mut keys = partitions_of(cluster, topic);
+    keys.retain(|(_, index)| partition.is_none_or(|wanted| wanted == *index));
+    if keys.is_empty() {
+        return Err(format!("{topic} has no such partition").into());
     }
-    for &(index, start) in group {
-        consumer.assign(topic, index, start)?;
+    log_ends(cluster, &keys)
+}
+
+/// Waits for other record queries to end, and returns a consumer with little memory.
+pub(super) fn consumer(cluster: Cluster) -> (MutexGuard<'static, ()>, Consumer) {
+    let guard = READ_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let options = ConsumerOptions {
+        wait_max: Duration::ZERO,
+        fetch_size: FETCH_SIZE,
+        buffer_max: FETCH_SIZE,
+        headers_max: HEADERS_MAX,
+        out_of_range: OutOfRange::Beginning,
+        ..ConsumerOptions::default()
+    };
+    (guard, Consumer::new(cluster, options))
+}
+
+/// Passes the records from each start to the end in `logs` to `visit`, until that returns false or
+/// the deadline passes. Returns whether all were visited.
+pub(super) fn scan(
+    consumer: &mut Consumer,
+    (topic, logs): (&str, &BTreeMap<i32, OffsetRange>),
+    starts: &[(i32, Start)],
+    deadline: Monotonic,
+    mut visit: impl FnMut(ConsumedRecord) -> bool,
+) -> Result<bool, Failure> {
+    for group in starts.chunks(PARTITIONS_AT_ONCE) {
+        let mut reading = BTreeSet::new();
+        for &(index, start) in group {
+            consumer.assign(topic, index, start)?;
+            reading.insert(index);
+        }
+        while !reading.is_empty() && !consumer.is_at_end() {
+            if let Some(record) = consumer.next_record(POLL_TIMEOUT)? {
+                let end = logs
+                    .get(&record.partition)
+                    .map_or(Offset::ZERO, |it| it.end);
+                if record.offset.advance(1) >= end {
+                    consumer.unassign(topic, record.partition);
+                    reading.remove(&record.partition);
+                }
+                if record.offset < end && !visit(record) {
+                    return Ok(false);
+                }
+            }
+            if consumer.cluster().now() > deadline {
+                return Ok(false);
+            }
+        }
+        for index in reading {
+            consumer.unassign(topic, index);
+        }
     }
-    Ok(group.iter().map(|&(index, _)| index).collect())
+    Ok(true)
 }
 
 /// Returns the start position within a partition, or `None` if there is nothing to read.
-fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<Start> {
+pub(super) fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<Start> {
     let newest = || {
         let before = i64::try_from(count)
             .ok()
@@ -144,14 +176,14 @@ fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<St
 }
 
 /// A record truncated for display. Its bytes are copied, so it does not keep its batch in memory.
-struct Preview {
+pub(super) struct Preview {
     record: ConsumedRecord,
     key_size: Option<usize>,
     value_size: Option<usize>,
 }
 
 impl Preview {
-    fn of(mut record: ConsumedRecord) -> Self {
+    pub(super) fn of(mut record: ConsumedRecord) -> Self {
         let key_size = record.key.as_ref().map(Bytes::len);
         let value_size = record.value.as_ref().map(Bytes::len);
         for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
@@ -179,16 +211,10 @@ impl Preview {
         )
     }
 
-    /// Returns the size charged against [`BYTES_MAX`]. It is at least 1, so that a stream of empty
-    /// records also reaches the limit.
-    fn size(&self) -> usize {
-        let headers = self.record.headers.iter();
-        let headers = headers.map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
-        1 + self.key_size.unwrap_or(0) + self.value_size.unwrap_or(0) + headers.sum::<usize>()
-    }
-
-    fn into_json(self) -> Result<Value, serde_json::Error> {
+    pub(super) fn into_json(self) -> Result<Value, serde_json::Error> {
         let mut document = serde_json::to_value(JsonRecord(&self.record))?;
+        // A browser would round an offset above 2^53.
+        document["offset_text"] = self.record.offset.to_string().into();
         document["key_bytes"] = json!(self.key_size);
         document["value_bytes"] = json!(self.value_size);
         Ok(document)

@@ -13,15 +13,16 @@ use client::admin::{ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster, ClusterOptions};
 use serde_json::{Value, json};
 
-use super::{groups, records, topics};
+use super::{groups, nodes, records, search, topics};
 use crate::cluster::{describe, health, quorum};
 use crate::config::source;
 use crate::failure::Failure;
 
-/// The number of queries that run concurrently.
-const THREADS: usize = 2;
+/// The number of queries that run concurrently. The first page has three that can wait for a
+/// failed node.
+const THREADS: usize = 4;
 
-/// The maximum number of queued queries. A browser sends one at a time.
+/// The maximum number of queued queries. A browser sends a few at a time.
 const WAITING_MAX: usize = 32;
 
 /// The timeout for each step of a query.
@@ -96,6 +97,8 @@ pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Resul
             from,
             count,
         } => records::read(cluster, topic, *partition, from.as_deref(), *count),
+        ConsoleQuery::Search(search) => search::step(cluster, search),
+        ConsoleQuery::Nodes => nodes::counters(&mut cluster),
         ConsoleQuery::Groups => groups::list(&mut cluster),
         ConsoleQuery::Group { name } => groups::describe(cluster, name),
     }

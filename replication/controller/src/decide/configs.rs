@@ -267,7 +267,8 @@ fn edit(
             ConfigOperation::Append(items) => {
                 let mut list = current_list(context, resource, name)?;
                 check_length(name, items)?;
-                for item in split(items) {
+                // As in Kafka, an empty item is appended too, which makes the list invalid.
+                for item in split(items).chain(items.trim().is_empty().then_some("")) {
                     if !list.contains(&item) {
                         list.push(item);
                     }

@@ -44,7 +44,10 @@ pub(crate) fn check(
             if !seen.insert(node) {
                 return Err(DecideError::AssignmentRepeats { node });
             }
-            if image.broker(node).is_none() {
+            if image
+                .broker(node)
+                .is_none_or(crate::image::Broker::is_dedicated_controller)
+            {
                 return Err(DecideError::AssignmentUnknownBroker { node });
             }
         }

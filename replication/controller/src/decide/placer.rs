@@ -223,7 +223,7 @@ impl Group {
 /// Returns the brokers that may receive new replicas.
 pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
     let brokers = image.brokers();
-    brokers.filter(|&(node, _)| !image.is_drained(node))
+    brokers.filter(|&(node, it)| !image.is_drained(node) && !it.is_dedicated_controller())
 }
 
 /// Shifts leaderships along chains of partitions until no broker leads two more partitions than any

@@ -153,7 +153,10 @@ fn check(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
     }
     let mut seen = BTreeSet::new();
     for &node in nodes {
-        if image.broker(node).is_none() {
+        if image
+            .broker(node)
+            .is_none_or(crate::image::Broker::is_dedicated_controller)
+        {
             return Err(DecideError::AssignmentUnknownBroker { node });
         }
         if !seen.insert(node) {

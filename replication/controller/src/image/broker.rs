@@ -50,6 +50,16 @@ pub struct Broker {
 }
 
 impl Broker {
+    /// The name of the first internal endpoint of a node that is a controller but not a broker.
+    pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
+
+    /// Returns whether the node only takes part in the quorum. It registers like a broker, so that
+    /// its address and liveness are known, but it has no clients and no replicas.
+    pub fn is_dedicated_controller(&self) -> bool {
+        let first = self.internal_endpoints.first();
+        first.is_some_and(|it| it.listener == Self::CONTROLLER_LISTENER)
+    }
+
     /// Resets the fields that metadata level 1 cannot store.
     pub(crate) fn at_level_1(self) -> Self {
         Self {

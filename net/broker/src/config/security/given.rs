@@ -77,15 +77,6 @@ impl GivenSecurity {
         self.0.insert(normalized(name), entry).map(|it| it.location)
     }
 
-    /// Returns whether a listener has a protocol, by its name or by the map. An invalid map is
-    /// reported later.
-    pub(in crate::config) fn has_protocol(&self, listener: &str) -> bool {
-        let map = self.0.get(PROTOCOL_MAP);
-        let map = map.map(|it| parse_map(unquoted(it.value.expose())));
-        Protocol::from_name(listener).is_some()
-            || map.is_some_and(|map| map.map_or(true, |map| map.contains_key(listener)))
-    }
-
     /// Checks all settings against the table and the node's client listeners.
     pub(in crate::config) fn check(
         mut self,

@@ -1,5 +1,6 @@
 //! Tests that span several configuration modules.
 
+mod compose;
 mod kafka;
 mod precedence;
 mod reading;

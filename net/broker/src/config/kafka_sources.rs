@@ -1,0 +1,175 @@
+//! Collects Kafka's settings from a `server.properties` and from the environment variables of the
+//! `apache/kafka`, Confluent and Bitnami container images.
+
+use std::collections::BTreeMap;
+
+use super::file::{self, EncodingError, Ignored, Location, NodeConfigError, normalized, unquoted};
+use super::properties;
+
+/// Variables after `KAFKA_` that configure the JVM, the image's scripts or clients, or that
+/// Kubernetes sets for a service named `kafka`. A name that ends in `_` is a prefix.
+const NOT_SETTINGS: &[&str] = &[
+    "HOME",
+    "VERSION",
+    "OPTS",
+    "HEAP_OPTS",
+    "JVM_",
+    "JMX_",
+    "GC_LOG_OPTS",
+    "LOG4J_",
+    "DEBUG",
+    "TOOLS_LOG4J_LOGLEVEL",
+    "ENABLE_KRAFT",
+    "SERVICE_",
+    "PORT_",
+    "BOOTSTRAP_",
+    "BROKERS",
+];
+
+/// One setting in Kafka's terms.
+#[derive(Clone, PartialEq, Eq)]
+pub struct KafkaSetting {
+    pub location: Location,
+    /// The name of the property or variable as the user wrote it.
+    pub name: String,
+    /// The name of the property. For a variable, it is derived as the images derive it.
+    pub(super) property: String,
+    /// The value as it was written, which may be a password.
+    pub(super) verbatim: String,
+}
+
+impl std::fmt::Debug for KafkaSetting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.location, self.name)
+    }
+}
+
+impl KafkaSetting {
+    /// Returns the property's name in lower case, with dots as separators.
+    pub fn key(&self) -> String {
+        normalized(&self.property)
+    }
+
+    /// Returns the value without surrounding quotes, which Kafka keeps but are never intended.
+    pub fn value(&self) -> &str {
+        unquoted(self.verbatim.trim()).trim()
+    }
+
+    /// Returns the items of a comma-separated value.
+    pub(super) fn items(&self) -> impl Iterator<Item = &str> {
+        let items = self.value().split(',').map(str::trim);
+        items.filter(|item| !item.is_empty())
+    }
+
+    /// Derives another setting, whose errors point at this one.
+    pub(super) fn derive(&self, property: &str, value: impl Into<String>) -> Self {
+        Self {
+            property: property.to_owned(),
+            verbatim: value.into(),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn ignored(self, why: impl Into<String>) -> Ignored {
+        let (location, name, why) = (self.location, self.name, why.into());
+        Ignored {
+            location,
+            name,
+            why,
+        }
+    }
+
+    pub(super) fn refused(&self, why: impl Into<String>) -> NodeConfigError {
+        NodeConfigError::Untranslatable {
+            location: self.location,
+            name: self.name.clone(),
+            typed: self.value().to_owned(),
+            why: why.into(),
+        }
+    }
+}
+
+/// Settings by key. As in Java, the last occurrence of a name wins.
+#[derive(Debug, Default)]
+pub(super) struct KafkaSettings(pub(super) BTreeMap<String, KafkaSetting>);
+
+impl KafkaSettings {
+    pub(super) fn insert(&mut self, setting: KafkaSetting) {
+        self.0.insert(setting.key(), setting);
+    }
+
+    /// Returns a setting unless it is missing or empty.
+    pub(super) fn get(&self, key: &str) -> Option<&KafkaSetting> {
+        self.0.get(key).filter(|it| !it.value().is_empty())
+    }
+
+    pub(super) fn take(&mut self, key: &str) -> Option<KafkaSetting> {
+        self.0.remove(key).filter(|it| !it.value().is_empty())
+    }
+
+    /// Returns the items of a list in upper case. A missing setting is an empty list.
+    pub(super) fn words(&self, key: &str) -> Vec<String> {
+        let items = self.get(key).into_iter().flat_map(KafkaSetting::items);
+        items.map(str::to_ascii_uppercase).collect()
+    }
+}
+
+/// Parses a properties file in UTF-8, UTF-16 or Latin-1, the format's traditional encoding.
+pub fn read_properties(bytes: &[u8]) -> Result<Vec<KafkaSetting>, EncodingError> {
+    let text = match file::decode(bytes) {
+        Err(EncodingError::NotUtf8 { .. }) => {
+            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+            bytes.iter().copied().map(char::from).collect()
+        }
+        decoded => decoded?,
+    };
+    // Joining files leaves byte-order marks in the middle, and web pages supply no-break spaces.
+    let is_blank = |it: char| it.is_whitespace() || it == '\u{feff}';
+    let settings = properties::parse(&text).into_iter().map(|it| KafkaSetting {
+        location: Location::Line(it.line),
+        property: it.name.trim_matches(is_blank).to_owned(),
+        name: it.name,
+        verbatim: it.value,
+    });
+    let is_setting = |it: &KafkaSetting| !it.property.starts_with('#');
+    Ok(settings.filter(is_setting).collect())
+}
+
+/// Returns a variable's name in upper case, without what an environment file may add to it.
+pub(super) fn variable_name(name: &str) -> String {
+    let name = name.trim_start_matches('\u{feff}').trim();
+    let name = name.strip_prefix("export ").unwrap_or(name);
+    name.trim().to_ascii_uppercase()
+}
+
+/// Returns the broker settings among the variables. Bitnami's `KAFKA_CFG_*` come last, so they win.
+pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetting> {
+    let mut settings: Vec<_> = environment.iter().filter_map(read_variable).collect();
+    settings.sort_by_key(|it| it.name.starts_with("KAFKA_CFG_"));
+    settings
+}
+
+fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
+    let name = variable_name(name);
+    let rest = match name.as_str() {
+        "CLUSTER_ID" | "KAFKA_KRAFT_CLUSTER_ID" => "CLUSTER_ID",
+        name => name.strip_prefix("KAFKA_")?,
+    };
+    let is_listed = |it: &&str| *it == rest || it.ends_with('_') && rest.starts_with(it);
+    if NOT_SETTINGS.iter().any(is_listed) || value.trim().starts_with("tcp://") {
+        return None;
+    }
+    // One underscore stands for a dot, two for an underscore, and three for a dash.
+    let words = rest
+        .strip_prefix("CFG_")
+        .unwrap_or(rest)
+        .replace("___", "-");
+    let words: Vec<_> = words.split("__").map(|it| it.replace('_', ".")).collect();
+    Some(KafkaSetting {
+        location: Location::Environment,
+        property: words.join("_").to_ascii_lowercase(),
+        // An environment file with Windows line endings leaves a carriage return.
+        verbatim: value.trim_end_matches('\r').to_owned(),
+        name,
+    })
+}

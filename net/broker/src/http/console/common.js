@@ -1,0 +1,94 @@
+// Helpers that all pages of the console share.
+
+// --- DOM and formatting helpers ---
+
+/** Creates an element. String children become text nodes. */
+export function el(name, attributes = {}, ...children) {
+  const element = document.createElement(name);
+  for (const [key, value] of Object.entries(attributes)) {
+    if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
+    else if (value !== undefined && value !== false) element.setAttribute(key, value === true ? "" : value);
+  }
+  element.append(...children.flat().filter((child) => child !== undefined && child !== null));
+  return element;
+}
+
+export function svg(name, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", name);
+  for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
+  element.append(...children);
+  return element;
+}
+
+export const UNKNOWN = "–";
+export const count = (value) => (value === null || value === undefined ? UNKNOWN : Math.round(value).toLocaleString("en"));
+
+function scaled(value, base, units, digits = 3) {
+  if (value === null || value === undefined || Number.isNaN(value)) return UNKNOWN;
+  let unit = 0;
+  while (value >= base && unit < units.length - 1) {
+    value /= base;
+    unit += 1;
+  }
+  const shown = value === 0 ? "0" : Number(value.toPrecision(digits)).toString();
+  return `${shown} ${units[unit]}`.trim();
+}
+
+export const bytes = (value) => scaled(value, 1024, ["B", "KiB", "MiB", "GiB", "TiB"]);
+export const rate = (value) => scaled(value, 1000, ["", "k", "M"]);
+export const seconds = (value) => {
+  if (value === null || value === undefined) return UNKNOWN;
+  if (value < 1) return scaled(value * 1e6, 1000, ["µs", "ms"], 2);
+  if (value < 120) return `${Number(value.toPrecision(3))} s`;
+  if (value < 7200) return `${Math.round(value / 60)} min`;
+  if (value < 172800) return `${Math.round(value / 3600)} h`;
+  return `${Math.round(value / 86400)} days`;
+};
+
+// --- API requests ---
+
+export async function getJson(path, signal, timeout = 30_000) {
+  // A node that hangs must not leave old data on the page as if it were current.
+  const signals = [AbortSignal.timeout(timeout), ...(signal ? [signal] : [])];
+  const response = await fetch(`/api/${path}`, { signal: AbortSignal.any(signals) });
+  const text = await response.text();
+  if (response.ok) return JSON.parse(text);
+  let reason = text.trim();
+  try {
+    reason = JSON.parse(text).error;
+  } catch {
+    // The body is not JSON, so use it as the error message.
+  }
+  throw new Error(reason || `the node responded with status ${response.status}`);
+}
+
+export const query = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value !== "")).toString();
+
+export function table(columns, rows, options = {}) {
+  const head = columns.map((column) => el("th", { class: column.kind, scope: "col" }, column.name));
+  const cells = (row) =>
+    columns.map((column) => {
+      const value = column.value(row);
+      return el("td", { class: column.kind }, value ?? UNKNOWN);
+    });
+  return el(
+    "div",
+    { class: "scroll", tabindex: "0", role: "region", "aria-label": options.name },
+    el(
+      "table",
+      {},
+      el("thead", {}, el("tr", {}, head)),
+      el(
+        "tbody",
+        {},
+        rows.map((row) => el("tr", {}, cells(row))),
+      ),
+    ),
+  );
+}
+
+export const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
+
+/** Formats a point in time, such as "03:12:45 (4 min ago)". */
+export const ago = (time) =>
+  `${new Date(time).toLocaleTimeString("en-GB")} (${seconds(Math.max(1, Math.round((Date.now() - time) / 1000)))} ago)`;

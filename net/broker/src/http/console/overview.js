@@ -1,0 +1,385 @@
+// The first page: incidents, the figures of this node, and charts of all nodes.
+//
+// Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
+
+import { UNKNOWN, ago, bytes, count, el, getJson, query, rate, seconds, sleep, svg, table } from "/common.js";
+import { incidents } from "/incidents.js";
+
+// --- This node ---
+
+const HISTORY_MAX = 150;
+const INTERVAL = 2000;
+/** Rates and percentiles for the last five minutes, oldest first. */
+const history = [];
+let last = null;
+
+/** Estimates a latency quantile, in seconds, from the difference between two snapshots of a histogram. */
+function percentile(now, before, part) {
+  const counts = now.map((value, index) => value - (before?.[index] ?? 0));
+  const total = counts.reduce((sum, value) => sum + value, 0);
+  if (total === 0) return null;
+  let left = part * total;
+  for (const [index, value] of counts.entries()) {
+    if (value > 0 && left <= value) {
+      // The upper bounds of the buckets are 1 µs, 2 µs, 4 µs and so on.
+      const end = 2 ** index / 1e6;
+      return end / 2 + (end / 2) * (left / value);
+    }
+    left -= value;
+  }
+  return null;
+}
+
+function observe(now) {
+  const before = last;
+  last = now;
+  if (before === null || now.started_at_ms !== before.started_at_ms) return;
+  const time = (now.time_ms - before.time_ms) / 1000;
+  if (time <= 0) return;
+  const per = (read) => Math.max(0, (read(now) - read(before)) / time);
+  const requests = (document) => Object.values(document.apis).reduce((sum, api) => sum + api.requests, 0);
+  const stalls = (document) => document.shards.reduce((sum, shard) => sum + shard.stalls, 0);
+  const latency = (api, part) =>
+    now.apis[api] ? percentile(now.apis[api].latencies, before.apis[api]?.latencies, part) : null;
+  const errors = {};
+  for (const [name, value] of Object.entries(now.errors)) {
+    const more = value - (before.errors[name] ?? 0);
+    if (more > 0) errors[name] = more;
+  }
+  history.push({
+    received: per((it) => it.received_bytes),
+    sent: per((it) => it.sent_bytes),
+    requests: per(requests),
+    cpu: per((it) => it.cpu_seconds ?? 0),
+    stalls: stalls(now) - stalls(before),
+    produce50: latency("Produce", 0.5),
+    produce99: latency("Produce", 0.99),
+    sync50: percentile(now.syncs, before.syncs, 0.5),
+    sync99: percentile(now.syncs, before.syncs, 0.99),
+    errors,
+  });
+  if (history.length > HISTORY_MAX) history.shift();
+}
+
+/** The time of the last response of this node, and the reason if the latest request failed. */
+let heardAt = null;
+let silence = null;
+
+/** Polls this node for as long as the console is open, and reports a status line after each attempt. */
+export async function watch(report) {
+  for (;;) {
+    try {
+      observe(await getJson("live", undefined, 6000));
+      [heardAt, silence] = [Date.now(), null];
+      const { stale_seconds: stale, nodes, offline_partitions: offline } = last.cluster;
+      const isBad = stale !== null || offline > 0 || last.disk_full || nodes.some((it) => it.fenced);
+      report(`${isBad ? "incident in the cluster; " : ""}node ${last.node}, version ${last.version}`, isBad);
+    } catch (error) {
+      silence = error.message;
+      report("the node is not responding", true);
+    }
+    await sleep(history.length === 0 && !silence ? 500 : INTERVAL);
+    while (document.hidden) await sleep(1000);
+  }
+}
+
+// --- The cluster ---
+
+const NODES_INTERVAL = 4000;
+const NODES_HISTORY_MAX = 75;
+const LAGGING_GROUPS_MAX = 5;
+/** The rates of all nodes, keyed by figure and node, oldest first. */
+const nodesHistory = [];
+/** The latest `data` of each source, the time `at` which it arrived, and the `error` of the latest request. */
+const sources = { cluster: {}, nodes: {}, groups: {} };
+
+/** Returns the 99th percentile between two snapshots of cumulative buckets, as the upper bound of its bucket. */
+function p99(now, before) {
+  const counts = now.map(([, total], index) => total - (before[index]?.[1] ?? 0));
+  return counts.at(-1) > 0 ? now[counts.findIndex((it) => it >= counts.at(-1) * 0.99)][0] : null;
+}
+
+async function loadNodes(signal) {
+  const nodes = await getJson("nodes", signal);
+  const point = {};
+  for (const now of nodes) {
+    const before = sources.nodes.data?.find((it) => it.node === now.node);
+    // A node that denies access to its metrics, or has no admin port, may be running.
+    now.isDown = /refused|timed out|unreachable|temporarily unavailable/i.test(now.error ?? "");
+    if (now.error || !before || before.error || now.cpu_seconds < before.cpu_seconds) continue;
+    for (const key of ["received_bytes", "sent_bytes", "requests", "cpu_seconds"]) {
+      point[`${key} ${now.node}`] = Math.max(0, ((now[key] - before[key]) * 1000) / (now.time_ms - before.time_ms));
+    }
+    for (const key of ["produce", "syncs"]) point[`${key} ${now.node}`] = p99(now[key], before[key]);
+  }
+  if (sources.nodes.data) nodesHistory.push(point);
+  if (nodesHistory.length > NODES_HISTORY_MAX) nodesHistory.shift();
+  return nodes;
+}
+
+/** Returns the details of the groups with the most records to read. */
+async function loadGroups(signal) {
+  const behind = (await getJson("groups", signal)).filter((it) => it.lag > 0).sort((one, other) => other.lag - one.lag);
+  const groups = [];
+  for (const { group } of behind.slice(0, LAGGING_GROUPS_MAX)) {
+    groups.push(await getJson(`group?${query({ name: group })}`, signal));
+  }
+  return groups;
+}
+
+/** Polls a source while the page is open. A slow source is polled less often, but at least every `pauseMax`. */
+async function poll(view, source, load, [pauseMin, pauseMax]) {
+  const { signal } = view.stop;
+  while (!signal.aborted) {
+    const begun = performance.now();
+    try {
+      Object.assign(source, { data: await load(signal), at: Date.now(), error: null });
+    } catch (error) {
+      if (signal.aborted) return;
+      source.error = error.message;
+    }
+    const due = Date.now() + Math.min(pauseMax, Math.max(pauseMin, (performance.now() - begun) * 100));
+    const state = shape();
+    if (String(getSelection()) === "") view.draw();
+    while (document.hidden || (Date.now() < due && state === shape())) await sleep(250);
+  }
+}
+
+/** Summarizes what this node knows about the cluster. When it changes, the other sources are outdated. */
+function shape() {
+  const it = last?.cluster;
+  return JSON.stringify([it?.stale_seconds === null, it?.nodes.map((node) => node.fenced), it?.offline_partitions]);
+}
+
+// --- Drawing ---
+
+function tile(name, value, note) {
+  return el(
+    "div",
+    { class: "tile" },
+    el("dt", {}, name),
+    el("dd", {}, value, note ? el("small", {}, ` ${note}`) : null),
+  );
+}
+
+/** Draws a chart with a line for each of `lines`, whose `key` selects a value in each point of `history`. */
+function chart(title, format, { history, interval }, lines) {
+  // The time axis starts short and grows with the history.
+  const points = Math.max(history.length, 12);
+  const all = lines.flatMap((line) => history.map((it) => it[line.key] ?? null)).filter((value) => value !== null);
+  const top = Math.max(...all, 0) * 1.08 || 1;
+  const path = (key) => {
+    let data = "";
+    let pen = "M";
+    history.forEach((it, index) => {
+      if ((it[key] ?? null) === null) {
+        pen = "M";
+        return;
+      }
+      const x = ((points - history.length + index) / (points - 1)) * 100;
+      data += `${pen}${x.toFixed(2)} ${(40 - (it[key] / top) * 40).toFixed(2)}`;
+      pen = "L";
+    });
+    // Draw an isolated point as a short line, or it would be invisible.
+    return data.replace(/M([\d.]+) ([\d.]+)(?=M|$)/g, "M$1 $2h0.4");
+  };
+  const now = history.at(-1);
+  return el(
+    "section",
+    { class: "chart" },
+    el("h2", {}, title),
+    el(
+      "div",
+      { class: "legend" },
+      lines.map((line) => el("span", {}, el("i", { class: line.color }), `${line.name} ${line.note ?? format(now?.[line.key])}`)),
+    ),
+    svg(
+      "svg",
+      {
+        viewBox: "0 0 100 40",
+        preserveAspectRatio: "none",
+        role: "img",
+        "aria-label": `${title} over the last minutes`,
+      },
+      svg("line", { x1: 0, x2: 100, y1: 0, y2: 0 }),
+      svg("line", { x1: 0, x2: 100, y1: 20, y2: 20 }),
+      svg("line", { x1: 0, x2: 100, y1: 40, y2: 40 }),
+      ...lines.map((line) => svg("path", { class: line.color, d: path(line.key) })),
+    ),
+    el(
+      "div",
+      { class: "scale" },
+      el("span", {}, `${seconds((points * interval) / 1000)} ago`),
+      el("span", {}, `top ${format(top)}`),
+      el("span", {}, "now"),
+    ),
+  );
+}
+
+/** The time at which this page first showed each incident, for those whose start no node knows. */
+let firstSeen = new Map();
+
+function card(incident) {
+  const since =
+    incident.seconds === undefined
+      ? `seen since ${ago(firstSeen.get(incident.id))}`
+      : `since ${ago(heardAt - incident.seconds * 1000)}`;
+  const step = ([advice, command]) => el("li", {}, `${advice}: `, el("code", {}, command));
+  return el(
+    "section",
+    { class: `banner incident ${incident.isWarning ? "warning" : "bad"}` },
+    el("h2", {}, incident.title, " ", el("small", {}, since)),
+    el("p", {}, incident.risk),
+    el("ol", {}, incident.steps.map(step)),
+  );
+}
+
+function summary() {
+  const { cluster, nodes, groups } = sources;
+  const current = (source) => (source.error ? undefined : source.data);
+  const own = cluster.data?.brokers.find((it) => it.id === last?.node);
+  const found = last
+    ? incidents({
+        live: last,
+        problems: current(cluster)?.health.problems ?? [],
+        nodes: current(nodes) ?? [],
+        groups: current(groups) ?? [],
+        broker: own && `${own.host}:${own.port}`,
+      })
+    : [];
+  if (silence) {
+    found.unshift({
+      id: "silence",
+      title: "This node is not responding",
+      seconds: heardAt ? 0 : undefined,
+      risk: `Everything below is old, and the state of the cluster is unknown (${silence}).`,
+      steps: [
+        ["Open the console of another node, or ask one", "riverrun cluster health -b HOST:PORT"],
+        ["See whether this node has stopped", "journalctl -u riverrun -n 50"],
+      ],
+    });
+  }
+  const isBroker = last?.cluster.nodes.find((it) => it.id === last.node)?.broker ?? true;
+  if (found.length === 0 && isBroker && (cluster.error || cluster.data?.health.healthy === false)) {
+    found.push({
+      id: "check",
+      isWarning: true,
+      title: "The health check reports a problem",
+      risk: cluster.error ?? cluster.data.health.problems[0].message,
+      steps: [["Run it again", "riverrun cluster health"]],
+    });
+  }
+  firstSeen = new Map(found.map(({ id }) => [id, firstSeen.get(id) ?? Date.now()]));
+  document.title = found.length > 0 ? `(${found.length}) riverrun` : "riverrun";
+  if (found.length > 0) return el("div", { role: "alert", "aria-live": "off" }, found.map(card));
+  if (!isBroker) return el("div", { class: "banner" }, "This controller has a quorum. Brokers show the rest.");
+  if (!last || !cluster.data) return el("div", { class: "banner" }, "Loading…");
+  const words = ["broker", "topic", "partition"].map((word) => {
+    const number = cluster.data.health[`${word}s`];
+    return `${count(number)} ${word}${number === 1 ? "" : "s"}`;
+  });
+  return el("div", { class: "banner" }, el("strong", { class: "good" }, "✓ All is well"), words.join(", "));
+}
+
+/** Says which parts of the page are old. */
+function staleness() {
+  const stale = last?.cluster.stale_seconds ?? null;
+  const old = [];
+  if (stale !== null) old.push(`The states of nodes and partitions are from ${ago(heardAt - stale * 1000)}.`);
+  if (sources.nodes.error && sources.nodes.at) old.push(`The charts are from ${ago(sources.nodes.at)}.`);
+  if (sources.groups.error) old.push("The lag of consumer groups is unknown.");
+  return old.length > 0 ? el("p", { class: "warn" }, `Old data: ${old.join(" ")}`) : null;
+}
+
+const COLORS = ["one", "two", "three", "four", "five", "six"];
+
+function charts() {
+  const nodes = sources.nodes.data ?? [];
+  const lines = (figure) =>
+    nodes.map(({ node, error, isDown }, index) => ({
+      key: `${figure} ${node}`,
+      name: `node ${node}:`,
+      color: COLORS[index % COLORS.length],
+      note: error && (isDown ? "no response" : "no metrics"),
+    }));
+  const data = { history: nodesHistory, interval: NODES_INTERVAL };
+  const perSecond = (format) => (value) => `${format(value)}/s`;
+  const percent = (value) => (value === undefined ? UNKNOWN : `${Math.round(value * 100)} %`);
+  const missing = nodes.filter((it) => it.error && !it.isDown);
+  return [
+    el("h2", {}, "All nodes"),
+    el(
+      "div",
+      { class: silence || sources.nodes.error ? "charts old" : "charts" },
+      chart("Written", perSecond(bytes), data, lines("received_bytes")),
+      chart("Read", perSecond(bytes), data, lines("sent_bytes")),
+      chart("Produce requests, p99", seconds, data, lines("produce")),
+      chart("Journal syncs, p99", seconds, data, lines("syncs")),
+      chart("Requests", perSecond(rate), data, lines("requests")),
+      chart("CPU", percent, data, lines("cpu_seconds")),
+    ),
+    missing.map((it) => el("p", { class: "quiet" }, `There are no metrics of node ${it.node}: ${it.error}`)),
+  ];
+}
+
+function drawOverview() {
+  const now = history.at(-1);
+  const recent = (key) => history.reduce((sum, it) => sum + it[key], 0);
+  const errors = {};
+  for (const it of history) {
+    for (const [name, more] of Object.entries(it.errors)) errors[name] = (errors[name] ?? 0) + more;
+  }
+  const connections = last?.shards.reduce((sum, shard) => sum + shard.connections, 0);
+  const disk = last?.disks.reduce((least, it) => (least && least.free_bytes < it.free_bytes ? least : it), null);
+  const cores = last?.shards.length;
+  return [
+    el("h1", {}, "Overview"),
+    summary(),
+    staleness(),
+    el("h2", {}, last ? `Node ${last.node}${silence ? `, as of ${ago(heardAt)}` : ""}` : "This node"),
+    el(
+      "dl",
+      { class: silence ? "tiles old" : "tiles" },
+      tile("Written", `${bytes(now?.received)}/s`),
+      tile("Read", `${bytes(now?.sent)}/s`),
+      tile("Requests", `${rate(now?.requests)}/s`),
+      tile("Produce, p99", seconds(now?.produce99)),
+      tile("Sync, p99", seconds(now?.sync99)),
+      tile("Stalls", count(recent("stalls")), "in 5 min"),
+      tile("Connections", count(connections)),
+      tile(
+        "CPU",
+        now ? `${Math.round(now.cpu * 100)} %` : UNKNOWN,
+        cores ? `of ${cores === 1 ? "1 core" : `${cores} cores`}` : null,
+      ),
+      tile("Memory", bytes(last?.memory_bytes)),
+      tile("Free disk", bytes(disk?.free_bytes), disk ? `of ${bytes(disk.size_bytes)}` : null),
+    ),
+    charts(),
+    Object.keys(errors).length > 0
+      ? [
+          el("h2", {}, "Errors in responses, last 5 minutes"),
+          table(
+            [
+              { name: "Error", kind: "mono", value: ([name]) => name },
+              { name: "Responses", kind: "number", value: ([, number]) => count(number) },
+            ],
+            Object.entries(errors).sort((one, other) => other[1] - one[1]),
+            { name: "Errors" },
+          ),
+        ]
+      : null,
+  ];
+}
+
+export const overview = {
+  live: true,
+  draw: drawOverview,
+  open(view) {
+    // What was true when the page was last open may not be now.
+    for (const source of Object.values(sources)) Object.assign(source, { data: undefined, error: null });
+    poll(view, sources.cluster, (signal) => getJson("cluster", signal), [5000, 10_000]);
+    poll(view, sources.nodes, loadNodes, [NODES_INTERVAL, NODES_INTERVAL]);
+    poll(view, sources.groups, loadGroups, [10_000, 60_000]);
+  },
+};

@@ -1,0 +1,178 @@
+"""Tests the console in a real browser during incidents, and its record browser.
+
+usage: incidents.py RIVERRUN [FOLDER]   saves a light and a dark screenshot of each incident in FOLDER
+
+It mounts a small file system, so run it in a mount namespace of its own.
+"""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+from playwright.sync_api import expect, sync_playwright
+
+CHROMIUM = "/usr/bin/chromium"
+RIVERRUN = sys.argv[1]
+SCREENSHOTS = sys.argv[2] if len(sys.argv) > 2 else None
+EXACT = '{"id":9007199254740993,"2":1.10,"1":"\\u00e9 , : [","id":1e400,"e":[ ]}'
+
+
+@contextlib.contextmanager
+def dev(data, *arguments):
+    """Runs `riverrun dev`, and yields a function that runs commands against it and its first console's address."""
+    command = [RIVERRUN, "dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cores", "1", "--data", data]
+    process = subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    try:
+        banner = ""
+        while not (broker := re.search(r"listening on ([^\s,]+)", banner)):
+            line = process.stdout.readline()
+            assert line, f"the node did not start: {banner}"
+            banner += line
+
+        def run(words, lines=()):
+            text = "".join(f"{line}\n" for line in lines)
+            command = [RIVERRUN, *words.split(), "-b", broker[1]]
+            return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
+
+        yield run, re.search(r"admin (http://[^\s,]+)", banner)[1]
+    finally:
+        process.terminate()
+        process.wait()
+
+
+def screenshot(page, name):
+    for scheme in ["dark", "light"] if SCREENSHOTS else []:
+        page.emulate_media(color_scheme=scheme)
+        page.screenshot(path=f"{SCREENSHOTS}/{name}-{scheme}.png")
+
+
+def shows(page, title, *texts):
+    """Waits for an incident with its start and the given texts, and checks that the rest of the page is still there."""
+    card = page.locator(".incident").filter(has=page.get_by_role("heading", name=title))
+    for text in ["since", *texts]:
+        expect(card).to_contain_text(text)
+    expect(page.get_by_text("All is well")).to_have_count(0)
+    expect(page.locator("dl")).to_contain_text("Produce, p99")
+
+
+def kill(data, node):
+    with open(f"{data}/{node}/pid") as file:
+        os.kill(int(file.read()), signal.SIGKILL)
+
+
+def check_cluster(page, data):
+    with dev(data, "--nodes", "3") as (run, admin):
+        run("topic create orders -p 6 -r 3 -c min.insync.replicas=2")
+        page.goto(admin)
+        expect(page.get_by_text("All is well")).to_be_visible()
+        for node in [1, 2, 3]:
+            expect(page.locator(".chart").first).to_contain_text(re.compile(rf"node {node}: \d"))
+
+        old = {"value": "v", "timestamp": int(time.time() - 3600) * 1000}
+        run("produce orders -f json", [json.dumps(old)] * 1200)
+        run("group reset billing --topic orders --to-earliest --execute")
+        shows(page, "Group billing lags by 1,200 records", "60 min ago", "no running consumer", "group lag billing")
+        screenshot(page, "lag")
+        run("group delete billing")
+        expect(page.get_by_text("All is well")).to_be_visible()
+
+        kill(data, 3)
+        shows(page, "Node 3 is down", "under-replicated", "orders", "systemctl restart riverrun")
+        expect(page.locator(".chart").first).to_contain_text("node 3: no response")
+        screenshot(page, "node-killed")
+
+        kill(data, 2)
+        for _ in ["open", "new"]:
+            shows(page, "The controller quorum is lost", "2 of the voters 1, 2, 3", "from 2, 3", "recover-quorum")
+            expect(page.get_by_text("Old data:")).to_be_visible()
+            screenshot(page, "quorum-lost")
+            page.reload()
+
+        kill(data, 1)
+        shows(page, "This node is not responding", "Everything below is old")
+
+
+def check_records(page, run, admin):
+    def search(field, text):
+        for name in ["key", "value", "header"]:
+            page.locator(f"#{name}").fill(text if name == field else "")
+        page.keyboard.press("Enter")
+
+    run("topic create events -p 2")
+    run("produce events -p 0 -K :", (f"user-{number}:visit {number}" for number in range(300)))
+    run("produce events -p 1 -H trace=abc", [EXACT])
+    page.goto(f"{admin}/#/topic/events")
+    records = page.get_by_role("article")
+    expect(records).to_have_count(50)
+    search("header", "TRACE=ab")
+    expect(records).to_have_count(1)
+    page.locator("#format").select_option("json")
+    expect(records.locator("pre")).to_contain_text('"id": 9007199254740993,')
+    assert "".join(records.locator("pre").inner_text().split()) == "".join(EXACT.split())
+    expect(records.locator("pre")).to_contain_text('"\\u00e9 , : ["')
+    search("key", "user-29")
+    expect(page.get_by_text("11 found in 301 records. The search reached the end.")).to_be_visible()
+    search("value", "visit")
+    expect(records).to_have_count(50)
+    page.route("**/api/search*", lambda route: None)
+    page.get_by_role("button", name="Continue").click()
+    page.get_by_role("button", name="Cancel").click()
+    page.unroute("**/api/search*")
+    page.get_by_role("button", name="Continue").click()
+    expect(records).to_have_count(100)
+    expect(records.last).to_contain_text("visit 99")
+
+    # After compaction, the oldest keys are far more than a page of offsets before the end.
+    run("topic create state -c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0.01")
+    run("produce state -K :", ["first:kept", *(f"hot:{number}" for number in range(500))])
+    deadline = time.monotonic() + 60
+    while run("consume state --exit").count("\n") > 40:
+        assert time.monotonic() < deadline, "the topic was not compacted"
+        run("produce state -K :", ["hot:again"])
+        time.sleep(0.3)
+    page.goto(f"{admin}/#/topic/state")
+    expect(records.last).to_contain_text("kept")
+
+
+def check_full_disk(page, data, admin):
+    page.goto(admin)
+    expect(page.get_by_text("All is well")).to_be_visible()
+    with contextlib.suppress(OSError), open(f"{data}/filler", "wb", buffering=0) as filler:
+        while True:
+            filler.write(bytes(1 << 20))
+    shows(page, "The disk of node 1 is full", "rejects writes", f"df -h {data}/data", "topic trim")
+    screenshot(page, "disk-full")
+    os.remove(f"{data}/filler")
+    expect(page.get_by_text("All is well")).to_be_visible()
+
+
+def main():
+    expect.set_options(timeout=70_000)
+    with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        page = browser.new_page(viewport={"width": 1280, "height": 900})
+        faults = []
+        page.on("pageerror", lambda error: faults.append(str(error)))
+        small = f"{folder}/small"
+        os.mkdir(small)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=192m", "tmpfs", small], check=True)
+        try:
+            with dev(f"{small}/data", "--set", "log.cleaner.backoff.ms=200") as (run, admin):
+                check_records(page, run, admin)
+                check_full_disk(page, small, admin)
+            check_cluster(page, f"{folder}/cluster")
+        finally:
+            print(*faults, sep="\n", end="")
+            browser.close()
+            subprocess.run(["umount", small], check=True)
+        assert faults == []
+    print("the console during incidents: as expected")
+
+
+main()
