@@ -136,8 +136,10 @@ fn run_node(
     let logging = Logging::start(&loaded.config)?;
     loaded.warn();
     let mut config = loaded.config;
-    let listen = config.listen.iter().filter(|_| config.is_broker());
-    let listen = listen.map(|it| resolve(&it.address));
+    if !config.is_broker() {
+        config.listen.clear();
+    }
+    let listen = config.listen.iter().map(|it| resolve(&it.address));
     let listen = listen.collect::<Result<Vec<_>, _>>()?;
     let admin = config.admin_listen.as_ref().map(resolve).transpose()?;
     let cluster = ClusterSettings::read(&config)?.map(Arc::new);
