@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::open_loop::Plan;
 use crate::pacer::Slip;
-use crate::report::{self, Environment};
+use crate::report::Environment;
 use crate::run::with_topic;
 use crate::tally::Tally;
 use crate::topic::Topic;
@@ -55,7 +55,7 @@ pub(crate) fn run(options: &args::Capacity) -> Result<(), Error> {
     let report = with_topic(&options.target, &options.topic, "capacity", |topic| {
         measure(options, topic)
     })?;
-    report::print(&report, options.target.json)
+    options.target.print(&report)
 }
 
 fn measure(options: &args::Capacity, topic: &Topic) -> Result<Report, Error> {

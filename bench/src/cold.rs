@@ -24,7 +24,7 @@ use crate::open_loop::Plan;
 use crate::pacer::Slip;
 use crate::produce;
 use crate::reader::Reader;
-use crate::report::{self, Environment};
+use crate::report::Environment;
 use crate::run::with_topic;
 use crate::statistics::Ratio;
 use crate::tally::Volume;
@@ -78,7 +78,7 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
             measure(options, history, tail)
         })
     })?;
-    report::print(&report, target.json)?;
+    target.print(&report)?;
     match options.ratio_max {
         Some(bound) if report.p99_ratio.median > bound => Err(Error::RatioExceeded {
             ratio: report.p99_ratio.median,

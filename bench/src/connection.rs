@@ -5,20 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, IoSlice, Read, Write};
-use std::net::TcpStream;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Arc;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use sasl::{ClientExchange, Credentials};
 use types::limits::FRAME_SIZE_MAX;
 use wire::api::{ApiKey, VersionRange};
 use wire::header::ResponseHeader;
-use wire::messages::api_versions;
+use wire::messages::{api_versions, sasl_authenticate, sasl_handshake};
 use wire::primitive::Text;
 use wire::{Call, Message, frame};
 
 use crate::error::Error;
+use crate::security;
+use crate::socket::Socket;
 
 pub(crate) const CLIENT_ID: &str = "riverrun-bench";
 
@@ -33,6 +34,7 @@ const READ_SIZE: usize = 64 << 10;
 pub(crate) struct Connection {
     pub(crate) outgoing: Socket,
     pub(crate) incoming: ResponseReader,
+    address: String,
     versions: BTreeMap<i16, VersionRange>,
 }
 
@@ -44,51 +46,8 @@ pub(crate) struct ResponseReader {
     buffer_cache: BytesMut,
 }
 
-/// A socket that one thread can write while another reads. Clones share one file descriptor,
-/// because a run may have 10,000 connections.
-#[derive(Clone, Debug)]
-pub(crate) struct Socket(Arc<TcpStream>);
-
-impl Socket {
-    pub(crate) fn set_nonblocking(&self) -> io::Result<()> {
-        self.0.set_nonblocking(true)
-    }
-}
-
-impl From<TcpStream> for Socket {
-    fn from(stream: TcpStream) -> Self {
-        Self(Arc::new(stream))
-    }
-}
-
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
-impl Read for Socket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (&*self.0).read(buffer)
-    }
-}
-
-impl Write for Socket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (&*self.0).write(bytes)
-    }
-
-    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        (&*self.0).write_vectored(slices)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        (&*self.0).flush()
-    }
-}
-
 impl Connection {
-    /// Connects and requests the broker's supported API versions.
+    /// Connects, requests the broker's supported API versions, and authenticates if necessary.
     pub(crate) fn open(address: &str) -> Result<Self, Error> {
         Self::open_with_timeout(address, RESPONSE_TIMEOUT)
     }
@@ -99,11 +58,15 @@ impl Connection {
             address: address.to_owned(),
             source,
         };
-        let stream = TcpStream::connect(address).map_err(connect)?;
+        let stream = connect_within(address, timeout).map_err(connect)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
-        let outgoing = Socket::from(stream);
+        let security = security::current();
+        let outgoing = match security.tls(address)? {
+            Some(session) => Socket::with_tls(stream, session).map_err(connect)?,
+            None => Socket::from(stream),
+        };
         let reader = BufReader::with_capacity(READ_SIZE, outgoing.clone());
         let incoming = ResponseReader {
             reader,
@@ -112,6 +75,7 @@ impl Connection {
         let mut connection = Self {
             outgoing,
             incoming,
+            address: address.to_owned(),
             versions: BTreeMap::new(),
         };
         let response = connection.call_with_version(&api_versions::Request::default(), 0)?;
@@ -123,7 +87,44 @@ impl Connection {
             };
             connection.versions.insert(api.api_key, range);
         }
+        if let Some(credentials) = security.credentials()? {
+            connection.authenticate(&credentials)?;
+        }
         Ok(connection)
+    }
+
+    fn authenticate(&mut self, credentials: &Credentials) -> Result<(), Error> {
+        let address = self.address.clone();
+        let failed = |reason: String| Error::Authentication {
+            address: address.clone(),
+            reason: reason.replace(char::is_control, " "),
+        };
+        let mechanism = credentials.mechanism().name();
+        let response = self.call(&sasl_handshake::Request {
+            mechanism: mechanism.to_owned(),
+        })?;
+        if response.error_code != 0 {
+            return Err(failed(format!(
+                "the broker does not offer {mechanism}, only [{}]",
+                response.mechanisms.join(", ")
+            )));
+        }
+        let (mut exchange, first) = ClientExchange::start(credentials, client::security::entropy());
+        let mut next = Some(first);
+        while let Some(token) = next {
+            let response = self.call(&sasl_authenticate::Request {
+                auth_bytes: token.into(),
+            })?;
+            if let Err(error) = Error::check(ApiKey::SaslAuthenticate, response.error_code) {
+                return Err(failed(
+                    response.error_message.unwrap_or_else(|| error.line()),
+                ));
+            }
+            next = exchange
+                .respond(&response.auth_bytes)
+                .map_err(|it| failed(it.to_string()))?;
+        }
+        Ok(())
     }
 
     /// Returns the highest version of an API that both sides support. Fails with
@@ -140,6 +141,20 @@ impl Connection {
         self.call_with_version(request, self.version(C::KEY)?)
     }
 
+    /// Sends a request. Call [`Self::receive`] before sending another.
+    pub(crate) fn send<C: Call>(&mut self, request: &C) -> Result<(), Error> {
+        EncodedRequest::of(request, self.version(C::KEY)?)?.send(&mut self.outgoing, 0)
+    }
+
+    pub(crate) fn receive<C: Call>(&mut self) -> Result<C::Response, Error> {
+        self.incoming.receive::<C, _>(self.version(C::KEY)?, 0, Ok)
+    }
+
+    /// Returns whether the connection was opened to this address.
+    pub(crate) fn is_to(&self, host: &str, port: i32) -> bool {
+        self.address == format!("{host}:{port}")
+    }
+
     fn call_with_version<C: Call>(
         &mut self,
         request: &C,
@@ -148,6 +163,17 @@ impl Connection {
         EncodedRequest::of(request, version)?.send(&mut self.outgoing, 0)?;
         self.incoming.receive::<C, _>(version, 0, Ok)
     }
+}
+
+fn connect_within(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
+    for address in address.to_socket_addrs()? {
+        result = TcpStream::connect_timeout(&address, timeout);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
 }
 
 impl ResponseReader {
@@ -175,7 +201,7 @@ impl ResponseReader {
 
     /// Returns whether part or all of another response has already been read from the socket.
     pub(crate) fn has_buffered_data(&self) -> bool {
-        !self.reader.buffer().is_empty()
+        !self.reader.buffer().is_empty() || self.reader.get_ref().has_buffered_data()
     }
 
     fn frame<T>(&mut self, read: impl FnOnce(&Bytes) -> Result<T, Error>) -> Result<T, Error> {

@@ -146,11 +146,27 @@ pub(crate) enum Error {
     /// A rate search was limited by the generator instead of the broker.
     #[error("the result is invalid: the generator, not the broker, limited the rate")]
     GeneratorLimit,
-    /// An option or property of Kafka's tool that `producer-perf` does not implement.
+    /// An option or property of Kafka's tools that is not implemented.
     #[error("not supported: {0}")]
     Unsupported(String),
-    #[error("invalid producer property: {0}")]
-    InvalidProperty(String),
+    /// A file or setting is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("invalid client properties")]
+    Properties(#[from] client::properties::ConfigError),
+    #[error(transparent)]
+    Client(#[from] client::Error),
+    #[error("cannot authenticate with {address}: {reason}")]
+    Authentication { address: String, reason: String },
+    /// The broker responded with an error code and explained it.
+    #[error("cannot create the topic {topic}: {}: {message}", code_name(*.code))]
+    NotCreated {
+        topic: String,
+        code: i16,
+        message: String,
+    },
+    #[error("interrupted")]
+    Interrupted,
     #[error("a generator thread panicked")]
     ThreadPanicked,
 }
@@ -168,6 +184,7 @@ impl Error {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Slipped { .. } | Self::GeneratorLimit => 3,
+            Self::Interrupted => 130,
             _ => 1,
         }
     }

@@ -11,14 +11,14 @@ use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::reader::Reader;
-use crate::report::{self, Environment, Report, Since, Throughput};
+use crate::report::{Environment, Report, Since, Throughput};
 use crate::tally::{Tally, Volume, Window};
 use crate::threads;
 use crate::topic::{OffsetRange, Topic};
 use crate::usage::{Usage, Work};
 
 pub(crate) fn run(options: &args::Fetch) -> Result<(), Error> {
-    report::print(&measure(options)?, options.target.json)
+    options.target.print(&measure(options)?)
 }
 
 fn measure(options: &args::Fetch) -> Result<Report, Error> {

@@ -11,7 +11,7 @@ use crate::args;
 use crate::batches;
 use crate::clock;
 use crate::error::Error;
-use crate::report::{self, Environment};
+use crate::report::Environment;
 use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 
@@ -65,7 +65,7 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
         resident_bytes_per_connection: grown,
         usage: Usage::between(&first, &last, Work::default()),
     };
-    report::print(&report, options.target.json)
+    options.target.print(&report)
 }
 
 impl fmt::Display for Report {

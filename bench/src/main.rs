@@ -20,7 +20,9 @@ mod error;
 mod fetch;
 mod floor;
 mod groups;
+mod identity;
 mod idle;
+mod interrupt;
 mod lab;
 mod latency;
 mod load;
@@ -33,6 +35,8 @@ mod produce;
 mod reader;
 mod report;
 mod run;
+mod security;
+mod socket;
 mod statistics;
 mod tally;
 mod threads;
@@ -51,7 +55,18 @@ use crate::args::{Arguments, Command, Groups};
 fn main() -> ExitCode {
     // If this fails, late wakeups show up in the reported slip.
     clock::minimize_timer_slack();
-    let outcome = match &Arguments::parse().command {
+    match dispatch(&Arguments::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("riverrun-bench: {}", error.line());
+            ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
+    security::set(&security::read(arguments.command_config.as_deref())?)?;
+    match &arguments.command {
         Command::Produce(options) => produce::run(options),
         Command::Fetch(options) => fetch::run(options),
         Command::Unbatched(options) => unbatched::run(options),
@@ -70,12 +85,5 @@ fn main() -> ExitCode {
         Command::ProducerPerf(options) => lab::producer_perf::run(options),
         Command::Floor(options) => floor::run(options),
         Command::Report(options) => lab::run::report(options),
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("riverrun-bench: {}", error.line());
-            ExitCode::from(error.exit_code())
-        }
     }
 }

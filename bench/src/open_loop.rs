@@ -19,13 +19,14 @@ use wire::api::ApiKey;
 use crate::args::{self, FetchSizes, Pace, Target};
 use crate::batches::{self, Acks, Stamped};
 use crate::clock;
-use crate::connection::{Connection, ResponseReader, Socket};
+use crate::connection::{Connection, ResponseReader};
 use crate::error::Error;
 use crate::latency::Latencies;
 use crate::pacer::{Schedule, Slips, Stride, Timing};
 use crate::reader::Reader;
-use crate::report::{self, Environment, Report, Since, Throughput};
+use crate::report::{Environment, Report, Since, Throughput};
 use crate::run::{sample_at, with_topic};
+use crate::socket::Socket;
 use crate::tally::{Tally, Volume, Window};
 use crate::threads;
 use crate::topic::{OffsetRange, Topic};
@@ -35,7 +36,7 @@ use crate::usage::{Sample, Usage, Work};
 pub(crate) fn run(options: &args::OpenLoop) -> Result<(), Error> {
     let args::Run { target, topic, .. } = &options.run;
     let report = with_topic(target, topic, "open-loop", |topic| measure(options, topic))?;
-    report::print(&report, target.json)
+    target.print(&report)
 }
 
 fn measure(options: &args::OpenLoop, topic: &Topic) -> Result<Report, Error> {

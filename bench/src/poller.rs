@@ -9,8 +9,8 @@ use rustix::io::Errno;
 use types::Monotonic;
 
 use crate::clock;
-use crate::connection::Socket;
 use crate::error::Error;
+use crate::socket::Socket;
 
 /// The maximum number of events per wait. Any others are returned by the next wait.
 const EVENTS_MAX: usize = 256;

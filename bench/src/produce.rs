@@ -14,7 +14,8 @@ use crate::args::{self, Target};
 use crate::batches::{self, Acks};
 use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
-use crate::report::{self, Environment, Report, Since, Throughput};
+use crate::interrupt;
+use crate::report::{Environment, Report, Since, Throughput};
 use crate::run::{sample_at, with_topic};
 use crate::tally::{Tally, Volume, Window};
 use crate::threads;
@@ -24,8 +25,9 @@ use crate::{clock, units};
 
 pub(crate) fn run(options: &args::Produce) -> Result<(), Error> {
     let args::Run { target, topic, .. } = &options.run;
+    interrupt::listen()?;
     let report = with_topic(target, topic, "produce", |topic| measure(options, topic))?;
-    report::print(&report, target.json)
+    target.print(&report)
 }
 
 /// Produces to `topic` and returns the measurements.
@@ -125,7 +127,9 @@ impl Producer {
         loop {
             while in_flight.len() < self.in_flight_max && bytes_left > 0 {
                 let at = clock::now();
-                let next = indexes.next().filter(|_| at < window.end);
+                let next = indexes
+                    .next()
+                    .filter(|_| at < window.end && !interrupt::is_set());
                 let Some((request, volume)) = next.and_then(|index| self.requests.get_mut(index))
                 else {
                     break;

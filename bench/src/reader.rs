@@ -9,13 +9,14 @@ use wire::messages::fetch;
 
 use crate::args::FetchSizes;
 use crate::clock;
-use crate::connection::{Connection, EncodedRequest, Socket};
+use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
+use crate::socket::Socket;
 use crate::tally::Volume;
 use crate::topic::{OffsetRange, Topic};
 use crate::units;
 
-/// The `max_wait_ms` of each fetch.
+/// The default `max_wait_ms` of each fetch.
 const FETCH_WAIT_MS: i32 = 500;
 
 /// A reader fails if it receives no records for this long.
@@ -40,6 +41,8 @@ pub(crate) struct Reader {
 struct Sizes {
     partition_max: i32,
     response_max: i32,
+    response_min: i32,
+    wait_ms: i32,
 }
 
 impl Reader {
@@ -58,6 +61,8 @@ impl Reader {
             sizes: Sizes {
                 partition_max: size(sizes.partition_max),
                 response_max: size(sizes.answer_max),
+                response_min: 1,
+                wait_ms: FETCH_WAIT_MS,
             },
             positions: Vec::new(),
             initial: ranges,
@@ -66,6 +71,12 @@ impl Reader {
         };
         reader.rewind();
         Ok(reader)
+    }
+
+    /// Lets the broker wait up to `wait_ms` until it has `size` bytes.
+    pub(crate) fn wait_for(&mut self, size: units::Size, wait_ms: u16) {
+        self.sizes.response_min = i32::try_from(size.0.0).unwrap_or(i32::MAX);
+        self.sizes.wait_ms = wait_ms.into();
     }
 
     /// Restarts at the beginning of each range.
@@ -180,8 +191,8 @@ impl Reader {
             ..Default::default()
         };
         fetch::Request {
-            max_wait_ms: FETCH_WAIT_MS,
-            min_bytes: 1,
+            max_wait_ms: self.sizes.wait_ms,
+            min_bytes: self.sizes.response_min,
             max_bytes: self.sizes.response_max,
             topics: vec![fetch::Topic {
                 topic: self.topic.name.clone(),

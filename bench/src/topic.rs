@@ -9,6 +9,7 @@ use wire::messages::{create_topics, delete_topics, list_offsets, metadata};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
+use crate::interrupt;
 
 /// The time to wait for all partitions of a new topic to become available.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -167,25 +168,25 @@ impl Topic {
         offsets.sort_unstable();
         Ok(offsets)
     }
+}
 
-    pub(crate) fn delete(&self, connection: &mut Connection) -> Result<(), Error> {
-        let version = connection.version(ApiKey::DeleteTopics)?;
-        let mut request = delete_topics::Request {
-            timeout_ms: 30_000,
+pub(crate) fn delete(connection: &mut Connection, name: &str) -> Result<(), Error> {
+    let version = connection.version(ApiKey::DeleteTopics)?;
+    let mut request = delete_topics::Request {
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    if version >= 6 {
+        request.topics = vec![delete_topics::Topic {
+            name: Some(name.to_owned()),
             ..Default::default()
-        };
-        if version >= 6 {
-            request.topics = vec![delete_topics::Topic {
-                name: Some(self.name.clone()),
-                ..Default::default()
-            }];
-        } else {
-            request.topic_names = vec![self.name.clone()];
-        }
-        let response = connection.call(&request)?;
-        let code = response.responses.first().map(|it| it.error_code);
-        Error::check(ApiKey::DeleteTopics, code.unwrap_or_default())
+        }];
+    } else {
+        request.topic_names = vec![name.to_owned()];
     }
+    let response = connection.call(&request)?;
+    let code = response.responses.first().map(|it| it.error_code);
+    Error::check(ApiKey::DeleteTopics, code.unwrap_or_default())
 }
 
 pub(crate) fn create(connection: &mut Connection, spec: &TopicSpec<'_>) -> Result<(), Error> {
@@ -212,10 +213,24 @@ pub(crate) fn create(connection: &mut Connection, spec: &TopicSpec<'_>) -> Resul
     if code == ErrorCode::TopicAlreadyExists.code() {
         return Ok(());
     }
+    let message = response
+        .topics
+        .into_iter()
+        .next()
+        .and_then(|it| it.error_message);
+    if let Some(message) = message.filter(|_| code != 0) {
+        let message = message.replace(char::is_control, " ");
+        return Err(Error::NotCreated {
+            topic: spec.name.to_owned(),
+            code,
+            message,
+        });
+    }
     Error::check(ApiKey::CreateTopics, code)
 }
 
 pub(crate) fn back_off(topic: &str, code: i16, deadline: Monotonic) -> Result<(), Error> {
+    interrupt::check()?;
     if clock::now() >= deadline {
         return Err(Error::NotReady {
             topic: topic.to_owned(),

@@ -14,7 +14,8 @@ use crate::batches::{self, Acks, Shape};
 use crate::clock;
 use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
-use crate::report::{self, Environment, Report, Since, Throughput};
+use crate::interrupt;
+use crate::report::{Environment, Report, Since, Throughput};
 use crate::run::{sample_at, with_topic};
 use crate::tally::{Tally, Volume, Window};
 use crate::threads;
@@ -27,8 +28,9 @@ pub(crate) fn run(options: &args::Unbatched) -> Result<(), Error> {
         return Err(Error::Usage("a closed loop requires acks 1 or all"));
     }
     let args::Run { target, topic, .. } = &options.run;
+    interrupt::listen()?;
     let report = with_topic(target, topic, "unbatched", |topic| measure(options, topic))?;
-    report::print(&report, target.json)
+    target.print(&report)
 }
 
 fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
@@ -138,7 +140,7 @@ fn run_round_robin(mut producers: Vec<Producer>, window: &Window) -> Result<Tall
             batches::wait_for_ack(incoming, producer.version, producer.correlation_id)?;
             let now = clock::now();
             tally.count(producer.volume, sent_at, now);
-            if now < window.end {
+            if now < window.end && !interrupt::is_set() {
                 producer.send(now)?;
             } else {
                 waiting -= 1;

@@ -18,11 +18,14 @@ use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Unbatched};
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// A file of Kafka client properties, for TLS and SASL
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) command_config: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a workload file against any number of brokers
+    /// Run workload files against any number of brokers
     Run(RunWorkload),
     /// Measure the latency of a workload at several rates
     Sweep(Sweep),

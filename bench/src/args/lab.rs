@@ -9,16 +9,26 @@ use crate::units::Time;
 use crate::workload::Rate;
 
 /// The cluster to run a workload against, and overrides for the workload.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct LoadOptions {
     /// Bootstrap brokers, separated by commas; the rest of the cluster is discovered through them
+    /// [default: bootstrap.servers of the driver or the client properties, or 127.0.0.1:9092]
+    #[arg(short, long, value_name = "HOST:PORT,...")]
+    pub(crate) broker: Option<String>,
+    /// A Kafka driver file of the OpenMessaging Benchmark; `run` accepts several
     #[arg(
         short,
         long,
-        value_name = "HOST:PORT,...",
-        default_value = "127.0.0.1:9092"
+        visible_alias = "drivers",
+        value_name = "FILE,...",
+        value_delimiter = ','
     )]
-    pub(crate) broker: String,
+    pub(crate) driver: Vec<PathBuf>,
+    #[arg(from_global)]
+    pub(crate) command_config: Option<PathBuf>,
+    /// Wait up to two minutes until the cluster has this many brokers
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) wait_for_brokers: Option<usize>,
     /// Process IDs of the brokers, separated by commas, to measure their CPU time and memory
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pub(crate) pid: Vec<u32>,
@@ -44,29 +54,13 @@ pub(crate) struct LoadOptions {
     pub(crate) label: Option<String>,
 }
 
-impl LoadOptions {
-    /// Creates options that set only the brokers and the topic.
-    pub(crate) fn of(broker: String, topic: String) -> Self {
-        Self {
-            broker,
-            pid: Vec::new(),
-            topic: Some(topic),
-            rate: None,
-            seconds: None,
-            warm_up: None,
-            floor: None,
-            label: None,
-        }
-    }
-}
-
 /// The files that results are written to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Outputs {
-    /// Write the result as one line of JSON; use - for standard output
-    #[arg(long, value_name = "FILE")]
+    /// Write the result as one line of JSON; without a file, or with -, to standard output
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) json: Option<PathBuf>,
-    /// Write a CSV file with one row per second
+    /// Write a CSV file with one row per second of a run, or one row per run if there are several
     #[arg(long, value_name = "FILE")]
     pub(crate) csv: Option<PathBuf>,
     /// Write a self-contained HTML page with charts
@@ -77,11 +71,17 @@ pub(crate) struct Outputs {
 /// Options of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunWorkload {
-    /// A workload file: TOML as in bench/workloads, or OpenMessaging Benchmark YAML
-    #[arg(value_name = "FILE")]
-    pub(crate) workload: PathBuf,
+    /// Workload files: TOML as in bench/workloads, or OpenMessaging Benchmark YAML
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) workloads: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) load: LoadOptions,
+    /// Bootstrap brokers of a second cluster, on which every workload also runs
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub(crate) peer: Option<String>,
+    /// Process IDs of that cluster's brokers
+    #[arg(long, value_name = "PID,...", value_delimiter = ',', requires = "peer")]
+    pub(crate) peer_pid: Vec<u32>,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
     /// Write per-second latencies as an HdrHistogram log

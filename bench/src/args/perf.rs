@@ -32,12 +32,10 @@ pub(crate) struct ProducerPerf {
     )]
     pub(crate) producer_props: Vec<String>,
     /// A file of producer properties
-    #[arg(
-        long = "producer.config",
-        alias = "command-config",
-        value_name = "FILE"
-    )]
+    #[arg(long = "producer.config", value_name = "FILE")]
     pub(crate) producer_config: Option<PathBuf>,
+    #[arg(from_global)]
+    pub(crate) command_config: Option<PathBuf>,
     /// Print producer metrics at the end
     #[arg(long)]
     pub(crate) print_metrics: bool,

@@ -20,7 +20,7 @@ use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::{Schedule, Slip, Slips, Stride, Timing};
-use crate::report::{self, Environment, Since};
+use crate::report::{Environment, Since};
 use crate::run::{sample_at, with_topic};
 use crate::tally::{Tally, Volume, Window};
 use crate::threads;
@@ -78,7 +78,7 @@ pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
         coordinator::delete(&mut Connection::open(broker)?, &names)?;
         Ok(report)
     })?;
-    report::print(&report, target.json)
+    target.print(&report)
 }
 
 fn measure(

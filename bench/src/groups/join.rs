@@ -13,7 +13,7 @@ use crate::args;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::report::{self, Environment, Since};
+use crate::report::{Environment, Since};
 use crate::threads;
 
 use super::coordinator;
@@ -48,7 +48,7 @@ pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
         latency_since: Since::Due,
         phase,
     };
-    report::print(&report, options.target.json)
+    options.target.print(&report)
 }
 
 /// Joins all groups at once, with one thread per worker.

@@ -13,7 +13,7 @@ use crate::args;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::report::{self, Environment, Since};
+use crate::report::{Environment, Since};
 use crate::usage::{Usage, Work};
 
 use super::coordinator;
@@ -71,7 +71,7 @@ pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
         more,
         usage: Usage::between(&first, &last, Work::default()),
     };
-    report::print(&report, options.target.json)
+    options.target.print(&report)
 }
 
 /// Sums the statistics of consecutive rebalances.

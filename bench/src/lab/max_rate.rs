@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::run::write_result;
-use super::testbed::{self, Testbed};
+use super::run::{check_outputs, write_result};
+use super::testbed::{Plan, Testbed};
 use crate::args;
 use crate::capacity;
 use crate::error::Error;
+use crate::interrupt;
 use crate::output::{Heading, RunResult};
-use crate::workload::{Rate, Workload};
+use crate::workload::{self, Rate, Workload};
 
 /// The result of a search.
 #[derive(Clone, Debug, Serialize)]
@@ -32,8 +33,8 @@ pub(crate) struct MaxRate {
 /// Runs `max-rate`. If the generator limited the rate, this writes the result and then fails with
 /// [`Error::GeneratorLimit`].
 pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
-    let mut workload = match &options.workload {
-        Some(path) => testbed::workload(path, &options.load)?,
+    let workload = match &options.workload {
+        Some(path) => workload::load(path)?,
         None => Workload {
             name: "single records".to_owned(),
             warm_up: 1,
@@ -41,40 +42,44 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             ..Workload::default()
         },
     };
-    testbed::apply_overrides(&options.load, &mut workload);
+    let plan = Plan::with_one_driver(workload, &options.load)?;
+    let workload = &plan.workload;
+    check_outputs(&options.outputs)?;
     let Rate::PerSecond(first) = workload.rate else {
         return Err(Error::Usage(
             "the search needs a numeric starting rate, not max",
         ));
     };
     let bound = options.p99.0;
-    let testbed = Testbed::create(&options.load, &workload)?;
+    let testbed = Testbed::create(&plan)?;
     let mut points: Vec<RunResult> = Vec::new();
-    let highest = capacity::search(first, |rate| {
+    let mut highest = 0;
+    let searched = capacity::search(first, |rate| {
         // Try each rate twice, because a short stall of the machine would fail any rate.
         for _ in 0..2 {
-            let workload = Workload {
-                rate: Rate::PerSecond(rate),
-                ..workload.clone()
-            };
-            let point = testbed.run(&workload, None, &mut |_| Ok(()))?;
+            let point = testbed.run(&workload.at_rate(rate), None, &mut |_| Ok(()))?;
             let held = passes(&point, bound);
             points.push(point);
+            interrupt::check()?;
             if held {
+                highest = rate.get();
                 return Ok(true);
             }
         }
         Ok(false)
-    })?;
-    testbed.clean_up()?;
+    });
+    if points.is_empty() {
+        return searched.map(drop);
+    }
     let result = MaxRate {
-        heading: Heading::new("max-rate", options.load.label.as_ref(), workload),
+        heading: testbed.heading("max-rate", workload),
         p99_us_max: bound.as_secs_f64() * 1e6,
-        rate_per_second: highest.map_or(0, NonZeroU32::get),
+        rate_per_second: highest,
         valid: is_broker_limited(&points, bound),
         points,
     };
-    write_result(&options.outputs, &result, &[])?;
+    write_result(&options.outputs, &result, &result.points)?;
+    searched?;
     if result.valid {
         Ok(())
     } else {
@@ -121,8 +126,8 @@ impl fmt::Display for MaxRate {
         }
         write!(
             f,
-            "{}: {} records/s with a p99 latency of at most {bound:?}",
-            self.heading.workload.name, self.rate_per_second
+            "{}: {} records/s with a p99 latency of at most {bound:?}\n{}",
+            self.heading.workload.name, self.rate_per_second, self.heading
         )
     }
 }

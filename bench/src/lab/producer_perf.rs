@@ -4,29 +4,18 @@
 //! Unlike that tool, it deliberately measures latency from each record's due time when a throughput
 //! is set.
 
-use std::fs;
-use std::path::Path;
-
+use client::properties::Properties;
 use types::ByteCount;
 
-use super::testbed::{self, Testbed};
+use super::testbed::{self, Plan, Testbed};
 use crate::args::{self, LoadOptions};
 use crate::error::Error;
 use crate::load::{Counts, Second};
 use crate::output::RunResult;
 use crate::report::Throughput;
+use crate::security;
 use crate::units::{Size, as_f64, mib};
-use crate::workload::{Rate, Workload};
-
-/// The default of Kafka's producer.
-const LINGER_MS: u32 = 5;
-
-/// The effect of the producer properties read so far.
-#[derive(Debug)]
-struct Settings {
-    bootstrap: Option<String>,
-    workload: Workload,
-}
+use crate::workload::{self, Rate, Workload};
 
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     if let Some(name) = options.unsupported.given().first() {
@@ -34,36 +23,45 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     }
     let size = options.record_size;
     let size = size.ok_or(Error::Usage("--record-size is missing"))?;
-    let mut settings = Settings {
-        bootstrap: None,
-        workload: Workload {
-            name: "producer-perf".to_owned(),
-            record_size: Size(ByteCount(size.into())),
-            linger_ms: LINGER_MS,
-            warm_up: 0,
-            rate: rate(options.throughput)?,
-            ..Workload::default()
-        },
+    let properties = properties(options)?;
+    let mut workload = Workload {
+        name: "producer-perf".to_owned(),
+        record_size: Size(ByteCount(size.into())),
+        warm_up: 0,
+        rate: rate(options.throughput)?,
+        ..Workload::default()
     };
-    if let Some(path) = &options.producer_config {
-        settings.read(path)?;
+    workload::apply_producer(&mut workload, &properties)?;
+    workload.check()?;
+    if options.bootstrap_server.is_none() && properties.get("bootstrap.servers").is_none() {
+        return Err(Error::Usage(
+            "no broker specified: use --producer-props bootstrap.servers=HOST:PORT",
+        ));
     }
-    for property in &options.producer_props {
-        settings.set(property)?;
+    for note in &workload.notes {
+        eprintln!("riverrun-bench: {note}");
     }
-    let broker = options.bootstrap_server.clone().or(settings.bootstrap);
-    let broker = broker.ok_or(Error::Usage(
-        "no broker specified: use --producer-props bootstrap.servers=HOST:PORT",
-    ))?;
-    let load = LoadOptions::of(broker, options.topic.clone());
-    let testbed = Testbed::create_with_defaults(&load, &settings.workload)?;
+    let load = LoadOptions {
+        broker: options.bootstrap_server.clone(),
+        topic: Some(options.topic.clone()),
+        ..LoadOptions::default()
+    };
+    let plan = Plan {
+        options: load,
+        workload,
+        properties,
+    };
+    let testbed = Testbed::create_with_defaults(&plan)?;
     let mut progress = Progress::new(size, options.reporting_interval.div_ceil(1000));
     let records = Some(options.num_records);
-    let result = testbed.run(&settings.workload, records, &mut |second| {
+    let result = testbed.run(&plan.workload, records, &mut |second| {
         progress.add(second);
         Ok(())
     })?;
     println!("{}", total(&result, size));
+    if let Some(count) = result.lost_records.filter(|&it| it > 0) {
+        eprintln!("riverrun-bench: {count} acknowledged records are not in the log");
+    }
     if options.print_metrics {
         print_metrics(&result);
     }
@@ -78,43 +76,19 @@ fn rate(throughput: f64) -> Result<Rate, Error> {
     rate.map_err(|_| Error::Usage("--throughput must be at least 1 record per second, or -1"))
 }
 
-impl Settings {
-    /// Applies a properties file.
-    fn read(&mut self, path: &Path) -> Result<(), Error> {
-        let text = fs::read_to_string(path).map_err(|source| Error::System {
-            action: format!("cannot read {}", path.display()),
-            source,
-        })?;
-        let lines = text.lines().map(str::trim);
-        let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with(['#', '!']));
-        lines.try_for_each(|line| self.set(line))
+/// Merges the properties of the files and the command line.
+fn properties(options: &args::ProducerPerf) -> Result<Properties, Error> {
+    let mut properties = security::read(options.command_config.as_deref())?;
+    for (name, value) in security::read(options.producer_config.as_deref())?.iter() {
+        properties.set(name, value);
     }
-
-    /// Applies one property. Warns if it has no effect here, and fails if ignoring it would change
-    /// the load.
-    fn set(&mut self, property: &str) -> Result<(), Error> {
-        let invalid = || Error::InvalidProperty(property.to_owned());
-        let (name, value) = property.split_once('=').ok_or_else(invalid)?;
-        let (name, value) = (name.trim(), value.trim());
-        let workload = &mut self.workload;
-        match name {
-            "bootstrap.servers" => self.bootstrap = Some(value.to_owned()),
-            "acks" => workload.acks = value.parse().map_err(|_| invalid())?,
-            "batch.size" => workload.batch_size = value.parse().map_err(|_| invalid())?,
-            "linger.ms" => workload.linger_ms = value.parse().map_err(|_| invalid())?,
-            "max.in.flight.requests.per.connection" => {
-                workload.in_flight = value.parse().map_err(|_| invalid())?;
-            }
-            "compression.type" if value == "none" => {}
-            "security.protocol" if value.eq_ignore_ascii_case("plaintext") => {}
-            "compression.type" | "security.protocol" | "transactional.id" => {
-                return Err(Error::Unsupported(property.to_owned()));
-            }
-            "client.id" | "key.serializer" | "value.serializer" => {}
-            _ => eprintln!("riverrun-bench: ignored: {property}"),
-        }
-        Ok(())
+    for property in &options.producer_props {
+        let pair = property.split_once('=');
+        let (name, value) =
+            pair.ok_or_else(|| Error::Invalid(format!("invalid producer property: {property}")))?;
+        properties.set(name.trim(), value.trim());
     }
+    Ok(properties)
 }
 
 /// Accumulates the seconds since the last progress line.
@@ -224,38 +198,8 @@ mod tests {
     use super::*;
     use crate::tally::Volume;
 
-    fn settings() -> Settings {
-        Settings {
-            bootstrap: None,
-            workload: Workload::default(),
-        }
-    }
-
     #[test]
-    fn producer_properties_map_to_the_workload() {
-        let mut settings = settings();
-        for property in [
-            "bootstrap.servers=a:1,b:2",
-            "acks=-1",
-            "batch.size=65536",
-            "linger.ms=20",
-            "max.in.flight.requests.per.connection=1",
-            "compression.type=none",
-        ] {
-            settings.set(property).unwrap();
-        }
-        assert_eq!(settings.bootstrap.as_deref(), Some("a:1,b:2"));
-        assert_eq!(settings.workload.batch_size.0, ByteCount::kib(64));
-        assert_eq!(settings.workload.linger_ms, 20);
-        assert_eq!(settings.workload.in_flight.get(), 1);
-    }
-
-    #[test]
-    fn errors_name_the_rejected_property() {
-        for property in ["compression.type=zstd", "linger.ms=soon", "acks"] {
-            let message = settings().set(property).unwrap_err().line();
-            assert!(message.contains(property), "{message}");
-        }
+    fn a_negative_throughput_is_unlimited() {
         assert_eq!(rate(-1.0).unwrap(), Rate::Max);
         assert_eq!(rate(1000.0).unwrap().to_string(), "1000");
         assert!(rate(0.0).is_err());

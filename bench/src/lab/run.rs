@@ -7,28 +7,101 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::testbed::{self, Testbed};
-use crate::args::{self, Outputs};
+use super::testbed::{self, Plan, Testbed};
+use crate::args::{self, LoadOptions, Outputs};
 use crate::error::Error;
-use crate::output::{self, HistogramLog, Row};
+use crate::output::{self, HistogramLog, RunResult};
+use crate::workload::{self, Driver};
 
-/// Runs a workload once. If the generator was late, this writes the result and then fails with
+/// Runs each workload with each driver on each cluster. The result files are rewritten after every
+/// run, so a failure keeps the earlier results. If the generator was late, this finally fails with
 /// [`Error::Slipped`].
 pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
-    let workload = testbed::workload(&options.workload, &options.load)?;
+    let plans = plans(options)?;
+    if plans.len() > 1 && options.hlog.is_some() {
+        return Err(Error::Usage(
+            "--hlog needs a single workload, driver and cluster",
+        ));
+    }
+    check_outputs(&options.outputs)?;
     let mut log = options
         .hlog
         .as_deref()
         .map(HistogramLog::create)
         .transpose()?;
-    let testbed = Testbed::create(&options.load, &workload)?;
-    let result = testbed.run(&workload, None, &mut |second| {
-        log.as_mut().map_or(Ok(()), |log| log.add(second))
-    })?;
-    testbed.clean_up()?;
+    let mut results = Vec::new();
+    for (plan, driver) in &plans {
+        let testbed = Testbed::create(plan)?;
+        let mut result = testbed.measure(&plan.workload, &mut |second| {
+            log.as_mut().map_or(Ok(()), |log| log.add(second))
+        })?;
+        if plans.len() > 1 {
+            let first = result
+                .heading
+                .label
+                .take()
+                .unwrap_or_else(|| testbed.software.name.clone());
+            let parts = [Some(&first), driver.as_ref(), Some(&plan.workload.name)];
+            result.heading.label = Some(
+                parts
+                    .into_iter()
+                    .flatten()
+                    .cloned()
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            );
+        }
+        print(&options.outputs, &result)?;
+        results.push(result);
+        let csv = match &results[..] {
+            [only] if plans.len() == 1 => output::csv(&only.series),
+            all => output::csv_of_runs(all)?,
+        };
+        write_files(&options.outputs, &results, &csv)?;
+    }
     log.map_or(Ok(()), HistogramLog::finish)?;
-    write_result(&options.outputs, &result, &result.series)?;
-    testbed::check(&result)
+    results.iter().try_for_each(testbed::check)
+}
+
+/// Reads and checks all files before the first run. If there are several drivers, each plan comes
+/// with a name for its driver.
+fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Error> {
+    let mut drivers = Vec::new();
+    for path in &options.load.driver {
+        let driver = Driver::load(path)?;
+        // Most published drivers have the same name, so the file tells them apart.
+        let name = format!(
+            "{} ({})",
+            driver.name.escape_debug(),
+            path.file_stem().unwrap_or_default().display()
+        );
+        drivers.push((
+            Some(driver),
+            (options.load.driver.len() > 1).then_some(name),
+        ));
+    }
+    if drivers.is_empty() {
+        drivers.push((None, None));
+    }
+    let peer = options.peer.as_ref().map(|peer| LoadOptions {
+        broker: Some(peer.clone()),
+        pid: options.peer_pid.clone(),
+        label: None,
+        ..options.load.clone()
+    });
+    let mut plans = Vec::new();
+    for path in &options.workloads {
+        let workload = workload::load(path)?;
+        for (driver, name) in &drivers {
+            for cluster in std::iter::once(&options.load).chain(&peer) {
+                plans.push((
+                    Plan::new(workload.clone(), driver.as_ref(), cluster)?,
+                    name.clone(),
+                ));
+            }
+        }
+    }
+    Ok(plans)
 }
 
 /// Runs `report`, which combines earlier results in one HTML page.
@@ -57,30 +130,57 @@ pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     write_file(&options.html, &output::page(&results)?)
 }
 
-/// Writes a result to the requested files. Also prints it as text, unless the JSON goes to standard
-/// output.
-pub(crate) fn write_result<R: Serialize + fmt::Display>(
-    outputs: &Outputs,
-    result: &R,
-    series: &[Row],
-) -> Result<(), Error> {
-    let to_stdout = outputs.json.as_deref() == Some(Path::new("-"));
-    if !to_stdout {
-        println!("{result}");
-    }
-    if let Some(path) = &outputs.json {
-        let line = serde_json::to_string(result)?;
-        if to_stdout {
-            println!("{line}");
-        } else {
-            write_file(path, &format!("{line}\n"))?;
+/// Fails before a run if the directory of a result file does not exist.
+pub(crate) fn check_outputs(outputs: &Outputs) -> Result<(), Error> {
+    for path in [&outputs.json, &outputs.csv, &outputs.html]
+        .into_iter()
+        .flatten()
+    {
+        if path
+            .parent()
+            .is_some_and(|it| !Path::new(".").join(it).is_dir())
+        {
+            return Err(Error::Invalid(format!(
+                "cannot write {}: no such directory",
+                path.display()
+            )));
         }
     }
+    Ok(())
+}
+
+/// Prints and writes a result that consists of several runs.
+pub(crate) fn write_result<'a, R: Serialize + fmt::Display>(
+    outputs: &Outputs,
+    result: &R,
+    runs: impl IntoIterator<Item = &'a RunResult>,
+) -> Result<(), Error> {
+    print(outputs, result)?;
+    write_files(outputs, &[result], &output::csv_of_runs(runs)?)
+}
+
+/// Prints a result as text, or as JSON if that goes to standard output.
+fn print<R: Serialize + fmt::Display>(outputs: &Outputs, result: &R) -> Result<(), Error> {
+    crate::report::print(result, outputs.json.as_deref() == Some(Path::new("-")))
+}
+
+fn write_files<R: Serialize>(outputs: &Outputs, results: &[R], csv: &str) -> Result<(), Error> {
+    if let Some(path) = outputs.json.as_deref().filter(|it| *it != Path::new("-")) {
+        let lines: Vec<_> = results
+            .iter()
+            .map(serde_json::to_string)
+            .collect::<Result<_, _>>()?;
+        write_file(path, &(lines.join("\n") + "\n"))?;
+    }
     if let Some(path) = &outputs.csv {
-        write_file(path, &output::csv(series))?;
+        write_file(path, csv)?;
     }
     if let Some(path) = &outputs.html {
-        write_file(path, &output::page(&[serde_json::to_value(result)?])?)?;
+        let values: Vec<_> = results
+            .iter()
+            .map(serde_json::to_value)
+            .collect::<Result<_, _>>()?;
+        write_file(path, &output::page(&values)?)?;
     }
     Ok(())
 }

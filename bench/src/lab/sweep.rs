@@ -5,8 +5,8 @@ use std::num::NonZeroU32;
 
 use serde::Serialize;
 
-use super::run::write_result;
-use super::testbed::{self, Testbed};
+use super::run::{check_outputs, write_result};
+use super::testbed::{self, Plan, Testbed};
 use crate::args;
 use crate::error::Error;
 use crate::output::{Heading, RunResult};
@@ -29,68 +29,66 @@ pub(crate) struct Sweep {
 /// Runs `sweep`. If the generator was late at a requested rate, this writes the result and then
 /// fails with [`Error::Slipped`].
 pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
-    let workload = testbed::workload(&options.workload, &options.load)?;
-    let first = match workload.rate {
-        Rate::PerSecond(rate) => rate,
+    let plan = Plan::load(&options.workload, &options.load)?;
+    check_outputs(&options.outputs)?;
+    let rates: Vec<_> = match plan.workload.rate {
+        _ if !options.rates.is_empty() => options.rates.clone(),
+        Rate::PerSecond(first) => {
+            let double = |it: &NonZeroU32| it.checked_add(it.get());
+            std::iter::successors(Some(first), double)
+                .take(STEPS_MAX)
+                .collect()
+        }
         Rate::Max => {
             return Err(Error::Usage(
                 "a sweep needs a numeric starting rate, not max",
             ));
         }
     };
-    let testbed = Testbed::create(&options.load, &workload)?;
-    let points = if options.rates.is_empty() {
-        search(&testbed, &workload, first)?
-    } else {
-        let mut points = Vec::new();
-        for &rate in &options.rates {
-            points.push(run_at_rate(&testbed, &workload, rate)?);
-        }
-        points
-    };
-    testbed.clean_up()?;
+    let testbed = Testbed::create(&plan)?;
+    let mut points = Vec::new();
+    let swept = sweep(
+        &testbed,
+        &plan.workload,
+        &rates,
+        options.rates.is_empty(),
+        &mut points,
+    );
+    if points.is_empty() {
+        return swept;
+    }
     let sweep = Sweep {
-        heading: Heading::new("sweep", options.load.label.as_ref(), workload),
+        heading: testbed.heading("sweep", &plan.workload),
         points,
     };
-    write_result(&options.outputs, &sweep, &[])?;
+    write_result(&options.outputs, &sweep, &sweep.points)?;
+    swept?;
     sweep.points.iter().try_for_each(testbed::check)
 }
 
-/// Doubles the rate until the broker falls behind.
-fn search(
+/// Adds a point for each rate. With `until_behind`, stops when the broker or the generator falls
+/// behind.
+fn sweep(
     testbed: &Testbed<'_>,
     workload: &Workload,
-    mut rate: NonZeroU32,
-) -> Result<Vec<RunResult>, Error> {
-    let mut points = Vec::new();
-    for _ in 0..STEPS_MAX {
-        let point = run_at_rate(testbed, workload, rate)?;
-        if !point.valid && !points.is_empty() {
+    rates: &[NonZeroU32],
+    until_behind: bool,
+    points: &mut Vec<RunResult>,
+) -> Result<(), Error> {
+    for &rate in rates {
+        let point = testbed.run(&workload.at_rate(rate), None, &mut |_| Ok(()))?;
+        if until_behind && !point.valid && !points.is_empty() {
             eprintln!("riverrun-bench: stopping the sweep: the generator was late at {rate}/s");
             break;
         }
         let keeps_up =
             point.throughput.records_per_second >= THROUGHPUT_FRACTION_MIN * f64::from(rate.get());
         points.push(point);
-        if !keeps_up {
+        if until_behind && !keeps_up {
             break;
         }
-        rate = rate.saturating_mul(NonZeroU32::MIN.saturating_add(1));
     }
-    Ok(points)
-}
-
-fn run_at_rate(
-    testbed: &Testbed<'_>,
-    workload: &Workload,
-    rate: NonZeroU32,
-) -> Result<RunResult, Error> {
-    let workload = Workload {
-        rate: Rate::PerSecond(rate),
-        ..workload.clone()
-    };
-    testbed.run(&workload, None, &mut |_| Ok(()))
+    Ok(())
 }
 
 impl fmt::Display for Sweep {
@@ -110,6 +108,6 @@ impl fmt::Display for Sweep {
                 write!(f, "; the generator was late: INVALID")?;
             }
         }
-        Ok(())
+        write!(f, "\n{}", self.heading)
     }
 }

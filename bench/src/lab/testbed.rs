@@ -1,33 +1,120 @@
 //! Creates the topics of a workload, runs it, and deletes the topics afterwards.
 
+use std::num::NonZeroU32;
 use std::path::Path;
+use std::time::Duration;
+
+use client::properties::Properties;
+use types::ErrorCode;
 
 use crate::args::LoadOptions;
-use crate::clock;
 use crate::error::Error;
 use crate::floor::{self, Floor};
-use crate::load::{self, Cluster, Job, Second, Topology};
-use crate::output::{ProgressLine, Row, RunResult};
-use crate::topic::{Topic, TopicSpec};
+use crate::identity::Software;
+use crate::load::{self, Cluster, Job, Payload, Second, Topology};
+use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
+use crate::topic::{self, Topic, TopicSpec};
 use crate::usage::Probe;
-use crate::workload::{self, Workload};
+use crate::workload::{self, Driver, Rate, Workload};
+use crate::{capacity, clock, interrupt, security};
 
-/// A cluster on which the workload's topics are ready.
+const DEFAULT_BROKER: &str = "127.0.0.1:9092";
+
+/// The time limit for reaching a cluster that may be changing its leaders.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The search for the highest rate tries each rate for this long, as the OpenMessaging Benchmark
+/// does.
+const PROBE_SECONDS: NonZeroU32 = NonZeroU32::new(3).unwrap();
+
+/// A rate is sustainable if the records of the last second wait no longer than this, beyond the
+/// linger time. A higher rate builds a queue that grows from second to second.
+const QUEUEING_MAX: Duration = Duration::from_millis(100);
+
+/// A workload, and the cluster to run it on.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) options: LoadOptions,
+    pub(crate) workload: Workload,
+    /// The client properties, which hold the security settings.
+    pub(crate) properties: Properties,
+}
+
+impl Plan {
+    /// Loads a workload file, with at most one driver file.
+    pub(crate) fn load(path: &Path, options: &LoadOptions) -> Result<Self, Error> {
+        Self::with_one_driver(workload::load(path)?, options)
+    }
+
+    pub(crate) fn with_one_driver(
+        workload: Workload,
+        options: &LoadOptions,
+    ) -> Result<Self, Error> {
+        if options.driver.len() > 1 {
+            return Err(Error::Usage("only `run` accepts several driver files"));
+        }
+        let driver = options
+            .driver
+            .first()
+            .map(|it| Driver::load(it))
+            .transpose()?;
+        Self::new(workload, driver.as_ref(), options)
+    }
+
+    /// Applies the driver and then the command line to a workload, and checks the result.
+    pub(crate) fn new(
+        mut workload: Workload,
+        driver: Option<&Driver>,
+        options: &LoadOptions,
+    ) -> Result<Self, Error> {
+        let mut properties = Properties::default();
+        if let Some(driver) = driver {
+            driver.apply(&mut workload)?;
+            properties = driver.producer.clone();
+        }
+        for (name, value) in security::read(options.command_config.as_deref())?.iter() {
+            properties.set(name, value);
+        }
+        if let Some(rate) = options.rate {
+            (workload.rate, workload.search) = (rate, false);
+        }
+        workload.duration = options
+            .seconds
+            .and_then(NonZeroU32::new)
+            .unwrap_or(workload.duration);
+        workload.warm_up = options.warm_up.unwrap_or(workload.warm_up);
+        workload.check()?;
+        Payload::of(&workload)?;
+        workload.note_differences();
+        Ok(Self {
+            options: options.clone(),
+            workload,
+            properties,
+        })
+    }
+
+    pub(crate) fn broker(&self) -> &str {
+        let configured = self.properties.get("bootstrap.servers");
+        self.options
+            .broker
+            .as_deref()
+            .or(configured)
+            .unwrap_or(DEFAULT_BROKER)
+    }
+}
+
+/// A cluster on which the workload's topics are ready. Dropping it deletes them, unless `--topic`
+/// named them.
 #[derive(Debug)]
 pub(crate) struct Testbed<'a> {
     options: &'a LoadOptions,
     cluster: Cluster,
+    pub(crate) software: Software,
     topics: Vec<Topic>,
+    /// The names of the topics to delete.
+    temporary: Vec<String>,
     /// The baseline for results. It is only set if the brokers are on this machine.
     floor: Option<Floor>,
-}
-
-/// The source of a new topic's partition count and replication factor.
-#[derive(Clone, Copy, Debug)]
-enum TopicSize {
-    Workload,
-    /// The broker's defaults.
-    Defaults,
 }
 
 /// A callback that receives the counts of each second during a run.
@@ -35,61 +122,133 @@ pub(crate) type ProgressCallback<'a> = &'a mut dyn FnMut(&Second) -> Result<(), 
 
 impl<'a> Testbed<'a> {
     /// Creates the workload's topics. Topics that already exist are reused.
-    pub(crate) fn create(options: &'a LoadOptions, workload: &Workload) -> Result<Self, Error> {
-        Self::create_with_size(options, workload, TopicSize::Workload)
+    pub(crate) fn create(plan: &'a Plan) -> Result<Self, Error> {
+        let partitions = i32::try_from(plan.workload.partitions.get()).unwrap_or(i32::MAX);
+        let replicas = i16::try_from(plan.workload.replication_factor.get()).unwrap_or(i16::MAX);
+        Self::create_with_size(plan, partitions, replicas)
     }
 
     /// Like [`Self::create`], but with the broker's default partition count and replication factor.
-    pub(crate) fn create_with_defaults(
-        options: &'a LoadOptions,
-        workload: &Workload,
-    ) -> Result<Self, Error> {
-        Self::create_with_size(options, workload, TopicSize::Defaults)
+    pub(crate) fn create_with_defaults(plan: &'a Plan) -> Result<Self, Error> {
+        Self::create_with_size(plan, -1, -1)
     }
 
-    fn create_with_size(
-        options: &'a LoadOptions,
-        workload: &Workload,
-        size: TopicSize,
-    ) -> Result<Self, Error> {
-        let floor = if floor::is_local(&options.broker) {
+    fn create_with_size(plan: &'a Plan, partitions: i32, replicas: i16) -> Result<Self, Error> {
+        let Plan {
+            options,
+            workload,
+            properties,
+        } = plan;
+        security::set(properties)?;
+        let floor = if floor::is_local(plan.broker()) {
             Floor::find(options.floor.as_deref())?
         } else {
             None
         };
-        let cluster = Cluster::new(&options.broker);
+        Probe {
+            brokers: &options.pid,
+        }
+        .sample()?;
+        let cluster = Cluster::new(plan.broker());
+        if let Some(count) = options.wait_for_brokers {
+            cluster.wait_for_brokers(count)?;
+        }
+        let software = Software::find(&mut cluster.connect()?, &options.pid);
         let mut connection = cluster.connect()?;
-        let base = match &options.topic {
-            Some(name) => name.clone(),
-            None => format!("bench-run-{}", clock::wall().0),
+        interrupt::listen()?;
+        let mut testbed = Self {
+            options,
+            cluster,
+            software,
+            topics: Vec::new(),
+            temporary: Vec::new(),
+            floor,
         };
+        let base = options
+            .topic
+            .clone()
+            .unwrap_or_else(|| format!("bench-run-{}", clock::wall().0));
         let count = workload.topics.get();
-        let name = |index| match count {
-            1 => base.clone(),
-            _ => format!("{base}-{index}"),
+        let name = |index| {
+            if count == 1 {
+                base.clone()
+            } else {
+                format!("{base}-{index}")
+            }
         };
         let names: Vec<String> = (0..count).map(name).collect();
         let configs: Vec<_> = workload.topic_config.clone().into_iter().collect();
-        let (partitions, replicas) = match size {
-            TopicSize::Workload => (
-                i32::try_from(workload.partitions.get()).unwrap_or(i32::MAX),
-                i16::try_from(workload.replication_factor.get()).unwrap_or(i16::MAX),
-            ),
-            TopicSize::Defaults => (-1, -1),
+        for name in &names {
+            interrupt::check()?;
+            topic::create(
+                &mut connection,
+                &TopicSpec {
+                    name,
+                    partitions,
+                    replicas,
+                    configs: &configs,
+                },
+            )?;
+            testbed
+                .temporary
+                .extend(options.topic.is_none().then(|| name.clone()));
+        }
+        let (topics, topology) = load::wait_for_topics(&mut connection, &names)?;
+        testbed.topics = topics;
+        testbed.cluster.add_brokers(&topology);
+        Ok(testbed)
+    }
+
+    /// Starts a result that describes this cluster.
+    pub(crate) fn heading(&self, work: &'static str, workload: &Workload) -> Heading {
+        Heading::new(
+            work,
+            self.options.label.as_ref(),
+            workload.clone(),
+            Some(self.software.clone()),
+        )
+    }
+
+    /// Runs the workload, after searching for its rate if it asks for that.
+    pub(crate) fn measure(
+        &self,
+        workload: &Workload,
+        on_second: ProgressCallback<'_>,
+    ) -> Result<RunResult, Error> {
+        let (true, Rate::PerSecond(first)) = (workload.search, workload.rate) else {
+            return self.run(workload, None, on_second);
         };
-        let specs = names.iter().map(|name| TopicSpec {
-            name,
-            partitions,
-            replicas,
-            configs: &configs,
-        });
-        let specs: Vec<_> = specs.collect();
-        let (topics, _) = load::ensure(&mut connection, &specs)?;
-        Ok(Self {
-            options,
-            cluster,
-            topics,
-            floor,
+        let mut search = Vec::new();
+        let mut warm_up = workload.warm_up;
+        let highest = capacity::search(first, |rate| {
+            let probe = Workload {
+                duration: workload.duration.min(PROBE_SECONDS),
+                warm_up: std::mem::take(&mut warm_up),
+                backlog: Workload::default().backlog,
+                ..workload.at_rate(rate)
+            };
+            let held = is_sustained(&self.run(&probe, None, &mut |_| Ok(()))?);
+            interrupt::check()?;
+            eprintln!(
+                "riverrun-bench: {rate} records/s {}",
+                if held { "held" } else { "failed" }
+            );
+            search.push(Probed {
+                rate: rate.get(),
+                held,
+            });
+            Ok(held)
+        })?;
+        let highest = highest.ok_or(Error::Usage(
+            "the cluster sustains none of the rates that were tried",
+        ))?;
+        let found = Workload {
+            rate: Rate::PerSecond(highest),
+            ..workload.clone()
+        };
+        Ok(RunResult {
+            search,
+            ..self.run(&found, None, on_second)?
         })
     }
 
@@ -101,7 +260,10 @@ impl<'a> Testbed<'a> {
         records: Option<u64>,
         on_second: ProgressCallback<'_>,
     ) -> Result<RunResult, Error> {
-        let topology = Topology::fetch(&mut self.cluster.connect()?, &self.topics)?;
+        interrupt::check()?;
+        let topology = self
+            .cluster
+            .retry(RETRY_TIMEOUT, |it| Topology::fetch(it, &self.topics))?;
         let job = Job {
             workload,
             records,
@@ -125,53 +287,69 @@ impl<'a> Testbed<'a> {
             series.push(row);
             on_second(second)
         })?;
-        let label = self.options.label.as_ref();
-        let mut result = RunResult::new(workload, label, &outcome, series);
+        let mut result = RunResult::new(self.heading("run", workload), &outcome, series);
         let p50_us = result.latency.as_ref().map(|latency| latency.p50_us);
         let broker = result.usage.broker.as_ref();
+        if broker.is_none() && !self.options.pid.is_empty() {
+            result
+                .heading
+                .notes
+                .push("a process in --pid exited, so the brokers' CPU time is unknown".to_owned());
+        }
         let cpu_s_per_gib = broker.and_then(|broker| broker.cpu_s_per_gib);
-        let floor = self.floor.as_ref();
-        result.floor = floor.map(|floor| floor.distance(p50_us, cpu_s_per_gib));
+        result.floor = self
+            .floor
+            .as_ref()
+            .map(|floor| floor.distance(p50_us, cpu_s_per_gib));
         Ok(result)
     }
+}
 
-    /// Deletes the topics, unless `--topic` named them.
-    pub(crate) fn clean_up(self) -> Result<(), Error> {
-        if self.options.topic.is_none() {
-            let mut connection = self.cluster.connect()?;
-            for topic in &self.topics {
-                topic.delete(&mut connection)?;
-            }
+impl Drop for Testbed<'_> {
+    fn drop(&mut self) {
+        if self.temporary.is_empty() {
+            return;
         }
-        Ok(())
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        let deleted = self.cluster.retry(RETRY_TIMEOUT, |connection| {
+            while let Some(name) = self.temporary.last() {
+                match topic::delete(connection, name) {
+                    Err(Error::Rejected { code, .. }) if code == unknown => {}
+                    result => result?,
+                }
+                self.temporary.pop();
+            }
+            Ok(())
+        });
+        if let (Err(error), Some(name)) = (deleted, self.temporary.last()) {
+            eprintln!(
+                "riverrun-bench: cannot delete the topic {name}: {}",
+                error.line()
+            );
+        }
     }
 }
 
-/// Loads a workload, warns about ignored keys, and applies the command-line overrides.
-pub(crate) fn workload(path: &Path, options: &LoadOptions) -> Result<Workload, Error> {
-    let (mut workload, ignored) = workload::load(path)?;
-    for line in ignored {
-        eprintln!("riverrun-bench: {line}");
-    }
-    apply_overrides(options, &mut workload);
-    Ok(workload)
+fn is_sustained(result: &RunResult) -> bool {
+    let workload = &result.heading.workload;
+    let wait = workload.linger() + QUEUEING_MAX;
+    let limit_us = wait.as_secs_f64() * 1e6;
+    let is_prompt = |row: &Row| {
+        [row.latency, row.end_to_end]
+            .iter()
+            .flatten()
+            .all(|it| it.p50_us <= limit_us)
+    };
+    let is_on_time = result.seconds <= (workload.duration() + wait).as_secs_f64();
+    result.unanswered_records + result.unread_records == 0
+        && is_on_time
+        && result.series.last().is_some_and(is_prompt)
 }
 
-/// Applies the command-line overrides to a workload.
-pub(crate) fn apply_overrides(options: &LoadOptions, workload: &mut Workload) {
-    if let Some(rate) = options.rate {
-        workload.rate = rate;
-    }
-    if let Some(seconds) = options.seconds.and_then(std::num::NonZeroU32::new) {
-        workload.duration = seconds;
-    }
-    if let Some(warm_up) = options.warm_up {
-        workload.warm_up = warm_up;
-    }
-}
-
-/// Fails if the generator was late so often that the result does not describe the broker.
+/// Fails if the run was interrupted, or if the generator was late so often that the result does not
+/// describe the broker.
 pub(crate) fn check(result: &RunResult) -> Result<(), Error> {
+    interrupt::check()?;
     match result.slip {
         Some(slip) if !slip.valid => Err(Error::Slipped {
             late_percent: slip.late_percent,

@@ -8,13 +8,13 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::run::write_result;
-use super::testbed::{self, Testbed};
+use super::run::{check_outputs, write_result};
+use super::testbed::{self, Plan, Testbed};
 use crate::args::{self, LoadOptions};
 use crate::error::Error;
+use crate::identity::Software;
 use crate::output::{Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
-use crate::workload::Workload;
 
 /// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
@@ -31,6 +31,7 @@ pub(crate) struct Versus {
 #[derive(Clone, Debug, Serialize)]
 struct Side {
     name: String,
+    cluster: Option<Software>,
     runs: Vec<RunResult>,
 }
 
@@ -69,47 +70,70 @@ const FIGURES: [Figure; 7] = [
 /// Runs `versus`. If the generator was late in any run, this writes the result and then fails with
 /// [`Error::Slipped`].
 pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
-    let workload = testbed::workload(&options.workload, &options.load)?;
-    let peer = LoadOptions {
-        broker: options.peer.clone(),
-        pid: options.peer_pid.clone(),
-        label: options.peer_label.clone(),
-        ..options.load.clone()
+    let own = Plan::load(&options.workload, &options.load)?;
+    check_outputs(&options.outputs)?;
+    let peer = Plan {
+        options: LoadOptions {
+            broker: Some(options.peer.clone()),
+            pid: options.peer_pid.clone(),
+            label: options.peer_label.clone(),
+            ..options.load.clone()
+        },
+        ..own.clone()
     };
-    let sides = [&options.load, &peer];
     let mut runs = [Vec::new(), Vec::new()];
-    // Warm up both sides with a run that is discarded.
-    for side in sides {
-        run_once(side, &workload)?;
-    }
-    for pair in 0..options.pairs.get() {
-        let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
-        for side in order {
-            runs[side].push(run_once(sides[side], &workload)?);
-        }
-    }
+    let alternated = alternate([&own, &peer], options.pairs.get(), &mut runs);
     let [a, b] = runs;
-    let side = |options: &LoadOptions, runs| Side {
-        name: options.label.as_ref().unwrap_or(&options.broker).clone(),
-        runs,
+    if a.is_empty() {
+        return alternated;
+    }
+    let ratios = ratios(&a, &b);
+    let side = |plan: &Plan, mut runs: Vec<RunResult>| {
+        let name = plan
+            .options
+            .label
+            .as_deref()
+            .unwrap_or_else(|| plan.broker())
+            .to_owned();
+        for run in &mut runs {
+            run.heading.label = Some(name.clone());
+        }
+        Side {
+            name,
+            cluster: runs
+                .first()
+                .and_then(|it| it.heading.origin.cluster.clone()),
+            runs,
+        }
     };
     let versus = Versus {
-        heading: Heading::new("versus", None, workload),
-        ratios: ratios(&a, &b),
-        a: side(&options.load, a),
+        heading: Heading::new("versus", None, own.workload.clone(), None),
+        ratios,
+        a: side(&own, a),
         b: side(&peer, b),
     };
-    write_result(&options.outputs, &versus, &[])?;
     let mut all = versus.a.runs.iter().chain(&versus.b.runs);
+    write_result(&options.outputs, &versus, all.clone())?;
+    alternated?;
     all.try_for_each(testbed::check)
 }
 
-/// Runs the workload on one side, with new topics.
-fn run_once(side: &LoadOptions, workload: &Workload) -> Result<RunResult, Error> {
-    let testbed = Testbed::create(side, workload)?;
-    let result = testbed.run(workload, None, &mut |_| Ok(()))?;
-    testbed.clean_up()?;
-    Ok(result)
+/// Adds the runs of `pairs` pairs, each with new topics. A run that a signal cut short is left out.
+fn alternate(sides: [&Plan; 2], pairs: usize, runs: &mut [Vec<RunResult>; 2]) -> Result<(), Error> {
+    let run_once = |plan: &Plan| {
+        let result = Testbed::create(plan)?.measure(&plan.workload, &mut |_| Ok(()))?;
+        crate::interrupt::check().map(|()| result)
+    };
+    // Warm up both sides with a run that is discarded.
+    for side in sides {
+        run_once(side)?;
+    }
+    for pair in 0..pairs {
+        for side in [pair % 2, 1 - pair % 2] {
+            runs[side].push(run_once(sides[side])?);
+        }
+    }
+    Ok(())
 }
 
 /// Compares the pairs of runs in which the generator was on time.
@@ -160,6 +184,11 @@ impl fmt::Display for Versus {
                 it.a.median, it.b.median
             )?;
         }
-        Ok(())
+        for (name, side) in [("a", &self.a), ("b", &self.b)] {
+            if let Some(cluster) = &side.cluster {
+                write!(f, "\n  cluster {name}  {cluster}")?;
+            }
+        }
+        write!(f, "\n{}", self.heading)
     }
 }

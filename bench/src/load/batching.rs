@@ -8,6 +8,9 @@
 //! with keys     every partition has a batch, and all of them fill concurrently
 //! ```
 //!
+//! Without keys, a sticky producer sends several consecutive batches to one partition before it
+//! moves on, as Kafka's Java client does until it has filled one batch size.
+//!
 //! All times are computed from indexes, so a late batch does not delay later ones.
 
 use std::time::Duration;
@@ -22,8 +25,12 @@ use crate::units;
 pub(crate) struct FlowSchedule {
     /// The index of the first record of the first batch.
     first: u64,
-    /// The distance between the first records of consecutive batches.
+    /// The number of consecutive batches that go to the partition in each of its turns.
+    turn_batches: u64,
+    /// The distance between the first records of consecutive batches within a turn.
     batch_step: u64,
+    /// The distance between the first records of consecutive turns.
+    turn_step: u64,
 }
 
 /// The batching parameters that all flows of a run share.
@@ -50,6 +57,9 @@ pub(crate) struct Partitioning {
     pub(crate) partitions: usize,
     /// Whether records have keys, so that the batches of all partitions fill concurrently.
     pub(crate) keyed: bool,
+    /// The number of records without keys that a producer sends to a partition before it moves on.
+    /// It is rounded down to whole batches, and is at least one batch.
+    pub(crate) sticky_records: u64,
 }
 
 impl Partitioning {
@@ -72,14 +82,17 @@ impl Partitioning {
         let round = units::count(self.producers * self.partitions);
         let position = (partition + self.partitions - producer % self.partitions) % self.partitions;
         let position = units::count(position * self.producers);
-        let position = if self.keyed {
-            position
+        let (position, turn_batches) = if self.keyed {
+            (position, 1)
         } else {
-            position * batch_records
+            let turn_batches = (self.sticky_records / batch_records).max(1);
+            (position * batch_records * turn_batches, turn_batches)
         };
         FlowSchedule {
             first: units::count(producer) + position,
-            batch_step: round * batch_records,
+            turn_batches,
+            batch_step: self.record_step() * batch_records,
+            turn_step: round * batch_records * turn_batches,
         }
     }
 }
@@ -123,17 +136,25 @@ impl Batching {
         left.div_ceil(self.record_step).min(self.batch_records)
     }
 
+    /// Returns the schedule index of the record that would follow `records` records in the batch
+    /// that starts at `first`.
+    pub(crate) fn index_after(&self, first: u64, records: u64) -> u64 {
+        first + records * self.record_step
+    }
+
     /// Returns the due time of the `record`-th record in the batch that starts at schedule index
     /// `first`.
     pub(crate) fn due(&self, first: u64, record: u64) -> Monotonic {
-        self.schedule.due(first + record * self.record_step)
+        self.schedule.due(self.index_after(first, record))
     }
 }
 
 impl FlowSchedule {
     /// Returns the schedule index of a batch's first record.
     pub(crate) fn first_index(self, batch: u64) -> u64 {
-        self.first + batch * self.batch_step
+        self.first
+            + batch / self.turn_batches * self.turn_step
+            + batch % self.turn_batches * self.batch_step
     }
 }
 
@@ -165,6 +186,7 @@ mod tests {
                 producers,
                 partitions,
                 keyed,
+                sticky_records: 25,
             };
             let batching = batching(1000, partitioning, full, 10_000);
             assert_eq!(batching.batch_records, full);
@@ -196,6 +218,7 @@ mod tests {
             producers: 2,
             partitions: 1,
             keyed: false,
+            sticky_records: 0,
         };
         let flow_schedule =
             |batching: &Batching| partitioning.flow_schedule(0, 0, batching.batch_records);

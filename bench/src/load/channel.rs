@@ -6,8 +6,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use types::limits::FRAME_SIZE_MAX;
 use wire::frame::LENGTH_SIZE;
 
-use crate::connection::Socket;
 use crate::error::Error;
+use crate::socket::Socket;
 
 /// The maximum number of bytes per read.
 const READ_SIZE: usize = 4 << 10;
@@ -48,7 +48,7 @@ impl Channel {
         let slices = pieces.map(IoSlice::new);
         let mut written = zero_if_blocked(self.socket.write_vectored(&slices))?;
         if written == size {
-            return Ok(true);
+            return self.flush();
         }
         for piece in pieces {
             let skipped = written.min(piece.len());
@@ -66,20 +66,22 @@ impl Channel {
                 written => self.unsent.advance(written),
             }
         }
-        Ok(true)
+        Ok(zero_if_blocked(self.socket.flush().map(|()| 1))? > 0)
     }
 
     /// Reads available bytes into the receive buffer.
     pub(crate) fn receive(&mut self) -> Result<(), Error> {
         let mut buffer = [0; READ_SIZE];
-        match self.socket.read(&mut buffer) {
-            Ok(0) => Err(Error::Disconnected),
-            Ok(count) => {
-                self.received.extend_from_slice(&buffer[..count]);
-                Ok(())
+        loop {
+            match self.socket.read(&mut buffer) {
+                Ok(0) => return Err(Error::Disconnected),
+                Ok(count) => self.received.extend_from_slice(&buffer[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error.into()),
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
-            Err(error) => Err(error.into()),
+            if !self.socket.has_buffered_data() {
+                return Ok(());
+            }
         }
     }
 

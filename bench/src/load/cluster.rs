@@ -10,13 +10,17 @@ use wire::messages::{list_offsets, metadata};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::topic::{self, Topic, TopicSpec};
+use crate::interrupt;
+use crate::topic::{self, Topic};
 
 /// The time to wait for new topics to become available.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The response timeout for a broker that may be down.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pause between attempts to reach a cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An index into the run's list of topics, and a partition number.
 pub(crate) type PartitionKey = (usize, i32);
@@ -64,6 +68,60 @@ impl Cluster {
         connections.find_map(|address| Connection::open_with_timeout(address, PROBE_TIMEOUT).ok())
     }
 
+    /// Repeats `call` on a reachable broker until it succeeds, fails for good, or `limit` passes.
+    pub(crate) fn retry<T>(
+        &self,
+        limit: Duration,
+        mut call: impl FnMut(&mut Connection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let deadline = clock::now().after(limit);
+        loop {
+            let connection = self.try_connect().ok_or(Error::Disconnected);
+            match connection.and_then(|mut it| call(&mut it)) {
+                Err(error) if is_retriable(&error) && clock::now() < deadline => {
+                    clock::sleep(RETRY_INTERVAL);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Waits until the cluster has `count` brokers.
+    pub(crate) fn wait_for_brokers(&self, count: usize) -> Result<(), Error> {
+        let deadline = clock::now().after(READY_TIMEOUT);
+        loop {
+            let topology = self
+                .try_connect()
+                .and_then(|mut it| Topology::fetch(&mut it, &[]).ok());
+            let found = topology.map_or(0, |it| it.nodes.len());
+            if found >= count {
+                return Ok(());
+            }
+            if clock::now() >= deadline {
+                return Err(Error::Invalid(format!(
+                    "only {found} of {count} brokers have joined the cluster"
+                )));
+            }
+            interrupt::check()?;
+            clock::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// Requests the latest offset of every partition. Fails unless all of them have a leader.
+    pub(crate) fn ends(
+        &self,
+        topics: &[Topic],
+        limit: Duration,
+    ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
+        self.retry(limit, |connection| {
+            let topology = Topology::fetch(connection, topics)?;
+            if topology.leaders.len() < partition_count(topics) {
+                Error::check(ApiKey::Metadata, ErrorCode::LeaderNotAvailable.code())?;
+            }
+            topology.ends(topics)
+        })
+    }
+
     /// Adds the brokers in `topology`, in case the bootstrap brokers fail.
     pub(crate) fn add_brokers(&mut self, topology: &Topology) {
         for address in topology.nodes.values() {
@@ -88,13 +146,9 @@ impl Topology {
         })?;
         let mut topology = Self::default();
         for broker in response.brokers {
-            // IPv6 addresses need brackets.
-            let address = if broker.host.contains(':') {
-                format!("[{}]:{}", broker.host, broker.port)
-            } else {
-                format!("{}:{}", broker.host, broker.port)
-            };
-            topology.nodes.insert(broker.node_id, address);
+            topology
+                .nodes
+                .insert(broker.node_id, address(&broker.host, broker.port));
         }
         for described_topic in response.topics {
             let index = topics
@@ -140,39 +194,49 @@ impl Topology {
     }
 }
 
-/// Creates any missing topics and waits until the leader of every partition serves requests.
+/// Joins a host and a port. IPv6 addresses need brackets.
+pub(crate) fn address(host: &str, port: i32) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+/// Waits until the leader of every partition of the named topics serves requests.
 ///
 /// Fails with [`Error::NotReady`] after two minutes.
-pub(crate) fn ensure(
+pub(crate) fn wait_for_topics(
     connection: &mut Connection,
-    specs: &[TopicSpec<'_>],
+    names: &[String],
 ) -> Result<(Vec<Topic>, Topology), Error> {
-    for it in specs {
-        topic::create(connection, it)?;
-    }
     let deadline = clock::now().after(READY_TIMEOUT);
     let mut topics = Vec::new();
-    for it in specs {
-        topics.push(describe(connection, it.name, deadline)?);
+    for name in names {
+        topics.push(describe(connection, name, deadline)?);
     }
     loop {
         let topology = Topology::fetch(connection, &topics)?;
-        let partition_count: usize = topics
-            .iter()
-            .map(|it| usize::try_from(it.partitions).unwrap_or_default())
-            .sum();
         // Metadata can name a leader before that broker serves the partition.
-        let code = if topology.leaders.len() < partition_count {
+        let code = if topology.leaders.len() < partition_count(&topics) {
             ErrorCode::LeaderNotAvailable.code()
         } else {
             match topology.ends(&topics) {
                 Ok(_) => return Ok((topics, topology)),
                 Err(Error::Rejected { code, .. }) => code,
+                Err(error) if is_retriable(&error) => ErrorCode::LeaderNotAvailable.code(),
                 Err(error) => return Err(error),
             }
         };
         topic::back_off(&topics[0].name, code, deadline)?;
     }
+}
+
+fn partition_count(topics: &[Topic]) -> usize {
+    topics
+        .iter()
+        .map(|it| usize::try_from(it.partitions).unwrap_or_default())
+        .sum()
 }
 
 /// Polls Metadata until the broker knows the topic and its partitions.

@@ -21,6 +21,7 @@ use types::Monotonic;
 
 use super::batching::{Batching, FlowSchedule};
 use crate::pacer::Slips;
+use crate::tally::Volume;
 use crate::units;
 
 /// The maximum number of batches queued on one connection. At the limit the schedule stalls, but
@@ -38,8 +39,24 @@ pub(crate) struct PendingBatch {
     /// The index of the batch within the flow.
     pub(crate) batch: u64,
     pub(crate) records: u64,
+    /// The time at which it was ready to be sent.
+    pub(crate) since: Monotonic,
+    /// Set once it has been sent. It may then be in the log, so its records must not change.
+    pub(crate) is_sealed: bool,
     /// Set if a broker, rather than the generator, delayed the batch.
     is_delayed_by_broker: bool,
+}
+
+/// The limits of an open loop that behaves like Kafka's producer. While a connection has its
+/// maximum of requests in flight, consecutive batches of a flow are merged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Adaptive {
+    pub(crate) in_flight_max: usize,
+    /// The number of records in a full batch.
+    pub(crate) records_max: u64,
+    /// Kafka's producer puts the batches of many partitions into one request. Here each is a
+    /// request of its own, so with keys the limit applies only to each partition.
+    pub(crate) is_keyed: bool,
 }
 
 /// A batch in flight.
@@ -96,7 +113,7 @@ impl LoopMode {
                     report(now.since(batching.due(first, record)), 1);
                 }
             }
-            Self::Closed(_) => report(now.since(sent.at), sent.item.records),
+            Self::Closed(_) => report(now.since(sent.item.since), sent.item.records),
         }
     }
 
@@ -122,8 +139,9 @@ struct Flow {
     pacing: FlowSchedule,
     next_batch: u64,
     link: Option<usize>,
+    in_flight_count: usize,
     /// Batches that are waiting for the flow to get a connection.
-    unrouted: Vec<PendingBatch>,
+    unrouted: VecDeque<PendingBatch>,
 }
 
 /// Whether a connection can accept requests.
@@ -163,6 +181,7 @@ pub(crate) struct Dispatcher {
     unrouted_count: usize,
     in_flight_count: usize,
     waiting_count: usize,
+    pub(crate) adaptive: Option<Adaptive>,
     pub(crate) slips: Slips,
 }
 
@@ -183,6 +202,7 @@ impl Dispatcher {
             unrouted_count: 0,
             in_flight_count: 0,
             waiting_count: 0,
+            adaptive: None,
             slips: Slips::new(),
         };
         for (flow, pacing) in flow_schedules.into_iter().enumerate() {
@@ -190,7 +210,8 @@ impl Dispatcher {
                 pacing,
                 next_batch: 0,
                 link: None,
-                unrouted: Vec::new(),
+                in_flight_count: 0,
+                unrouted: VecDeque::new(),
             });
             dispatcher.schedule(flow);
         }
@@ -213,7 +234,8 @@ impl Dispatcher {
             "a flow is attached to an open connection"
         );
         self.flows[flow].link = Some(link);
-        let unrouted = mem::take(&mut self.flows[flow].unrouted);
+        let mut unrouted = mem::take(&mut self.flows[flow].unrouted);
+        unrouted.make_contiguous().sort_by_key(|it| it.batch);
         self.unrouted_count -= unrouted.len();
         self.waiting_count += unrouted.len();
         self.links[link].waiting.extend(unrouted);
@@ -239,13 +261,19 @@ impl Dispatcher {
         true
     }
 
-    /// Closes a connection. Returns the flows that need a new one, and the number of batches that
-    /// were in flight and will be resent.
-    pub(crate) fn close_link(&mut self, link: usize) -> (Vec<usize>, u64) {
+    /// Closes a connection. Returns the flows that need a new one, and the batches that were in
+    /// flight and will be resent.
+    pub(crate) fn close_link(&mut self, link: usize) -> (Vec<usize>, Volume) {
         let closed = mem::take(&mut self.links[link]);
         let in_flight_count = closed.in_flight.len();
         self.in_flight_count -= in_flight_count;
         self.waiting_count -= closed.waiting.len();
+        let mut resent = Volume::default();
+        for sent in &closed.in_flight {
+            self.flows[sent.item.flow].in_flight_count -= 1;
+            resent.batches += 1;
+            resent.records += sent.item.records;
+        }
         let sent = closed.in_flight.into_iter().map(|sent| sent.item);
         for item in sent.chain(closed.waiting) {
             self.hold_unrouted(item);
@@ -257,7 +285,7 @@ impl Dispatcher {
                 flows.push(index);
             }
         }
-        (flows, units::count(in_flight_count))
+        (flows, resent)
     }
 
     /// Returns the time at which the next batch is due, if there is one.
@@ -289,12 +317,16 @@ impl Dispatcher {
         is_blocked: bool,
     ) {
         if !item.is_delayed_by_broker
-            && let LoopMode::Open(batching) = &self.mode
-            && let Some(due) = batching.send_at(self.flows[item.flow].pacing, item.batch)
-            && due >= self.measured_from
+            && matches!(self.mode, LoopMode::Open(_))
+            && item.since >= self.measured_from
         {
-            self.slips.record(due, now);
+            self.slips.record(item.since, now);
         }
+        self.flows[item.flow].in_flight_count += 1;
+        let item = PendingBatch {
+            is_sealed: true,
+            ..item
+        };
         let link = &mut self.links[link];
         link.in_flight.push_back(Sent { item, at: now });
         self.in_flight_count += 1;
@@ -319,6 +351,7 @@ impl Dispatcher {
     pub(crate) fn pop_in_flight(&mut self, link: usize) -> Option<Sent> {
         let sent = self.links[link].in_flight.pop_front()?;
         self.in_flight_count -= 1;
+        self.flows[sent.item.flow].in_flight_count -= 1;
         self.queue(link);
         Some(sent)
     }
@@ -339,9 +372,17 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the send time of the oldest batch in flight on a connection.
-    pub(crate) fn oldest(&self, link: usize) -> Option<Monotonic> {
-        self.links[link].in_flight.front().map(|sent| sent.at)
+    /// Returns the oldest batch in flight on a connection.
+    pub(crate) fn oldest(&self, link: usize) -> Option<Sent> {
+        self.links[link].in_flight.front().copied()
+    }
+
+    /// Ends the schedule. Batches that are already waiting are still sent.
+    pub(crate) fn stop(&mut self) {
+        self.due.clear();
+        if let LoopMode::Closed(closed) = &mut self.mode {
+            closed.records_left = 0;
+        }
     }
 
     /// Returns the schedule index of a batch's first record.
@@ -373,7 +414,7 @@ impl Dispatcher {
             if at > now {
                 break;
             }
-            let item = self.take_next_batch(flow);
+            let item = self.take_next_batch(flow, at);
             report(self, item);
         }
     }
@@ -389,7 +430,10 @@ impl Dispatcher {
                 return;
             }
             self.due.pop();
-            let item = self.take_next_batch(flow);
+            let item = self.take_next_batch(flow, at);
+            if self.merge(item) {
+                continue;
+            }
             match link {
                 Some(link) => {
                     self.waiting_count += 1;
@@ -401,6 +445,35 @@ impl Dispatcher {
         }
     }
 
+    /// Adds a batch to the last one of its flow that has not been sent, and returns whether that
+    /// was possible.
+    fn merge(&mut self, item: PendingBatch) -> bool {
+        let (Some(adaptive), LoopMode::Open(batching)) = (self.adaptive, &self.mode) else {
+            return false;
+        };
+        let Flow {
+            pacing,
+            link,
+            unrouted,
+            ..
+        } = &mut self.flows[item.flow];
+        let last = match link {
+            Some(link) => self.links[*link]
+                .waiting
+                .iter_mut()
+                .rfind(|it| it.flow == item.flow),
+            None => unrouted.back_mut(),
+        };
+        let Some(last) = last else { return false };
+        let next = batching.index_after(pacing.first_index(last.batch), last.records);
+        let fits = last.records + item.records <= adaptive.records_max;
+        let merges = !last.is_sealed && fits && next == pacing.first_index(item.batch);
+        if merges {
+            last.records += item.records;
+        }
+        merges
+    }
+
     /// Holds a batch until its flow has a connection.
     fn hold_unrouted(&mut self, item: PendingBatch) {
         self.unrouted_count += 1;
@@ -408,11 +481,11 @@ impl Dispatcher {
             is_delayed_by_broker: true,
             ..item
         };
-        self.flows[item.flow].unrouted.push(item);
+        self.flows[item.flow].unrouted.push_back(item);
     }
 
     /// Takes a flow's next batch and schedules the one after it.
-    fn take_next_batch(&mut self, flow: usize) -> PendingBatch {
+    fn take_next_batch(&mut self, flow: usize, since: Monotonic) -> PendingBatch {
         let Flow {
             pacing,
             next_batch: batch,
@@ -432,6 +505,8 @@ impl Dispatcher {
             flow,
             batch,
             records,
+            since,
+            is_sealed: false,
             is_delayed_by_broker: false,
         }
     }
@@ -447,15 +522,20 @@ impl Dispatcher {
     }
 
     fn take(&mut self, link: usize, now: Monotonic) -> Option<PendingBatch> {
-        let in_flight_max = match &self.mode {
-            LoopMode::Open(_) => IN_FLIGHT_MAX,
-            LoopMode::Closed(closed) => closed.in_flight_max,
+        let in_flight_max = match (&self.mode, self.adaptive) {
+            (LoopMode::Closed(closed), _) => closed.in_flight_max,
+            (LoopMode::Open(_), Some(adaptive)) if !adaptive.is_keyed => adaptive.in_flight_max,
+            (LoopMode::Open(_), _) => IN_FLIGHT_MAX,
         };
         let it = &mut self.links[link];
         if it.state != State::Open {
             return None;
         }
-        if it.in_flight.len() >= in_flight_max {
+        let next = it.waiting.front().zip(self.adaptive);
+        let is_flow_full = next.is_some_and(|(next, adaptive)| {
+            self.flows[next.flow].in_flight_count >= adaptive.in_flight_max
+        });
+        if it.in_flight.len() >= in_flight_max || is_flow_full {
             it.is_behind = true;
             return None;
         }
@@ -473,7 +553,7 @@ impl Dispatcher {
         }
         let flow = it.rotation.pop_front()?;
         it.rotation.push_back(flow);
-        Some(self.take_next_batch(flow))
+        Some(self.take_next_batch(flow, now))
     }
 
     fn queue(&mut self, link: usize) {

@@ -8,15 +8,21 @@ mod batching;
 mod channel;
 mod cluster;
 mod connector;
+mod control;
 mod dispatcher;
+mod ledger;
 mod meter;
+mod payload;
 mod sender;
 mod session;
 #[cfg(test)]
 mod stall_tests;
+mod subscriptions;
 mod tail;
 mod template;
 
-pub(crate) use cluster::{Cluster, Topology, ensure};
+pub(crate) use cluster::{Cluster, Topology, wait_for_topics};
+pub(crate) use control::Drained;
 pub(crate) use meter::{Counts, INTERVAL, Second};
-pub(crate) use session::{Job, Outcome};
+pub(crate) use payload::Payload;
+pub(crate) use session::{Job, Outage, Outcome};

@@ -1,10 +1,11 @@
 //! A sender thread. It drives the connections of its producers, and sleeps until a batch is due or
 //! a response arrives.
 
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use types::Monotonic;
+use types::{ErrorCode, Monotonic};
 use wire::Message;
 use wire::api::ApiKey;
 use wire::header::ResponseHeader;
@@ -13,13 +14,16 @@ use wire::messages::produce;
 use super::channel::Channel;
 use super::cluster::{self, PartitionKey};
 use super::connector::{Lookup, Route};
+use super::control::Control;
 use super::dispatcher::{Dispatcher, LoopMode, PendingBatch, Sent};
+use super::ledger::{Ack, Ledger};
 use super::meter::Meter;
-use super::template::{BatchTemplate, Envelope, Key};
+use super::template::{BatchTemplate, Contents, Envelope, Key, Sequenced};
 use crate::batches::Acks;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
+use crate::interrupt;
 use crate::pacer::Slips;
 use crate::poller::Poller;
 use crate::tally::{Volume, Window};
@@ -31,6 +35,13 @@ const BURST_MAX: usize = 64;
 
 /// The longest sleep while a flow is waiting for a route.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The longest sleep, which bounds the time to notice that the run was stopped.
+const SLEEP_MAX: Duration = Duration::from_millis(200);
+
+/// The time to wait for outstanding responses after the end of a run, and after a signal.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const INTERRUPTED_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection is closed if a response takes this long, as in Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,18 +59,24 @@ pub(crate) struct Flow {
     pub(crate) keys: Vec<Key>,
     /// Encoded for the leader's Produce version once the flow has a route.
     pub(crate) envelope: Option<Envelope>,
+    /// The ID and epoch of an idempotent producer.
+    pub(crate) identity: Option<(i64, i16)>,
+    /// The batch that has sequence number 0 in the current epoch.
+    pub(crate) epoch_start: u64,
 }
 
 impl Flow {
-    /// Encodes the request envelope for this flow's partition.
-    fn envelope(
-        &self,
-        context: &RunContext<'_>,
-        template: &BatchTemplate,
-        version: i16,
-    ) -> Result<Envelope, Error> {
-        let topic = &context.topics[self.partition.0];
-        Envelope::new(topic, self.partition.1, template, context.acks, version)
+    /// Numbers a batch. All earlier batches of the flow have `batch_records` records.
+    fn sequenced(&self, batch: u64, batch_records: u64) -> Sequenced {
+        let Some((producer_id, epoch)) = self.identity else {
+            return Sequenced::NONE;
+        };
+        let sequence = ((batch - self.epoch_start) * batch_records) & 0x7fff_ffff;
+        Sequenced {
+            producer_id,
+            epoch,
+            sequence: i32::try_from(sequence).expect("31 bits fit"),
+        }
     }
 }
 
@@ -80,6 +97,8 @@ struct Link {
 pub(crate) struct RunContext<'a> {
     pub(crate) topics: &'a [Topic],
     pub(crate) acks: Acks,
+    pub(crate) control: &'a Control,
+    pub(crate) ledger: &'a Ledger,
     /// The due time of the first record.
     pub(crate) start: Monotonic,
     pub(crate) window: Window,
@@ -87,12 +106,26 @@ pub(crate) struct RunContext<'a> {
     pub(crate) deadline: Monotonic,
 }
 
+impl RunContext<'_> {
+    /// Moves the deadline forward for a run that has been stopped.
+    pub(crate) fn shorten(&mut self, now: Monotonic) {
+        let limit = if interrupt::is_set() {
+            INTERRUPTED_DRAIN_TIMEOUT
+        } else {
+            DRAIN_TIMEOUT
+        };
+        self.deadline = self.deadline.min(now.after(limit));
+    }
+}
+
 /// A sender thread's results, apart from its per-second counts.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) slips: Slips,
-    /// The number of batches that were resent.
-    pub(crate) resent: u64,
+    /// The batches that were resent.
+    pub(crate) resent: Volume,
+    /// The number of records that were sent but never acknowledged, and so may be in the log.
+    pub(crate) in_doubt: u64,
     /// The number of records that were never acknowledged.
     pub(crate) unacked: u64,
 }
@@ -147,7 +180,8 @@ impl<'a> Sender<'a> {
             progress_at: context.start,
             outcome: Outcome {
                 slips: Slips::new(),
-                resent: 0,
+                resent: Volume::default(),
+                in_doubt: 0,
                 unacked: 0,
             },
         })
@@ -179,7 +213,8 @@ impl<'a> Sender<'a> {
         self.unrouted_flows -= 1;
         let version = self.links[link].as_ref().map_or(0, |it| it.version);
         let it = &mut self.flows[flow];
-        it.envelope = Some(it.envelope(&self.context, &self.template, version)?);
+        let (topic, partition) = (&self.context.topics[it.partition.0], it.partition.1);
+        it.envelope = Some(Envelope::new(topic, partition, self.context.acks, version)?);
         self.dispatcher.attach(flow, link);
         Ok(())
     }
@@ -207,6 +242,10 @@ impl<'a> Sender<'a> {
         loop {
             while let Ok(route) = self.connector.routes.try_recv() {
                 self.apply_route(route)?;
+            }
+            if self.context.control.is_stopped() {
+                self.dispatcher.stop();
+                self.context.shorten(clock::now());
             }
             let is_busy = self.send_due()?;
             let now = clock::now();
@@ -236,7 +275,11 @@ impl<'a> Sender<'a> {
     }
 
     fn sleep_until(&self, now: Monotonic) -> Monotonic {
-        let mut until = self.meter.rotate_at().min(self.context.deadline);
+        let mut until = self
+            .meter
+            .rotate_at()
+            .min(self.context.deadline)
+            .min(now.after(SLEEP_MAX));
         if let Some(due) = self.dispatcher.wake_at() {
             until = until.min(due);
         }
@@ -261,31 +304,31 @@ impl<'a> Sender<'a> {
         let now = clock::now();
         let stamp = match self.mode {
             LoopMode::Open(_) => self.dispatcher.first_index(item),
-            LoopMode::Closed(_) => nanos(now),
+            LoopMode::Closed(_) => nanos(item.since),
         };
-        let skipped = item.batch.wrapping_mul(self.template.records);
+        let batch_records = self.mode.batch_records();
         let flow = &mut self.flows[item.flow];
         let link = self.links[index].as_mut().expect("the link is open");
-        let mut last = None;
-        if item.records != self.template.records {
-            let template = self.template.with_records(item.records)?;
-            let envelope = flow.envelope(&self.context, &template, link.version)?;
-            last = Some((template, envelope));
-        }
-        let (template, envelope) = if let Some((template, envelope)) = &mut last {
-            (template, envelope)
-        } else {
-            let envelope = flow.envelope.as_mut();
-            let envelope = envelope.expect("a routed flow has an envelope");
-            (&mut self.template, envelope)
+        let contents = Contents {
+            records: item.records,
+            stamp,
+            now: clock::wall(),
+            sequenced: flow.sequenced(item.batch, batch_records),
         };
-        let skipped = usize::try_from(skipped).unwrap_or_default() % flow.keys.len().max(1);
-        template.stamp(stamp, clock::wall(), flow.keys.iter().cycle().skip(skipped));
-        envelope.set_correlation_id(link.sent);
+        let skipped = usize::try_from(item.batch.wrapping_mul(batch_records)).unwrap_or_default();
+        let keys = flow
+            .keys
+            .iter()
+            .cycle()
+            .skip(skipped % flow.keys.len().max(1));
+        let batch = self.template.batch(contents, keys)?;
+        let envelope = flow
+            .envelope
+            .as_mut()
+            .expect("a routed flow has an envelope");
+        envelope.prepare(link.sent, batch.len());
         link.sent = link.sent.wrapping_add(1);
-        let is_written = link
-            .channel
-            .send([&envelope.head, template.bytes(), &envelope.tail]);
+        let is_written = link.channel.send([&envelope.head, batch, &envelope.tail]);
         let is_blocked = !matches!(is_written, Ok(true));
         self.dispatcher.sent(index, item, now, is_blocked);
         match is_written {
@@ -331,17 +374,52 @@ impl<'a> Sender<'a> {
             let response = produce::Response::decode(&body, link.version)?;
             let topic = response.responses.first();
             let partition = topic.and_then(|topic| topic.partition_responses.first());
-            let sent = self.dispatcher.pop_in_flight(index);
-            let (Some(partition), Some(sent)) = (partition, sent) else {
+            let (Some(partition), Some(sent)) = (partition, self.dispatcher.oldest(index)) else {
                 return Err(Error::Usage("the broker sent an unexpected response"));
             };
-            if cluster::check(partition.error_code)? {
+            let ack = Ack {
+                node: link.node,
+                offset: partition.base_offset,
+                records: sent.item.records,
+            };
+            if self.is_accepted(sent.item, partition.error_code)? {
+                self.dispatcher.pop_in_flight(index);
+                let since = sent.item.since.max(self.context.window.start);
+                self.context.ledger.acknowledge(
+                    self.flows[sent.item.flow].partition,
+                    ack,
+                    since,
+                    now,
+                );
                 self.count(sent, now);
+            } else if self.flows[sent.item.flow].identity.is_some() {
+                // Sequence numbers must arrive in order, so the batches behind this one are resent
+                // too, on a new connection.
+                return Err(Error::Disconnected);
             } else {
+                self.dispatcher.pop_in_flight(index);
                 self.retry(sent.item);
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a batch is in the log, or must be resent. Fails if resending cannot help.
+    fn is_accepted(&mut self, item: PendingBatch, code: i16) -> Result<bool, Error> {
+        let flow = &mut self.flows[item.flow];
+        match (ErrorCode::from_wire(code), &mut flow.identity) {
+            (Some(ErrorCode::DuplicateSequenceNumber), Some(_)) => Ok(true),
+            // The broker has lost earlier batches. Like Kafka's producer, go on in a new epoch.
+            (
+                Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId),
+                Some((_, epoch)),
+            ) if *epoch < i16::MAX => {
+                *epoch += 1;
+                flow.epoch_start = item.batch;
+                Ok(false)
+            }
+            _ => cluster::check(code),
+        }
     }
 
     /// Counts an acknowledged batch, unless it belongs to the warm-up.
@@ -352,9 +430,12 @@ impl<'a> Sender<'a> {
         let volume = Volume {
             batches: 1,
             records,
-            // The last batch of a flow may be smaller than the others.
-            bytes: units::count(self.template.bytes().len()) * records / self.template.records,
+            bytes: units::count(self.template.size(records)),
         };
+        self.context
+            .control
+            .acked
+            .fetch_add(records, Ordering::Relaxed);
         let first = self.dispatcher.first_index(sent.item);
         let from = match &self.mode {
             LoopMode::Open(batching) => batching.due(first, 0),
@@ -374,7 +455,8 @@ impl<'a> Sender<'a> {
 
     /// Requeues a rejected batch and looks up its partition's leader again.
     fn retry(&mut self, item: PendingBatch) {
-        self.outcome.resent += 1;
+        self.outcome.resent.batches += 1;
+        self.outcome.resent.records += item.records;
         if self.dispatcher.detach(item.flow) {
             self.unrouted_flows += 1;
             drop(self.connector.lookups.send(self.lookup(item.flow)));
@@ -390,7 +472,7 @@ impl<'a> Sender<'a> {
         }
         self.links[link] = None;
         let (flows, resent) = self.dispatcher.close_link(link);
-        self.outcome.resent += resent;
+        self.outcome.resent.add(resent);
         self.unrouted_flows += flows.len();
         for flow in flows {
             drop(self.connector.lookups.send(self.lookup(flow)));
@@ -411,7 +493,7 @@ impl<'a> Sender<'a> {
     fn expire_links(&mut self, now: Monotonic) {
         for link in 0..self.links.len() {
             let oldest = self.dispatcher.oldest(link);
-            if oldest.is_some_and(|at| now.since(at) > REQUEST_TIMEOUT) {
+            if oldest.is_some_and(|sent| now.since(sent.at) > REQUEST_TIMEOUT) {
                 let result = self.disconnect(link, Error::Disconnected);
                 result.expect("a disconnect is retriable");
             }
@@ -427,9 +509,16 @@ impl<'a> Sender<'a> {
             meter,
             outcome,
             context,
+            flows,
             ..
         } = self;
         dispatcher.abandon(now, |dispatcher, item| {
+            context.ledger.abandon(
+                flows[item.flow].partition,
+                item.since.max(context.window.start),
+                now,
+            );
+            outcome.in_doubt += if item.is_sealed { item.records } else { 0 };
             let LoopMode::Open(batching) = mode else {
                 outcome.unacked += item.records;
                 return;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::batching::{Batching, Partitioning};
-use super::dispatcher::{Closed, Dispatcher, LoopMode};
+use super::dispatcher::{Adaptive, Closed, Dispatcher, LoopMode};
 use crate::latency::Latencies;
 use crate::pacer::Schedule;
 
@@ -24,6 +24,7 @@ const ONE: Partitioning = Partitioning {
     producers: 1,
     partitions: 1,
     keyed: false,
+    sticky_records: 0,
 };
 
 /// Returns the completion time of a request that starts at `begun`, allowing for the stall at the
@@ -151,7 +152,7 @@ fn batches_are_resent_after_a_connection_breaks() {
     send(&mut dispatcher, at(2));
     assert_eq!(dispatcher.pop_in_flight(link).unwrap().item.batch, 0);
     let (flows, resent) = dispatcher.close_link(link);
-    assert_eq!((flows.as_slice(), resent), (&[0][..], 2));
+    assert_eq!((flows.as_slice(), resent.batches), (&[0][..], 2));
     // Another batch becomes due while there is no connection.
     assert_eq!(dispatcher.next(at(3)), None);
     let other = dispatcher.add_link();
@@ -163,4 +164,39 @@ fn batches_are_resent_after_a_connection_breaks() {
     dispatcher.abandon(at(5), |_, item| left.push(item.batch));
     left.sort_unstable();
     assert_eq!(left, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn an_adaptive_producer_batches_the_records_that_wait() {
+    let flow_schedule = ONE.flow_schedule(0, 0, 1);
+    let mut dispatcher = Dispatcher::new(open(1000), Monotonic::ZERO, vec![flow_schedule]);
+    dispatcher.adaptive = Some(Adaptive {
+        in_flight_max: 2,
+        records_max: 40,
+        is_keyed: false,
+    });
+    let link = dispatcher.add_link();
+    dispatcher.attach(0, link);
+    let send = |dispatcher: &mut Dispatcher, millis| {
+        let now = Monotonic::ZERO.after(Duration::from_millis(millis));
+        let mut batches = Vec::new();
+        while let Some((link, item)) = dispatcher.next(now) {
+            dispatcher.sent(link, item, now, false);
+            batches.push((item.batch, item.records));
+        }
+        batches
+    };
+    assert_eq!(
+        [0, 1].map(|it| send(&mut dispatcher, it)),
+        [[(0, 1)], [(1, 1)]]
+    );
+    assert_eq!(send(&mut dispatcher, 50), []);
+    dispatcher.pop_in_flight(link).unwrap();
+    assert_eq!(send(&mut dispatcher, 50), [(2, 40)]);
+    // A batch that has been sent keeps its records, so that the broker recognizes it.
+    dispatcher.close_link(link);
+    let other = dispatcher.add_link();
+    dispatcher.attach(0, other);
+    assert_eq!(send(&mut dispatcher, 50), [(1, 1), (2, 40)]);
+    assert!(dispatcher.slips.slip().valid);
 }

@@ -3,16 +3,18 @@
 //! One thread runs several consumers. Each has one long-polling fetch in flight per leader.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use record::{Batch, Records};
-use types::Monotonic;
+use record::{Batch, DECOMPRESSED_SIZE_MAX, Records};
+use types::{ErrorCode, Monotonic};
 
 use super::cluster::{self, Cluster, PartitionKey, Topology};
 use super::dispatcher::LoopMode;
 use super::meter::Meter;
 use super::sender::RunContext;
+use super::subscriptions::Progress;
 use super::template::BatchTemplate;
 use crate::args::FetchSizes;
 use crate::clock;
@@ -23,6 +25,7 @@ use crate::reader::Reader;
 use crate::tally::Volume;
 use crate::topic::OffsetRange;
 use crate::units;
+use crate::workload::Consumer;
 
 /// The longest time that the thread sleeps.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -36,6 +39,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The partitions of one topic that a consumer reads.
 #[derive(Clone, Debug)]
 pub(crate) struct Assignment {
+    /// The consumer's number in [`Progress`].
+    pub(crate) consumer: usize,
     pub(crate) topic: usize,
     pub(crate) ranges: Vec<OffsetRange>,
 }
@@ -43,6 +48,7 @@ pub(crate) struct Assignment {
 /// A consumer's connection to one leader.
 #[derive(Debug)]
 struct Fetcher {
+    consumer: usize,
     topic: usize,
     reader: Reader,
 }
@@ -53,8 +59,13 @@ pub(crate) struct Tail<'a> {
     context: RunContext<'a>,
     mode: LoopMode,
     cluster: Cluster,
-    /// The number of sender threads that are still running.
-    producing: &'a AtomicUsize,
+    settings: Consumer,
+    /// Receives the offsets to commit, if subscriptions are groups.
+    commits: Option<Sender<Progress>>,
+    /// The fetchers that have no request in flight because consumers are paused.
+    paused: Vec<usize>,
+    /// Set if a log has become shorter than a consumer's position.
+    is_truncated: bool,
     fetchers: Vec<Option<Fetcher>>,
     /// Assignments that need a connection.
     pending: Vec<Assignment>,
@@ -70,14 +81,17 @@ impl<'a> Tail<'a> {
         context: RunContext<'a>,
         mode: LoopMode,
         cluster: &Cluster,
-        producing: &'a AtomicUsize,
+        (settings, commits): (Consumer, Option<Sender<Progress>>),
         (assignments, meter): (Vec<Assignment>, Meter),
     ) -> Result<Self, Error> {
         Ok(Self {
             context,
             mode,
             cluster: cluster.clone(),
-            producing,
+            settings,
+            commits,
+            paused: Vec::new(),
+            is_truncated: false,
             fetchers: Vec::new(),
             pending: assignments,
             ends: None,
@@ -89,12 +103,16 @@ impl<'a> Tail<'a> {
     /// Consumes until the final end offsets or the deadline. Returns the number of unread records.
     pub(crate) fn run(mut self) -> Result<u64, Error> {
         let mut ready = Vec::new();
-        let deadline = self.context.deadline.after(GRACE);
         loop {
             let now = clock::now();
             self.meter.rotate(now);
+            if self.context.control.is_stopped() {
+                self.context.shorten(now);
+            }
+            let deadline = self.context.deadline.after(GRACE);
             self.connect_pending()?;
-            if self.ends.is_none() && self.producing.load(Ordering::Acquire) == 0 {
+            self.resume()?;
+            if self.ends.is_none() && self.context.control.producing.load(Ordering::Acquire) == 0 {
                 self.find_ends()?;
             }
             let is_done = self.pending.is_empty() && self.fetchers.iter().all(Option::is_none);
@@ -107,7 +125,7 @@ impl<'a> Tail<'a> {
                 let Some(mut fetcher) = self.fetchers[index].take() else {
                     continue;
                 };
-                match self.read(&mut fetcher) {
+                match self.read(index, &mut fetcher) {
                     Ok(()) if fetcher.reader.is_drained() => {}
                     Ok(()) => self.fetchers[index] = Some(fetcher),
                     Err(error) => self.disconnect(&fetcher, error)?,
@@ -123,31 +141,88 @@ impl<'a> Tail<'a> {
                 .flat_map(|assignment| &assignment.ranges),
         );
         let unread = ranges.filter(|it| it.end < i64::MAX);
-        Ok(unread.map(|it| (it.end - it.start).unsigned_abs()).sum())
+        Ok(unread
+            .map(|it| (it.end - it.start).max(0).unsigned_abs())
+            .sum())
     }
 
     /// Handles a response and sends the next fetch.
-    fn read(&mut self, fetcher: &mut Fetcher) -> Result<(), Error> {
+    fn read(&mut self, index: usize, fetcher: &mut Fetcher) -> Result<(), Error> {
         let Self {
             meter,
             context,
             mode,
             ..
         } = self;
-        fetcher
+        let mut offsets = Vec::new();
+        let before = self
+            .commits
+            .as_ref()
+            .map(|_| fetcher.reader.remaining().to_vec());
+        let volume = fetcher
             .reader
             .receive(|batch| record_batch(batch, mode, context.window.start, meter))?;
+        context
+            .control
+            .consumed
+            .fetch_add(volume.records, Ordering::Relaxed);
+        if let Some((commits, mut before)) = self.commits.as_ref().zip(before) {
+            before.sort_unstable_by_key(|it| it.partition);
+            for range in fetcher.reader.remaining() {
+                let found = before.binary_search_by_key(&range.partition, |it| it.partition);
+                if found.is_ok_and(|at| before[at].start != range.start) {
+                    offsets.push((range.partition, range.start));
+                }
+            }
+            // This fails only if the groups' thread has failed, which it reports itself.
+            drop(commits.send(Progress {
+                consumer: fetcher.consumer,
+                offsets,
+            }));
+        }
         if fetcher.reader.is_drained() {
+            return Ok(());
+        }
+        if self.is_paused() {
+            self.paused.push(index);
             return Ok(());
         }
         fetcher.reader.send()
     }
 
+    fn is_paused(&self) -> bool {
+        let control = self.context.control;
+        control.is_paused.load(Ordering::Relaxed) && !control.is_stopped()
+    }
+
+    /// Sends the fetches that were held back while a backlog was built.
+    fn resume(&mut self) -> Result<(), Error> {
+        while !self.is_paused()
+            && let Some(index) = self.paused.pop()
+        {
+            let Some(mut fetcher) = self.fetchers[index].take() else {
+                continue;
+            };
+            match fetcher.reader.send() {
+                Ok(()) => self.fetchers[index] = Some(fetcher),
+                Err(error) => self.disconnect(&fetcher, error)?,
+            }
+        }
+        Ok(())
+    }
+
     fn disconnect(&mut self, fetcher: &Fetcher, error: Error) -> Result<(), Error> {
-        if !cluster::is_retriable(&error) {
-            return Err(error);
+        match error {
+            Error::Rejected { code, .. } if code == ErrorCode::OffsetOutOfRange.code() => {
+                self.is_truncated = true;
+            }
+            // A partition may be idle for long, or its producers may be unable to write.
+            Error::Stalled { .. } => {}
+            error if cluster::is_retriable(&error) => {}
+            error => return Err(error),
         }
         self.pending.push(Assignment {
+            consumer: fetcher.consumer,
             topic: fetcher.topic,
             ranges: fetcher.reader.remaining().to_vec(),
         });
@@ -166,6 +241,16 @@ impl<'a> Tail<'a> {
             return Ok(());
         };
         self.cluster.add_brokers(&topology);
+        if std::mem::take(&mut self.is_truncated)
+            && let Ok(ends) = topology.ends(topics)
+        {
+            for assignment in &mut self.pending {
+                for range in &mut assignment.ranges {
+                    let end = ends.get(&(assignment.topic, range.partition));
+                    range.start = end.map_or(range.start, |&end| range.start.min(end));
+                }
+            }
+        }
         for assignment in std::mem::take(&mut self.pending) {
             let mut by_leader: BTreeMap<Option<i32>, Vec<OffsetRange>> = BTreeMap::new();
             for range in assignment.ranges {
@@ -174,6 +259,7 @@ impl<'a> Tail<'a> {
             }
             for (leader, ranges) in by_leader {
                 let assignment = Assignment {
+                    consumer: assignment.consumer,
                     topic: assignment.topic,
                     ranges,
                 };
@@ -192,13 +278,19 @@ impl<'a> Tail<'a> {
         let connection = Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)?;
         let topic = &self.context.topics[assignment.topic];
         let ranges = assignment.ranges.clone();
-        let mut reader = Reader::new(connection, topic, &FetchSizes::TAIL, ranges)?;
+        let sizes = FetchSizes {
+            partition_max: self.settings.partition_max,
+            answer_max: self.settings.fetch_max,
+        };
+        let mut reader = Reader::new(connection, topic, &sizes, ranges)?;
+        reader.wait_for(self.settings.fetch_min, self.settings.wait_ms);
         if reader.is_drained() {
             return Ok(());
         }
         self.poller.add(reader.socket(), self.fetchers.len())?;
         reader.send()?;
         self.fetchers.push(Some(Fetcher {
+            consumer: assignment.consumer,
             topic: assignment.topic,
             reader,
         }));
@@ -207,13 +299,10 @@ impl<'a> Tail<'a> {
 
     /// Fetches the final end offsets and drops the fetchers that have already reached them.
     fn find_ends(&mut self) -> Result<(), Error> {
-        let topics = self.context.topics;
-        let topology = self.cluster.try_connect();
-        let topology = topology.and_then(|mut it| Topology::fetch(&mut it, topics).ok());
-        let ends = match topology.map(|topology| topology.ends(topics)) {
-            Some(Ok(ends)) => ends,
-            Some(Err(error)) if !cluster::is_retriable(&error) => return Err(error),
-            _ => return Ok(()),
+        let ends = match self.cluster.ends(self.context.topics, Duration::ZERO) {
+            Ok(ends) => ends,
+            Err(error) if cluster::is_retriable(&error) => return Ok(()),
+            Err(error) => return Err(error),
         };
         for slot in &mut self.fetchers {
             let Some(fetcher) = slot else { continue };
@@ -248,7 +337,9 @@ fn record_batch(
     meter: &mut Meter,
 ) -> Result<(), Error> {
     let now = clock::now();
-    let first = Records::new(batch.header(), batch.body()).next();
+    let body =
+        record::decompress(batch, DECOMPRESSED_SIZE_MAX).map_err(|_| Error::ForeignRecord)?;
+    let first = Records::new(batch.header(), &body).next();
     let first = first.ok_or(Error::ForeignRecord)?;
     let value = first.map_err(|_| Error::ForeignRecord)?.value;
     let stamp = value.and_then(BatchTemplate::read_stamp);

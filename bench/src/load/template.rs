@@ -2,16 +2,16 @@
 //! pre-encoded envelope around it.
 
 use bytes::Bytes;
-use record::{BatchBuilder, Compression, NewRecord};
+use record::{BATCH_HEADER_SIZE, Batch, BatchBuilder, Compression, LENGTH_END, NewRecord, Records};
 use types::TimestampMs;
 use wire::frame;
 use wire::messages::produce;
 use wire::primitive::Text;
 
+use super::payload::Payload;
 use crate::batches::{Acks, PRODUCE_TIMEOUT_MS};
 use crate::connection::{CLIENT_ID, CORRELATION_AT};
 use crate::error::Error;
-use crate::statistics::Random;
 
 /// The length of a key, in decimal digits.
 const KEY_SIZE: usize = 8;
@@ -23,8 +23,45 @@ const STAMP_SIZE: usize = 8;
 /// The position of the checksum, which covers everything after it. See
 /// docs/formats/record_batch.md.
 const CRC_AT: std::ops::Range<usize> = 17..21;
+const LENGTH_AT: std::ops::Range<usize> = 8..LENGTH_END;
+const LAST_OFFSET_DELTA_AT: std::ops::Range<usize> = 23..27;
 const BASE_TIMESTAMP_AT: std::ops::Range<usize> = 27..35;
 const MAX_TIMESTAMP_AT: std::ops::Range<usize> = 35..43;
+
+const PRODUCER_ID_AT: std::ops::Range<usize> = 43..51;
+const PRODUCER_EPOCH_AT: std::ops::Range<usize> = 51..53;
+const SEQUENCE_AT: std::ops::Range<usize> = 53..57;
+const RECORD_COUNT_AT: std::ops::Range<usize> = 57..BATCH_HEADER_SIZE;
+
+/// The first version of Produce that encodes lengths as varints.
+const COMPACT_VERSION: i16 = 9;
+
+/// The fields by which a broker recognizes a batch that is sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sequenced {
+    pub(crate) producer_id: i64,
+    pub(crate) epoch: i16,
+    pub(crate) sequence: i32,
+}
+
+impl Sequenced {
+    /// The values for a producer that is not idempotent.
+    pub(crate) const NONE: Self = Self {
+        producer_id: -1,
+        epoch: -1,
+        sequence: -1,
+    };
+}
+
+/// What distinguishes one batch from another.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contents {
+    /// At least one, and at most the template's number of records.
+    pub(crate) records: u64,
+    pub(crate) stamp: u64,
+    pub(crate) now: TimestampMs,
+    pub(crate) sequenced: Sequenced,
+}
 
 /// A record key in ASCII digits.
 pub(crate) type Key = [u8; KEY_SIZE];
@@ -36,16 +73,18 @@ pub(crate) struct RecordShape {
     pub(crate) keyed: bool,
 }
 
-/// A batch whose stamp, keys and timestamps are overwritten before each send.
+/// A batch whose header, stamp and keys are overwritten before each send. A batch with fewer
+/// records is a prefix of it.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchTemplate {
-    shape: RecordShape,
     bytes: Vec<u8>,
-    /// The number of records.
-    pub(crate) records: u64,
+    /// The position after each record.
+    ends: Vec<usize>,
     stamp_at: usize,
     keys_at: Vec<usize>,
     suffix_crc: SuffixCrc,
+    compression: Compression,
+    compressed: Vec<u8>,
 }
 
 /// The precomputed checksum of the part of a batch that never changes. Without keys, only the
@@ -53,6 +92,8 @@ pub(crate) struct BatchTemplate {
 #[derive(Clone, Debug)]
 struct SuffixCrc {
     start: usize,
+    /// The size of the batch that this applies to.
+    end: usize,
     crc: u32,
     /// The effect of each bit of the prefix checksum on the total. These can be combined with XOR,
     /// because a CRC is linear.
@@ -64,6 +105,7 @@ impl SuffixCrc {
         let rest = &bytes[start..];
         Self {
             start,
+            end: bytes.len(),
             crc: crc32c::crc32c(rest),
             shifted: std::array::from_fn(|bit| crc32c::crc32c_combine(1 << bit, 0, rest.len())),
         }
@@ -90,28 +132,29 @@ impl BatchTemplate {
         }
     }
 
-    /// Builds a batch of the same shape with a different number of records.
-    pub(crate) fn with_records(&self, records: u64) -> Result<Self, Error> {
-        Self::new(self.shape, records)
-    }
-
-    /// Builds a batch of random values, which neither a codec nor a file system can compress.
-    pub(crate) fn new(shape: RecordShape, records: u64) -> Result<Self, Error> {
+    /// Builds a template of `records` records, in which batches of `usual` records are cheapest.
+    pub(crate) fn new(
+        shape: RecordShape,
+        (usual, records): (u64, u64),
+        payload: &Payload,
+        compression: Compression,
+    ) -> Result<Self, Error> {
         if shape.value_size < STAMP_SIZE {
             return Err(Error::Usage("the record size must be at least 8 bytes"));
         }
-        let mut random = Random(1);
+        let (mut ends, mut usual_end) = (Vec::new(), 0);
         let mut value = vec![0; shape.value_size];
         let mut builder = BatchBuilder::new(Compression::None);
         let (mut stamp_at, mut keys_at) = (0, Vec::new());
         for index in 0..records {
-            for eight in value.chunks_mut(8) {
-                let noise = random.next().to_le_bytes();
-                eight.copy_from_slice(&noise[..eight.len()]);
-            }
+            payload.fill(index, &mut value);
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
             // A record ends with its value and a one-byte header count.
             let value_at = builder.uncompressed_size() - 1 - value.len();
+            ends.push(builder.uncompressed_size());
+            if index < usual {
+                usual_end = builder.uncompressed_size();
+            }
             if index == 0 {
                 stamp_at = value_at;
             }
@@ -121,47 +164,90 @@ impl BatchTemplate {
         }
         let bytes: Vec<u8> = builder.build()?.into();
         let changed = if shape.keyed {
-            bytes.len()
+            usual_end
         } else {
             stamp_at + STAMP_SIZE
         };
         Ok(Self {
-            shape,
-            suffix_crc: SuffixCrc::new(&bytes, changed),
+            suffix_crc: SuffixCrc::new(&bytes[..usual_end], changed),
             bytes,
-            records,
+            ends,
             stamp_at,
             keys_at,
+            compression,
+            compressed: Vec::new(),
         })
     }
 
-    /// Overwrites the stamp, timestamps and keys, and updates the checksum.
-    pub(crate) fn stamp<'a>(
+    /// Returns the uncompressed size of a batch of `records` records.
+    pub(crate) fn size(&self, records: u64) -> usize {
+        self.ends[usize::try_from(records - 1).expect("the template fits in memory")]
+    }
+
+    /// Returns a batch with the given contents and keys.
+    pub(crate) fn batch<'a>(
         &mut self,
-        stamp: u64,
-        now: TimestampMs,
+        contents: Contents,
         keys: impl Iterator<Item = &'a Key>,
-    ) {
-        let bytes = &mut self.bytes;
-        bytes[self.stamp_at..self.stamp_at + STAMP_SIZE].copy_from_slice(&stamp.to_be_bytes());
-        bytes[BASE_TIMESTAMP_AT].copy_from_slice(&now.0.to_be_bytes());
-        bytes[MAX_TIMESTAMP_AT].copy_from_slice(&now.0.to_be_bytes());
-        for (&at, key) in self.keys_at.iter().zip(keys) {
+    ) -> Result<&[u8], Error> {
+        let size = self.size(contents.records);
+        let length = i32::try_from(size - LENGTH_END).expect("the builder limits the size");
+        let count = i32::try_from(contents.records).expect("the builder limits the count");
+        let bytes = &mut self.bytes[..size];
+        bytes[self.stamp_at..self.stamp_at + STAMP_SIZE]
+            .copy_from_slice(&contents.stamp.to_be_bytes());
+        for (&at, key) in self.keys_at.iter().take_while(|&&at| at < size).zip(keys) {
             bytes[at..at + KEY_SIZE].copy_from_slice(key);
         }
-        let changed = crc32c::crc32c(&bytes[CRC_AT.end..self.suffix_crc.start]);
-        let crc = self.suffix_crc.append_to(changed);
+        bytes[LENGTH_AT].copy_from_slice(&length.to_be_bytes());
+        bytes[LAST_OFFSET_DELTA_AT].copy_from_slice(&(count - 1).to_be_bytes());
+        bytes[RECORD_COUNT_AT].copy_from_slice(&count.to_be_bytes());
+        let is_compressed = self.compression != Compression::None;
+        let bytes = if is_compressed {
+            self.compressed = compress(bytes, self.compression)?;
+            &mut self.compressed[..]
+        } else {
+            bytes
+        };
+        let Sequenced {
+            producer_id,
+            epoch,
+            sequence,
+        } = contents.sequenced;
+        bytes[BASE_TIMESTAMP_AT].copy_from_slice(&contents.now.0.to_be_bytes());
+        bytes[MAX_TIMESTAMP_AT].copy_from_slice(&contents.now.0.to_be_bytes());
+        bytes[PRODUCER_ID_AT].copy_from_slice(&producer_id.to_be_bytes());
+        bytes[PRODUCER_EPOCH_AT].copy_from_slice(&epoch.to_be_bytes());
+        bytes[SEQUENCE_AT].copy_from_slice(&sequence.to_be_bytes());
+        let crc = if size == self.suffix_crc.end && !is_compressed {
+            self.suffix_crc
+                .append_to(crc32c::crc32c(&bytes[CRC_AT.end..self.suffix_crc.start]))
+        } else {
+            crc32c::crc32c(&bytes[CRC_AT.end..])
+        };
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
+        Ok(bytes)
     }
 
     /// Reads the stamp from a value. Returns `None` if the value is too short.
     pub(crate) fn read_stamp(value: &[u8]) -> Option<u64> {
         value.first_chunk().copied().map(u64::from_be_bytes)
     }
+}
 
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes
+fn compress(batch: &[u8], compression: Compression) -> Result<Vec<u8>, Error> {
+    let batch = Batch::parse(batch)?;
+    let mut builder = BatchBuilder::new(compression);
+    for record in Records::new(batch.header(), batch.body()) {
+        let record = record.expect("the template's records are valid");
+        builder.push(&NewRecord {
+            timestamp: TimestampMs(0),
+            key: record.key,
+            value: record.value,
+            headers: &[],
+        })?;
     }
+    Ok(builder.build()?.into())
 }
 
 fn push(builder: &mut BatchBuilder, value: &[u8], key: Option<&Key>) -> Result<(), Error> {
@@ -204,6 +290,9 @@ pub(crate) struct Envelope {
     /// Includes the length prefix.
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
+    /// The position of the batch's length, which ends the head.
+    length_at: usize,
+    is_compact: bool,
 }
 
 impl Envelope {
@@ -211,10 +300,10 @@ impl Envelope {
     pub(crate) fn new(
         topic: &crate::topic::Topic,
         partition: i32,
-        template: &BatchTemplate,
         acks: Acks,
         version: i16,
     ) -> Result<Self, Error> {
+        const BATCH: &[u8] = b"a placeholder for the batch";
         let request = produce::Request {
             acks: acks.wire(),
             timeout_ms: PRODUCE_TIMEOUT_MS,
@@ -223,7 +312,7 @@ impl Envelope {
                 topic_id: topic.id,
                 partition_data: vec![produce::PartitionData {
                     index: partition,
-                    records: Some(Bytes::copy_from_slice(&template.bytes)),
+                    records: Some(Bytes::from_static(BATCH)),
                 }],
             }],
             ..Default::default()
@@ -236,14 +325,35 @@ impl Envelope {
         // Only empty tagged field sections follow the batch.
         let end = (0..TAIL_SIZE_MAX)
             .filter_map(|tail| head.len().checked_sub(tail))
-            .find(|&end| head[..end].ends_with(&template.bytes))
+            .find(|&end| head[..end].ends_with(BATCH))
             .expect("the batch is near the end of the request");
         let tail = head.split_off(end);
-        head.truncate(end - template.bytes.len());
-        Ok(Self { head, tail })
+        let is_compact = version >= COMPACT_VERSION;
+        let length_at = end - BATCH.len() - if is_compact { 1 } else { size_of::<i32>() };
+        Ok(Self {
+            head,
+            tail,
+            length_at,
+            is_compact,
+        })
     }
 
-    pub(crate) fn set_correlation_id(&mut self, correlation_id: i32) {
+    /// Prepares the head for a request whose batch has `size` bytes.
+    pub(crate) fn prepare(&mut self, correlation_id: i32, size: usize) {
+        let as_length = |size: usize| i32::try_from(size).unwrap_or(i32::MAX).to_be_bytes();
+        self.head.truncate(self.length_at);
+        if self.is_compact {
+            let mut rest = size + 1;
+            while rest > 0 {
+                let more = if rest > 0x7f { 0x80 } else { 0 };
+                self.head.push(rest.to_le_bytes()[0] & 0x7f | more);
+                rest >>= 7;
+            }
+        } else {
+            self.head.extend_from_slice(&as_length(size));
+        }
+        let length = as_length(self.head.len() - frame::LENGTH_SIZE + size + self.tail.len());
+        self.head[..frame::LENGTH_SIZE].copy_from_slice(&length);
         self.head[CORRELATION_AT].copy_from_slice(&correlation_id.to_be_bytes());
     }
 }
@@ -261,24 +371,58 @@ mod tests {
     use crate::topic::Topic;
     use crate::units;
 
+    fn template(shape: RecordShape, records: u64) -> BatchTemplate {
+        BatchTemplate::new(
+            shape,
+            (records, records),
+            &Payload::NOISE,
+            Compression::None,
+        )
+        .unwrap()
+    }
+
+    fn contents(records: u64) -> Contents {
+        let sequenced = Sequenced {
+            producer_id: 5,
+            epoch: 1,
+            sequence: 300,
+        };
+        Contents {
+            records,
+            stamp: 77,
+            now: TimestampMs(123_456),
+            sequenced,
+        }
+    }
+
     #[test]
-    fn a_stamped_batch_is_valid_and_has_the_stamp_timestamp_and_keys() {
-        for (value_size, keyed, records) in [(8, true, 200), (1000, true, 3), (100, false, 1)] {
-            let shape = RecordShape { value_size, keyed };
-            let mut template = BatchTemplate::new(shape, records).unwrap();
-            let keys: Vec<Key> = (0..=9).map(|it| [b'a' + it; KEY_SIZE]).collect();
-            template.stamp(77, TimestampMs(123_456), keys.iter().cycle());
-            let batch = record::Batch::parse(template.bytes()).unwrap();
-            batch.check_crc().unwrap();
-            assert_eq!(batch.header().base_timestamp(), TimestampMs(123_456));
-            let read: Vec<_> = record::Records::new(batch.header(), batch.body())
-                .map(Result::unwrap)
-                .collect();
-            assert_eq!(units::count(read.len()), records);
-            assert_eq!(BatchTemplate::read_stamp(read[0].value.unwrap()), Some(77));
-            for (record, key) in read.iter().zip(keys.iter().cycle()) {
-                assert_eq!(record.key, keyed.then_some(&key[..]));
-                assert_eq!(record.value.unwrap().len(), value_size);
+    fn batches_of_any_size_and_codec_are_valid_and_have_their_contents() {
+        for (value_size, keyed) in [(8, true), (1000, true), (100, false)] {
+            for compression in Compression::ALL {
+                let shape = RecordShape { value_size, keyed };
+                let mut template =
+                    BatchTemplate::new(shape, (3, 200), &Payload::NOISE, compression).unwrap();
+                let keys: Vec<Key> = (0..=9).map(|it| [b'a' + it; KEY_SIZE]).collect();
+                for records in [200, 3, 1, 3] {
+                    let bytes = template
+                        .batch(contents(records), keys.iter().cycle())
+                        .unwrap();
+                    let batch = Batch::parse(bytes).unwrap();
+                    batch.check_crc().unwrap();
+                    assert_eq!(batch.header().base_timestamp(), TimestampMs(123_456));
+                    assert_eq!(batch.header().attributes().compression(), Ok(compression));
+                    assert!(batch.header().producer_id().is_some());
+                    let body = record::decompress(&batch, record::DECOMPRESSED_SIZE_MAX).unwrap();
+                    let read: Vec<_> = Records::new(batch.header(), &body)
+                        .map(Result::unwrap)
+                        .collect();
+                    assert_eq!(units::count(read.len()), records);
+                    assert_eq!(BatchTemplate::read_stamp(read[0].value.unwrap()), Some(77));
+                    for (record, key) in read.iter().zip(keys.iter().cycle()) {
+                        assert_eq!(record.key, keyed.then_some(&key[..]));
+                        assert_eq!(record.value.unwrap().len(), value_size);
+                    }
+                }
             }
         }
     }
@@ -291,7 +435,7 @@ mod tests {
         };
         for batch_size in [300, 16_384, 1 << 20] {
             let records = BatchTemplate::records_within(shape, batch_size).unwrap();
-            let size = |records| BatchTemplate::new(shape, records).unwrap().bytes().len();
+            let size = |records| template(shape, records).size(records);
             assert!(size(records) <= batch_size && size(records + 1) > batch_size);
         }
         assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 1);
@@ -308,12 +452,12 @@ mod tests {
             value_size: 50,
             keyed: false,
         };
-        let mut template = BatchTemplate::new(shape, 2).unwrap();
-        for version in [3, 8, 9, 13] {
-            let mut envelope = Envelope::new(&topic, 7, &template, Acks::All, version).unwrap();
-            template.stamp(5, TimestampMs(1), [].iter());
-            envelope.set_correlation_id(99);
-            let frame = [&envelope.head, template.bytes(), &envelope.tail].concat();
+        let mut template = template(shape, 400);
+        for (version, records) in [(3, 1), (8, 400), (9, 1), (9, 2), (13, 400)] {
+            let mut envelope = Envelope::new(&topic, 7, Acks::All, version).unwrap();
+            let batch = template.batch(contents(records), [].iter()).unwrap();
+            envelope.prepare(99, batch.len());
+            let frame = [&envelope.head, batch, &envelope.tail].concat();
             let (length, frame) = frame.split_at(4);
             let length = i32::from_be_bytes(length.try_into().unwrap());
             assert_eq!(usize::try_from(length), Ok(frame.len()));
@@ -323,7 +467,7 @@ mod tests {
             let request = produce::Request::decode(&body, version).unwrap();
             let data = &request.topic_data[0].partition_data[0];
             assert_eq!(data.index, 7);
-            assert_eq!(data.records.as_deref(), Some(template.bytes()));
+            assert_eq!(data.records.as_deref(), Some(batch));
         }
     }
 

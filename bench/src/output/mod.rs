@@ -5,4 +5,4 @@ mod log;
 mod result;
 
 pub(crate) use log::HistogramLog;
-pub(crate) use result::{Heading, ProgressLine, Row, RunResult, csv, page};
+pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult, csv, csv_of_runs, page};

@@ -11,8 +11,10 @@ use serde_json::Value;
 use crate::clock;
 use crate::error::Error;
 use crate::floor::Distance;
+use crate::identity::{Origin, Software};
+use crate::interrupt;
 use crate::latency::{Distribution, Micros, Percentiles};
-use crate::load::{INTERVAL, Outcome, Second};
+use crate::load::{Drained, INTERVAL, Outage, Outcome, Second};
 use crate::pacer::Slip;
 use crate::report::{Environment, Since, Throughput};
 use crate::units::mib;
@@ -27,26 +29,63 @@ pub(crate) struct Heading {
     /// The version of `riverrun-bench`.
     version: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
+    pub(crate) label: Option<String>,
     /// The time of the result, in milliseconds since the Unix epoch.
     at_ms: i64,
+    #[serde(flatten)]
+    pub(crate) origin: Origin,
+    /// Whether a signal ended the measurement early.
+    interrupted: bool,
+    /// Remarks for the reader, such as settings without effect.
+    pub(crate) notes: Vec<String>,
     pub(crate) workload: Workload,
     environment: Environment,
 }
 
 impl Heading {
     /// Creates a heading with the current time and this machine's environment.
-    pub(crate) fn new(work: &'static str, label: Option<&String>, workload: Workload) -> Self {
+    pub(crate) fn new(
+        work: &'static str,
+        label: Option<&String>,
+        workload: Workload,
+        cluster: Option<Software>,
+    ) -> Self {
         Self {
             work,
             version: env!("CARGO_PKG_VERSION"),
             label: label.cloned(),
             at_ms: clock::wall().0,
+            origin: Origin::now(cluster),
+            interrupted: interrupt::is_set(),
+            notes: workload.notes.clone(),
             workload,
             environment: Environment::here(),
         }
     }
 }
+
+impl fmt::Display for Heading {
+    /// Formats the lines that end every result.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.interrupted {
+            writeln!(f, "  note       interrupted: these are the results so far")?;
+        }
+        for note in &self.notes {
+            writeln!(f, "  note       {note}")?;
+        }
+        write!(f, "{}", self.origin)
+    }
+}
+
+/// One step of the search for the highest sustainable rate.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Probed {
+    pub(crate) rate: u32,
+    pub(crate) held: bool,
+}
+
+/// A shorter wait for an acknowledgement is printed only if batches were resent.
+const OUTAGE_MS_MIN: f64 = 1000.0;
 
 /// The result of one run of a workload.
 #[derive(Clone, Debug, Serialize)]
@@ -74,6 +113,18 @@ pub(crate) struct RunResult {
     pub(crate) unanswered_records: u64,
     /// Records that consumers did not receive in time.
     pub(crate) unread_records: u64,
+    /// Absent with acks=0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outage: Option<Outage>,
+    /// Acknowledged records that are not in the log. Absent if that could not be checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_records: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) duplicated_records: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backlog: Option<Drained>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) search: Vec<Probed>,
     #[serde(flatten)]
     pub(crate) usage: Usage,
     /// The result relative to this machine's limits. Absent without a recent `floor` measurement.
@@ -112,15 +163,10 @@ impl Row {
 }
 
 impl RunResult {
-    pub(crate) fn new(
-        workload: &Workload,
-        label: Option<&String>,
-        outcome: &Outcome,
-        series: Vec<Row>,
-    ) -> Self {
-        let acked = &outcome.acked;
+    pub(crate) fn new(heading: Heading, outcome: &Outcome, series: Vec<Row>) -> Self {
+        let (rate, acked) = (heading.workload.rate, &outcome.acked);
         let throughput = Throughput::within(acked.requests, acked.volume, outcome.elapsed);
-        let slip = matches!(workload.rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
+        let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
         let work = Work {
             requests: throughput.requests,
             // A cost per GiB is meaningless for single records.
@@ -131,10 +177,10 @@ impl RunResult {
             },
         };
         Self {
-            heading: Heading::new("run", label, workload.clone()),
+            heading,
             seconds: outcome.elapsed.as_secs_f64(),
             throughput,
-            latency_since: match workload.rate {
+            latency_since: match rate {
                 Rate::PerSecond(_) => Since::Due,
                 Rate::Max => Since::Sent,
             },
@@ -145,9 +191,43 @@ impl RunResult {
             resent_batches: outcome.resent,
             unanswered_records: outcome.unacked,
             unread_records: outcome.unread,
+            outage: outcome.outage,
+            lost_records: outcome.lost_and_duplicated.map(|it| it.0),
+            duplicated_records: outcome.lost_and_duplicated.map(|it| it.1),
+            backlog: outcome.backlog,
+            search: Vec::new(),
             usage: Usage::between(&outcome.first, &outcome.last, work),
             floor: None,
             series,
+        }
+    }
+
+    /// Writes the lines about the outage and its consequences, if anything went wrong.
+    fn write_faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = self.lost_records.zip(self.duplicated_records);
+        let is_clean = self.resent_batches == 0 && counts == Some((0, 0));
+        let Some(outage) = self
+            .outage
+            .filter(|it| !is_clean || it.longest_ms >= OUTAGE_MS_MIN)
+        else {
+            return Ok(());
+        };
+        let (length, at_s, changes) = (
+            Micros(outage.longest_ms * 1000.0),
+            outage.at_s,
+            outage.leader_changes,
+        );
+        writeln!(
+            f,
+            "  outage     {length} without an acknowledgement, from second {at_s:.1}; {changes} leader changes"
+        )?;
+        write!(f, "  resent     {} batches; ", self.resent_batches)?;
+        match counts {
+            Some((lost, duplicated)) => writeln!(f, "{lost} records lost, {duplicated} duplicated"),
+            None => writeln!(
+                f,
+                "the logs could not be checked for lost or duplicated records"
+            ),
         }
     }
 }
@@ -182,8 +262,19 @@ impl fmt::Display for RunResult {
         if let Some(slip) = &self.slip {
             writeln!(f, "  slip       {slip}")?;
         }
-        if self.resent_batches > 0 {
-            writeln!(f, "  resent     {} batches", self.resent_batches)?;
+        self.write_faults(f)?;
+        if let Some(Drained {
+            bytes,
+            build_s,
+            drain_s,
+            drain_mib_per_second,
+        }) = self.backlog
+        {
+            let size = mib(bytes);
+            writeln!(
+                f,
+                "  backlog    {size:.0} MiB built in {build_s:.1} s, drained in {drain_s:.1} s at {drain_mib_per_second:.1} MiB/s"
+            )?;
         }
         for (records, what) in [
             (self.unanswered_records, "were not acknowledged"),
@@ -196,7 +287,7 @@ impl fmt::Display for RunResult {
         if let Some(floor) = &self.floor {
             writeln!(f, "  floor      {floor}")?;
         }
-        write!(f, "{}", self.usage)
+        write!(f, "{}\n{}", self.usage, self.heading)
     }
 }
 
@@ -280,6 +371,63 @@ pub(crate) fn csv(series: &[Row]) -> String {
         csv.push('\n');
     }
     csv
+}
+
+/// The columns of a table of runs after the name, as JSON pointers into a result.
+const RUN_COLUMNS: [(&str, &str); 19] = [
+    ("rate", "/workload/rate"),
+    ("records_per_second", "/records_per_second"),
+    ("mib_per_second", "/mib_per_second"),
+    ("p50_us", "/latency/p50_us"),
+    ("p99_us", "/latency/p99_us"),
+    ("p999_us", "/latency/p999_us"),
+    ("max_us", "/latency/max_us"),
+    ("end_to_end_p50_us", "/end_to_end/p50_us"),
+    ("end_to_end_p99_us", "/end_to_end/p99_us"),
+    ("end_to_end_p999_us", "/end_to_end/p999_us"),
+    ("end_to_end_max_us", "/end_to_end/max_us"),
+    ("cpu_s_per_gib", "/broker/cpu_s_per_gib"),
+    ("cpu_us_per_request", "/broker/cpu_us_per_request"),
+    ("unanswered_records", "/unanswered_records"),
+    ("valid", "/valid"),
+    ("broker", "/cluster/name"),
+    ("broker_version", "/cluster/version"),
+    ("date", "/date"),
+    ("command", "/command"),
+];
+
+/// Formats several runs as CSV, with one row for each.
+pub(crate) fn csv_of_runs<'a>(
+    runs: impl IntoIterator<Item = &'a RunResult>,
+) -> Result<String, Error> {
+    let mut csv = format!("name,{}\n", RUN_COLUMNS.map(|it| it.0).join(","));
+    for run in runs {
+        let result = serde_json::to_value(run)?;
+        let cell = |(_, pointer)| match result.pointer(pointer) {
+            None => String::new(),
+            Some(Value::String(text)) => csv_text(text),
+            Some(value) => value.to_string(),
+        };
+        let name = csv_text(
+            run.heading
+                .label
+                .as_ref()
+                .unwrap_or(&run.heading.workload.name),
+        );
+        writeln!(csv, "{name},{}", RUN_COLUMNS.map(cell).join(","))
+            .expect("writing to a String cannot fail");
+    }
+    Ok(csv)
+}
+
+/// Quotes a cell. An apostrophe keeps spreadsheets from taking it for a formula.
+fn csv_text(text: &str) -> String {
+    let guard = if text.starts_with(['=', '+', '-', '@']) {
+        "'"
+    } else {
+        ""
+    };
+    format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }
 
 const PAGE: &str = include_str!("page.html");

@@ -33,8 +33,21 @@ pub(crate) struct Cluster {
     changed: Condvar,
 }
 
+/// Something that goes wrong with one Produce request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The batch is stored, and the connection closes instead of a response.
+    Disconnect,
+    /// The log first loses its last batches.
+    Truncate(usize),
+    /// The batch is rejected for good.
+    Refuse,
+}
+
 #[derive(Default)]
 struct State {
+    /// A scheduled fault, and the number of Produce requests left before it.
+    fault: Option<(u32, Fault)>,
     is_closed: bool,
     topics: BTreeMap<String, Vec<Log>>,
     /// The number of Produce requests left before the leaders move, if a move is scheduled.
@@ -62,6 +75,35 @@ impl Cluster {
     /// Moves the leadership of every partition to the next node after `requests` Produce requests.
     pub(crate) fn move_leaders_after(&self, requests: u32) {
         self.state.lock().unwrap().moves_after = Some(requests);
+    }
+
+    pub(crate) fn fail_after(&self, requests: u32, fault: Fault) {
+        self.state.lock().unwrap().fault = Some((requests, fault));
+    }
+
+    pub(crate) fn wait_for_records(&self, count: i64) {
+        let is_short = |state: &mut State| {
+            state
+                .topics
+                .values()
+                .flatten()
+                .map(|it| it.end)
+                .sum::<i64>()
+                < count
+        };
+        let state = self.state.lock().unwrap();
+        drop(
+            self.changed
+                .wait_timeout_while(state, Duration::from_mins(1), is_short),
+        );
+    }
+
+    /// Returns the fault for the next Produce request.
+    fn next_fault(&self) -> Option<Fault> {
+        let mut state = self.state.lock().unwrap();
+        let (left, fault) = state.fault.take()?;
+        state.fault = left.checked_sub(1).map(|left| (left, fault));
+        (left == 0).then_some(fault)
     }
 
     pub(crate) fn address(&self, node: usize) -> String {
@@ -107,7 +149,14 @@ impl Cluster {
                 return;
             }
             let (header, body) = RequestHeader::parse(&request.into()).unwrap();
-            for part in self.handle(&header, &body, node) {
+            let fault = (header.key == ApiKey::Produce)
+                .then(|| self.next_fault())
+                .flatten();
+            let response = self.handle(&header, &body, node, fault);
+            if fault == Some(Fault::Disconnect) {
+                return;
+            }
+            for part in response {
                 if stream.write_all(&part).is_err() {
                     return;
                 }
@@ -115,7 +164,13 @@ impl Cluster {
         }
     }
 
-    fn handle(&self, header: &RequestHeader, body: &Bytes, node: usize) -> Vec<Bytes> {
+    fn handle(
+        &self,
+        header: &RequestHeader,
+        body: &Bytes,
+        node: usize,
+        fault: Option<Fault>,
+    ) -> Vec<Bytes> {
         let version = header.version;
         let head = ResponseHeader {
             correlation_id: header.correlation_id,
@@ -132,7 +187,7 @@ impl Cluster {
             ApiKey::CreateTopics => respond!(create_topics, |it| self.create(it)),
             ApiKey::DeleteTopics => respond!(delete_topics, |it| self.delete(it)),
             ApiKey::ListOffsets => respond!(list_offsets, |it| self.offsets(it)),
-            ApiKey::Produce => respond!(produce, |it| self.append(it, node)),
+            ApiKey::Produce => respond!(produce, |it| self.append(it, node, fault)),
             ApiKey::Fetch => respond!(fetch, |it| self.fetch(&it)),
             other => panic!("{other} was not advertised"),
         }
@@ -239,7 +294,12 @@ impl Cluster {
         }
     }
 
-    fn append(&self, request: produce::Request, node: usize) -> produce::Response {
+    fn append(
+        &self,
+        request: produce::Request,
+        node: usize,
+        fault: Option<Fault>,
+    ) -> produce::Response {
         let mut state = self.state.lock().unwrap();
         if let Some(left) = &mut state.moves_after {
             *left = left.saturating_sub(1);
@@ -256,7 +316,13 @@ impl Cluster {
             let mut partitions = Vec::new();
             for data in topic.partition_data {
                 let log = &mut logs[usize::try_from(data.index).unwrap()];
-                let code = if log.leader == node {
+                if let Some(Fault::Truncate(batches)) = fault {
+                    log.end = log.batches.split_off(log.batches.len() - batches)[0].0;
+                }
+                let base_offset = log.end;
+                let code = if fault == Some(Fault::Refuse) {
+                    ErrorCode::MessageTooLarge.code()
+                } else if log.leader == node {
                     log.append(&data.records.unwrap());
                     0
                 } else {
@@ -265,6 +331,7 @@ impl Cluster {
                 partitions.push(produce::PartitionResponse {
                     index: data.index,
                     error_code: code,
+                    base_offset,
                     ..Default::default()
                 });
             }

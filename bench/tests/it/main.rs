@@ -10,6 +10,7 @@
 )]
 
 mod broker;
+mod faults;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -242,6 +243,11 @@ fn a_leader_change_loses_no_records() {
     assert_eq!(number(&result, "/latency/count"), 4000);
     assert_eq!(number(&result, "/end_to_end/count"), 4000);
     assert!(number(&result, "/resent_batches") > 0, "{result}");
+    assert_eq!(number(&result, "/outage/leader_changes"), 4);
+    assert_eq!(
+        number(&result, "/lost_records") + number(&result, "/duplicated_records"),
+        0
+    );
 }
 
 #[test]
@@ -285,12 +291,14 @@ fn report_combines_results_of_several_subcommands() {
         let swept = bench(&dir, &[&["sweep", &workload][..], &options].concat());
         let versus = dir.path("versus.json");
         let options = ["-b", &address, "--peer", &address, "--json", &versus];
-        let more = ["--pairs", "1"];
+        let csv = dir.path("versus.csv");
+        let more = ["--pairs", "1", "--csv", &csv];
         let arguments = [&["versus", &workload][..], &options, &more].concat();
         (swept, bench(&dir, &arguments))
     });
     assert_has_result(&sweep);
     assert_has_result(&versus);
+    assert_eq!(dir.read("versus.csv").lines().count(), 1 + 2);
     let sweep = dir.result("sweep.json");
     assert_eq!(sweep["points"].as_array().unwrap().len(), 2);
     assert_eq!(number(&sweep, "/points/1/records"), 400);

@@ -1,0 +1,270 @@
+//! What a reader needs to repeat a run: the broker and its version, the date and the command.
+
+use std::fmt;
+use std::fs;
+use std::process::Command;
+
+use serde::Serialize;
+use wire::api::ApiKey;
+use wire::messages::{api_versions, describe_configs, metadata};
+
+use crate::clock;
+use crate::connection::Connection;
+use crate::error::Error;
+
+/// The lowest level of the feature `metadata.version` in each release of Kafka.
+const KAFKA_LEVELS: [(i16, &str); 11] = [
+    (4, "3.3"),
+    (8, "3.4"),
+    (9, "3.5"),
+    (12, "3.6"),
+    (15, "3.7"),
+    (20, "3.8"),
+    (21, "3.9"),
+    (22, "4.0"),
+    (26, "4.1"),
+    (28, "4.2"),
+    (30, "4.3"),
+];
+
+/// The read-only broker config in which riverrun states its version.
+const VERSION_KEY: &str = "riverrun.version";
+
+/// The software that a cluster runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Software {
+    pub(crate) name: String,
+    pub(crate) version: String,
+    /// The number of brokers.
+    brokers: usize,
+}
+
+impl Software {
+    /// Asks the broker, and inspects the first of `pids`, which gives an exact version. Whatever
+    /// cannot be found out is reported as unknown.
+    pub(crate) fn find(connection: &mut Connection, pids: &[u32]) -> Self {
+        let request = metadata::Request {
+            topics: Some(Vec::new()),
+            ..Default::default()
+        };
+        let cluster = connection.call(&request).unwrap_or_default();
+        let found = pids.first().and_then(|&pid| of_process(pid));
+        let (name, version) = found.unwrap_or_else(|| of_protocol(connection, &cluster));
+        // The text comes from the network and is printed on terminals.
+        let version = version
+            .chars()
+            .filter(|it| !it.is_control())
+            .take(64)
+            .collect();
+        Self {
+            name: name.to_owned(),
+            version,
+            brokers: cluster.brokers.len(),
+        }
+    }
+}
+
+impl fmt::Display for Software {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = if self.brokers == 1 { "" } else { "s" };
+        write!(
+            f,
+            "{} {}, {} broker{plural}",
+            self.name, self.version, self.brokers
+        )
+    }
+}
+
+fn of_process(pid: u32) -> Option<(&'static str, String)> {
+    let program = format!("/proc/{pid}/exe");
+    if fs::read_link(&program)
+        .ok()?
+        .file_name()?
+        .to_str()?
+        .trim_end_matches(" (deleted)")
+        == "riverrun"
+    {
+        let output = Command::new(program).arg("--version").output().ok()?;
+        let output = String::from_utf8(output.stdout).ok()?;
+        return Some(("riverrun", output.split_whitespace().nth(1)?.to_owned()));
+    }
+    // A JVM keeps its jars open.
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let mut files = files.filter_map(|it| fs::read_link(it.path()).ok());
+    files.find_map(|path| {
+        Some((
+            "Kafka",
+            kafka_version(path.file_name()?.to_str()?)?.to_owned(),
+        ))
+    })
+}
+
+/// Returns the version in a file name such as `kafka_2.13-4.3.0.jar`.
+fn kafka_version(file: &str) -> Option<&str> {
+    let (_scala, version) = file
+        .strip_prefix("kafka_")?
+        .strip_suffix(".jar")?
+        .split_once('-')?;
+    Some(version)
+}
+
+fn of_protocol(
+    connection: &mut Connection,
+    cluster: &metadata::Response,
+) -> (&'static str, String) {
+    let unknown = || "of unknown version".to_owned();
+    let node = cluster
+        .brokers
+        .iter()
+        .find(|it| connection.is_to(&it.host, it.port));
+    let node = node
+        .or_else(|| cluster.brokers.first())
+        .map_or(0, |it| it.node_id);
+    let configs = broker_configs(connection, node).unwrap_or_default();
+    let config = |name| configs.iter().find(|it| it.name == name);
+    if let Some(version) = config(VERSION_KEY).and_then(|it| it.value.clone()) {
+        return ("riverrun", version);
+    }
+    if config("durability").is_some() {
+        return ("riverrun", unknown());
+    }
+    if cluster
+        .cluster_id
+        .as_ref()
+        .is_some_and(|it| it.starts_with("redpanda."))
+    {
+        return ("Redpanda", unknown());
+    }
+    let features = connection.call(&api_versions::Request {
+        client_software_name: "riverrun-bench".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+    });
+    let features = features.unwrap_or_default().supported_features;
+    let level = features.iter().find(|it| it.name == "metadata.version");
+    let level = level.map_or(0, |it| it.max_version);
+    let release = KAFKA_LEVELS.iter().rfind(|(lowest, _)| *lowest <= level);
+    // Other brokers advertise Kafka's levels too, but they have none of its log cleaner threads.
+    match (release, config("log.cleaner.threads")) {
+        (Some((_, release)), Some(_)) => ("Kafka", format!("{release} (metadata.version {level})")),
+        (Some(_), None) => (
+            "Kafka-compatible broker",
+            format!("with metadata.version {level}"),
+        ),
+        (None, _) => ("Kafka-compatible broker", unknown()),
+    }
+}
+
+fn broker_configs(
+    connection: &mut Connection,
+    node: i32,
+) -> Result<Vec<describe_configs::ConfigResult>, Error> {
+    let keys = [VERSION_KEY, "durability", "log.cleaner.threads"];
+    let response = connection.call(&describe_configs::Request {
+        resources: vec![describe_configs::Resource {
+            resource_type: describe_configs::RESOURCE_BROKER,
+            resource_name: node.to_string(),
+            configuration_keys: Some(keys.map(str::to_owned).to_vec()),
+        }],
+        ..Default::default()
+    })?;
+    let result = response.results.into_iter().next().unwrap_or_default();
+    Error::check(ApiKey::DescribeConfigs, result.error_code)?;
+    Ok(result.configs)
+}
+
+/// The origin of a result.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Origin {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<Software>,
+    /// The end of the run, in UTC.
+    date: String,
+    /// The command line, quoted for a shell.
+    command: String,
+}
+
+impl Origin {
+    pub(crate) fn now(cluster: Option<Software>) -> Self {
+        let arguments = std::env::args_os()
+            .skip(1)
+            .map(|it| quoted(&it.to_string_lossy()));
+        let words: Vec<_> = std::iter::once("riverrun-bench".to_owned())
+            .chain(arguments)
+            .collect();
+        Self {
+            cluster,
+            date: date(clock::wall().0 / 1000),
+            command: words.join(" "),
+        }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(cluster) = &self.cluster {
+            writeln!(f, "  cluster    {cluster}")?;
+        }
+        write!(
+            f,
+            "  date       {}\n  command    {}",
+            self.date, self.command
+        )
+    }
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', "'\\''"))
+}
+
+/// Formats seconds since the Unix epoch as in RFC 3339.
+fn date(seconds: i64) -> String {
+    let is_leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
+    let (mut year, mut month, mut day) = (1970, 1, seconds / 86_400);
+    loop {
+        let length = match month {
+            2 => 28 + i64::from(is_leap(year)),
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        if day < length {
+            break;
+        }
+        day -= length;
+        (year, month) = (year + month / 12, month % 12 + 1);
+    }
+    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    format!(
+        "{year}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}Z",
+        day + 1
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_follow_the_calendar() {
+        assert_eq!(date(0), "1970-01-01T00:00:00Z");
+        assert_eq!(date(951_868_799), "2000-02-29T23:59:59Z");
+        assert_eq!(date(1_735_689_600), "2025-01-01T00:00:00Z");
+    }
+
+    #[test]
+    fn a_command_can_be_pasted_into_a_shell() {
+        assert_eq!(
+            ["a=1,b", "", "it's $x"].map(quoted),
+            ["a=1,b", "''", "'it'\\''s $x'"]
+        );
+    }
+
+    #[test]
+    fn kafkas_version_is_in_the_name_of_its_core_jar() {
+        assert_eq!(kafka_version("kafka_2.13-7.6.0-ccs.jar"), Some("7.6.0-ccs"));
+        assert_eq!(kafka_version("kafka-clients-4.3.0.jar"), None);
+    }
+}

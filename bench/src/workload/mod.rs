@@ -1,0 +1,15 @@
+//! Workloads, which describe the load of a run in files that can be shared.
+//!
+//! `model` is the workload itself, and `file` reads it from TOML. `open_messaging` and
+//! `client_properties` translate the files of the OpenMessaging Benchmark and of Kafka's clients.
+
+mod client_properties;
+mod file;
+mod model;
+mod open_messaging;
+mod yaml;
+
+pub(crate) use client_properties::apply_producer;
+pub(crate) use file::load;
+pub(crate) use model::{Consumer, Rate, Workload};
+pub(crate) use open_messaging::Driver;

@@ -1,0 +1,87 @@
+//! Runs that meet a fault of the broker, or a signal.
+
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::broker::{Cluster, Fault};
+use crate::{TempDir, assert_has_result, bench, number};
+
+const WORKLOAD: &str = "rate = 500\nwarm-up = 0\nduration = 1\n";
+
+fn run_with(name: &str, fault: Fault) -> Value {
+    let dir = TempDir::new(name);
+    let workload = dir.write(
+        "w.toml",
+        &format!("{WORKLOAD}adaptive = true\nin-flight = 1\nbatch-size = 1\n"),
+    );
+    let cluster = Cluster::new(1);
+    cluster.fail_after(20, fault);
+    let output = cluster.serve(|| {
+        bench(
+            &dir,
+            &["run", &workload, "-b", &cluster.address(0), "--json"],
+        )
+    });
+    assert_has_result(&output);
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn lost_and_duplicated(result: &Value) -> [u64; 2] {
+    ["/lost_records", "/duplicated_records"].map(|it| number(result, it))
+}
+
+#[test]
+fn a_batch_that_is_stored_twice_is_reported() {
+    let result = run_with("twice", Fault::Disconnect);
+    assert_eq!(lost_and_duplicated(&result), [0, 1]);
+    assert_eq!(number(&result, "/records"), 500);
+}
+
+#[test]
+fn acknowledged_records_that_vanish_are_reported() {
+    assert_eq!(
+        lost_and_duplicated(&run_with("vanish", Fault::Truncate(7))),
+        [7, 0]
+    );
+}
+
+#[test]
+fn a_failed_run_deletes_its_topic() {
+    let dir = TempDir::new("failed");
+    let workload = dir.write("w.toml", WORKLOAD);
+    for command in [&["run", &workload][..], &["produce"]] {
+        let cluster = Cluster::new(1);
+        cluster.fail_after(3, Fault::Refuse);
+        let output =
+            cluster.serve(|| bench(&dir, &[command, &["-b", &cluster.address(0)]].concat()));
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(cluster.topic_count(), 0);
+    }
+}
+
+#[test]
+fn an_interrupted_run_keeps_its_results_and_deletes_its_topic() {
+    let dir = TempDir::new("interrupted");
+    let workload = dir.write(
+        "w.toml",
+        "rate = 500\nsubscriptions = 1\nwarm-up = 0\nduration = 600\n",
+    );
+    let cluster = Cluster::new(1);
+    let output = cluster.serve(|| {
+        let child = Command::new(env!("CARGO_BIN_EXE_riverrun-bench"))
+            .args(["run", &workload, "-b", &cluster.address(0), "--json"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        cluster.wait_for_records(50);
+        kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+        child.wait_with_output().unwrap()
+    });
+    assert_eq!(output.status.code(), Some(130), "{output:?}");
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(result["interrupted"], true);
+    assert!(number(&result, "/records") >= 40, "{result}");
+    assert_eq!(cluster.topic_count(), 0);
+}
