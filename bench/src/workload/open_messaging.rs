@@ -104,7 +104,7 @@ fn set(workload: &mut Workload, it: &Entry) -> Result<(), ParseError> {
         "consumerbacklogsizegb" => {
             workload.backlog = Size(ByteCount(
                 u64::from(it.number::<u32>("a whole number")?) << 30,
-            ))
+            ));
         }
         "backlogdrainratio" => workload.backlog_drain_ratio = share(it)?,
         "driverclass" => return Err(it.error("this is a driver file: pass it with --driver")),

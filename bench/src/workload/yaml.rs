@@ -95,13 +95,12 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, ParseError> {
     loop {
         let (event, marker) = parser.next_token().map_err(|error| {
             let line = error.marker().line();
-            let mut nearby = text.lines().skip(line.saturating_sub(2)).take(3);
-            let hint = if nearby.any(|it| it.contains('\t')) {
-                " (YAML needs spaces instead of tabs)"
-            } else {
-                ""
-            };
-            (line, format!("invalid YAML: {}{hint}", error.info()))
+            let lines = (1..).zip(text.lines());
+            let mut nearby = lines.skip(line.saturating_sub(1)).take(2);
+            match nearby.find(|(_, it)| it.contains('\t')) {
+                Some((line, _)) => (line, "invalid YAML: use spaces instead of tabs".to_owned()),
+                None => (line, format!("invalid YAML: {}", error.info())),
+            }
         })?;
         match (event, key.take()) {
             (Event::StreamEnd, _) if has_mapping => return Ok(entries),
