@@ -6,7 +6,7 @@ use server::Request;
 use types::ErrorCode;
 use wire::messages::{describe_transactions, list_transactions};
 
-use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use crate::api::{HandlerResult, RequestContext, decode, on, op, outcome, respond};
 
 /// The state names from Kafka 4.3's `TransactionState`.
 const STATES: &[&str] = &[
@@ -22,12 +22,14 @@ const STATES: &[&str] = &[
 
 /// Handles DescribeTransactions. Every transactional ID is unknown.
 pub(crate) fn describe_transactions(
-    _context: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
     let body: describe_transactions::Request = decode(request)?;
     let unknown = |id: String| describe_transactions::Transaction {
-        error_code: if id.is_empty() {
+        error_code: if let Err(code) = context.authorize(op::Describe, on::TransactionalId(&id)) {
+            code.code()
+        } else if id.is_empty() {
             ErrorCode::InvalidRequest.code()
         } else {
             ErrorCode::TransactionalIdNotFound.code()
