@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use controller::image::LEVEL_SECURITY;
 use runtime::Queue;
 use server::{Reply, Request, Response};
 use types::{ErrorCode, Monotonic, ShardId};
@@ -58,7 +59,7 @@ pub(crate) async fn forward(
     request: &Request,
 ) -> Option<HandlerResult> {
     let shard = context.shard;
-    if !is_controller_remote(shard) {
+    if !is_controller_remote(shard) || awaits_upgrade(shard, request.key) {
         return None;
     }
     let (body, deadline) = prepare(&shard.config, request)?;
@@ -106,6 +107,13 @@ pub(super) async fn update_features(
     let forward = Caller::NODE.forward(ApiKey::UpdateFeatures, VERSION, "", body);
     let response = send(shard, forward, deadline).await?;
     update_features::Response::decode(&response, VERSION).ok()
+}
+
+/// Returns whether a request needs a metadata level that some broker does not read. The local
+/// handler then names that broker, which a controller of the older release could not.
+fn awaits_upgrade(shard: &Shard, key: ApiKey) -> bool {
+    matches!(key, ApiKey::CreateAcls | ApiKey::AlterUserScramCredentials)
+        && shard.image().brokers_below(LEVEL_SECURITY).next().is_some()
 }
 
 fn is_controller_remote(shard: &Shard) -> bool {

@@ -104,8 +104,12 @@ impl Health {
     fn find_behind(&mut self, cluster: &mut Cluster) {
         let level_max = |&node: &NodeId| {
             let features = Admin::new(cluster).features(node).ok()?;
-            let feature = features.into_iter().find(|it| it.name == LEVEL_FEATURE)?;
-            Some((node, feature.supported?.1))
+            // Release 0.2.0 does not advertise the feature.
+            let feature = features.into_iter().find(|it| it.name == LEVEL_FEATURE);
+            Some((
+                node,
+                feature.and_then(|it| it.supported).map_or(0, |it| it.1),
+            ))
         };
         let levels: Vec<(NodeId, i16)> = self.responding.iter().filter_map(level_max).collect();
         let newest = levels.iter().map(|it| it.1).max();
