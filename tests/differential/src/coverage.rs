@@ -30,7 +30,7 @@ impl Coverage {
 
     /// Returns the API versions that riverrun supports but that were never compared.
     pub(crate) fn missing(&self) -> Vec<VersionedApi> {
-        let served = api::table().iter().flat_map(|api| {
+        let served = scripted_apis().flat_map(|api| {
             versions(api).map(|version| VersionedApi {
                 key: api.key,
                 version,
@@ -45,6 +45,25 @@ impl Coverage {
         let count = self.counts.get(&(key, version));
         count.copied().unwrap_or_default()
     }
+}
+
+/// The APIs that scripts do not send. Those of SASL belong to the setup of a connection, and those of
+/// transactions are declared but not advertised.
+const UNSCRIPTED: &[ApiKey] = &[
+    ApiKey::SaslHandshake,
+    ApiKey::SaslAuthenticate,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::EndTxn,
+    ApiKey::WriteTxnMarkers,
+    ApiKey::TxnOffsetCommit,
+];
+
+/// Returns the APIs of which the scripts must cover every version.
+pub(crate) fn scripted_apis() -> impl Iterator<Item = &'static Api> {
+    api::table()
+        .iter()
+        .filter(|api| !UNSCRIPTED.contains(&api.key))
 }
 
 fn versions(api: &Api) -> impl Iterator<Item = i16> + use<> {

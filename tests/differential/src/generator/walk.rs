@@ -148,7 +148,7 @@ mod tests {
                     .map(|step| (step.api.key, step.api.version)),
             );
         }
-        for api in wire::api::table() {
+        for api in crate::coverage::scripted_apis() {
             for version in api.served.min..=api.served.max {
                 assert!(
                     requested.contains(&(api.key, version)),
