@@ -12,6 +12,7 @@
 
 mod admin;
 mod amplifying;
+mod authorization;
 mod cli;
 mod cluster;
 mod compaction;

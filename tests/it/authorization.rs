@@ -1,0 +1,788 @@
+//! The permissions that each API needs, and what a client without them learns.
+//!
+//! The client is anonymous. It gets its first ACL from a run in which it is a super user.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::path::Path;
+use std::process::Command;
+
+use types::{ErrorCode, TopicId};
+use wire::Call;
+use wire::api::ApiKey;
+use wire::messages as m;
+
+use crate::support::nodes::Nodes;
+use crate::support::requests::{
+    await_coordinators, commit, create_topic, fetch_request, produce_request,
+};
+use crate::support::{Broker, Caller, Scratch};
+
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const SUPER_USER: &str = "super.users=User:ANONYMOUS";
+
+/// The protocol codes of a resource type and its refusal, and the name that the requests use.
+type Resource = (i8, ErrorCode, &'static str);
+const TOPIC: Resource = (2, ErrorCode::TopicAuthorizationFailed, "orders");
+const GROUP: Resource = (3, ErrorCode::GroupAuthorizationFailed, "billing");
+const CLUSTER: Resource = (4, ErrorCode::ClusterAuthorizationFailed, "kafka-cluster");
+const ID: Resource = (5, ErrorCode::TransactionalIdAuthorizationFailed, "payments");
+
+const READ: i8 = 3;
+const WRITE: i8 = 4;
+const CREATE: i8 = 5;
+const DELETE: i8 = 6;
+const ALTER: i8 = 7;
+const DESCRIBE: i8 = 8;
+const CLUSTER_ACTION: i8 = 9;
+const DESCRIBE_CONFIGS: i8 = 10;
+const ALTER_CONFIGS: i8 = 11;
+const IDEMPOTENT_WRITE: i8 = 12;
+
+type Permission = (Resource, i8);
+
+/// The APIs that refuse nobody. Those that list something omit what the client may not describe.
+const OPEN: &[ApiKey] = &[
+    ApiKey::ApiVersions,
+    ApiKey::DescribeCluster,
+    ApiKey::ListGroups,
+    ApiKey::ListTransactions,
+    ApiKey::SaslAuthenticate,
+    ApiKey::SaslHandshake,
+];
+
+/// Builds a message whose other fields have their defaults.
+macro_rules! msg {
+    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        m::$module::$name { $($field $(: $value)?,)* ..Default::default() }
+    };
+}
+
+/// A request, and the permissions that it needs in the order in which they are checked.
+struct Rule {
+    key: ApiKey,
+    needs: Vec<Permission>,
+    /// Sends the request and returns the response as text.
+    call: Box<dyn Fn(&mut Caller) -> String>,
+}
+
+fn rule<C: Call<Response: Debug> + 'static>(
+    version: i16,
+    needs: &[Permission],
+    request: C,
+) -> Rule {
+    let call = Box::new(move |caller: &mut Caller| format!("{:?}", caller.call(&request, version)));
+    Rule {
+        key: C::KEY,
+        needs: needs.to_vec(),
+        call,
+    }
+}
+
+fn topic() -> String {
+    TOPIC.2.to_owned()
+}
+
+fn group() -> String {
+    GROUP.2.to_owned()
+}
+
+/// Returns a list with one default element.
+fn one<T: Default>() -> Vec<T> {
+    vec![T::default()]
+}
+
+fn record_rules() -> Vec<Rule> {
+    let describe = &[(TOPIC, DESCRIBE)];
+    let id = Some(ID.2.to_owned());
+    vec![
+        rule(9, &[(TOPIC, WRITE)], produce_request(TOPIC.2, b"x")),
+        rule(12, &[(TOPIC, READ)], fetch_request(TOPIC.2, 1)),
+        rule(
+            7,
+            describe,
+            msg!(list_offsets::Request {
+                topics: vec![m::list_offsets::Topic {
+                    name: topic(),
+                    partitions: one()
+                }]
+            }),
+        ),
+        rule(
+            4,
+            describe,
+            msg!(offset_for_leader_epoch::Request {
+                topics: vec![m::offset_for_leader_epoch::Topic {
+                    topic: topic(),
+                    partitions: one()
+                }]
+            }),
+        ),
+        rule(12, describe, metadata(TOPIC.2, false)),
+        rule(
+            0,
+            describe,
+            msg!(describe_topic_partitions::Request {
+                topics: vec![m::describe_topic_partitions::Topic { name: topic() }]
+            }),
+        ),
+        rule(
+            2,
+            &[(TOPIC, DELETE)],
+            msg!(delete_records::Request {
+                topics: vec![m::delete_records::Topic {
+                    name: topic(),
+                    partitions: one()
+                }]
+            }),
+        ),
+        rule(
+            0,
+            &[(TOPIC, READ)],
+            m::describe_producers::Request {
+                topics: vec![m::describe_producers::Topic {
+                    name: topic(),
+                    partition_indexes: one(),
+                }],
+            },
+        ),
+        rule(
+            4,
+            &[(CLUSTER, IDEMPOTENT_WRITE)],
+            m::init_producer_id::Request::default(),
+        ),
+        rule(
+            0,
+            &[(ID, DESCRIBE)],
+            m::describe_transactions::Request {
+                transactional_ids: vec![ID.2.to_owned()],
+            },
+        ),
+        rule(
+            4,
+            &[(ID, WRITE)],
+            msg!(init_producer_id::Request {
+                transactional_id: id,
+                producer_id: 7
+            }),
+        ),
+    ]
+}
+
+fn topic_rules() -> Vec<Rule> {
+    let alter = &[(TOPIC, ALTER_CONFIGS)];
+    let describe = |(resource_type, name): (i8, &str)| {
+        let resources = vec![msg!(describe_configs::Resource {
+            resource_type,
+            resource_name: name.to_owned()
+        })];
+        msg!(describe_configs::Request { resources })
+    };
+    vec![
+        rule(4, &[(TOPIC, CREATE)], creation(TOPIC.2)),
+        rule(
+            3,
+            &[(TOPIC, ALTER)],
+            msg!(create_partitions::Request {
+                topics: vec![msg!(create_partitions::Topic { name: topic() })]
+            }),
+        ),
+        rule(4, &[(TOPIC, DESCRIBE_CONFIGS)], describe((2, TOPIC.2))),
+        rule(4, &[(GROUP, DESCRIBE_CONFIGS)], describe((32, GROUP.2))),
+        rule(4, &[(CLUSTER, DESCRIBE_CONFIGS)], describe((4, "1"))),
+        rule(
+            2,
+            alter,
+            msg!(alter_configs::Request {
+                resources: vec![msg!(alter_configs::Resource {
+                    resource_type: 2,
+                    resource_name: topic()
+                })]
+            }),
+        ),
+        rule(
+            1,
+            alter,
+            msg!(incremental_alter_configs::Request {
+                resources: vec![msg!(incremental_alter_configs::Resource {
+                    resource_type: 2,
+                    resource_name: topic()
+                })]
+            }),
+        ),
+    ]
+}
+
+fn group_rules() -> Vec<Rule> {
+    let (read, describe) = (&[(GROUP, READ)], &[(GROUP, DESCRIBE)]);
+    vec![
+        rule(
+            3,
+            describe,
+            msg!(find_coordinator::Request { key: group() }),
+        ),
+        rule(
+            3,
+            &[(ID, DESCRIBE)],
+            msg!(find_coordinator::Request {
+                key: ID.2.to_owned(),
+                key_type: 1
+            }),
+        ),
+        rule(5, read, msg!(join_group::Request { group_id: group() })),
+        rule(3, read, msg!(sync_group::Request { group_id: group() })),
+        rule(3, read, msg!(heartbeat::Request { group_id: group() })),
+        rule(2, read, msg!(leave_group::Request { group_id: group() })),
+        rule(
+            8,
+            &[(GROUP, READ), (TOPIC, READ)],
+            msg!(offset_commit::Request {
+                group_id: group(),
+                topics: vec![msg!(offset_commit::Topic {
+                    name: topic(),
+                    partitions: one()
+                })]
+            }),
+        ),
+        rule(
+            7,
+            &[(GROUP, DESCRIBE), (TOPIC, DESCRIBE)],
+            msg!(offset_fetch::Request {
+                group_id: group(),
+                topics: Some(vec![m::offset_fetch::Topic {
+                    name: topic(),
+                    partition_indexes: one()
+                }])
+            }),
+        ),
+        rule(
+            0,
+            &[(GROUP, DELETE), (TOPIC, READ)],
+            m::offset_delete::Request {
+                group_id: group(),
+                topics: vec![m::offset_delete::Topic {
+                    name: topic(),
+                    partitions: one(),
+                }],
+            },
+        ),
+        rule(
+            5,
+            describe,
+            msg!(describe_groups::Request {
+                groups: vec![group()]
+            }),
+        ),
+        rule(
+            2,
+            &[(GROUP, DELETE)],
+            m::delete_groups::Request {
+                groups_names: vec![group()],
+            },
+        ),
+    ]
+}
+
+fn cluster_rules() -> Vec<Rule> {
+    let (describe, alter) = (&[(CLUSTER, DESCRIBE)], &[(CLUSTER, ALTER)]);
+    let moved = vec![m::alter_replica_log_dirs::Topic {
+        name: topic(),
+        partitions: one(),
+    }];
+    vec![
+        rule(3, describe, m::describe_acls::Request::default()),
+        rule(
+            0,
+            describe,
+            m::describe_user_scram_credentials::Request::default(),
+        ),
+        rule(4, describe, m::describe_log_dirs::Request::default()),
+        rule(1, describe, m::describe_quorum::Request::default()),
+        rule(
+            0,
+            describe,
+            m::list_partition_reassignments::Request::default(),
+        ),
+        rule(3, alter, m::create_acls::Request { creations: one() }),
+        rule(3, alter, m::delete_acls::Request { filters: one() }),
+        rule(
+            0,
+            alter,
+            msg!(alter_user_scram_credentials::Request { deletions: one() }),
+        ),
+        rule(
+            2,
+            alter,
+            m::alter_replica_log_dirs::Request {
+                dirs: vec![m::alter_replica_log_dirs::LogDir {
+                    path: "/".to_owned(),
+                    topics: moved,
+                }],
+            },
+        ),
+        rule(
+            0,
+            alter,
+            m::alter_partition_reassignments::Request::default(),
+        ),
+        rule(2, alter, m::elect_leaders::Request::default()),
+        rule(1, alter, m::update_features::Request::default()),
+        rule(0, alter, m::unregister_broker::Request::default()),
+        rule(0, alter, m::add_raft_voter::Request::default()),
+        rule(0, alter, m::remove_raft_voter::Request::default()),
+        rule(
+            1,
+            &[(CLUSTER, DESCRIBE_CONFIGS)],
+            m::describe_client_quotas::Request::default(),
+        ),
+        rule(
+            1,
+            &[(CLUSTER, DESCRIBE_CONFIGS)],
+            m::list_config_resources::Request::default(),
+        ),
+        rule(
+            1,
+            &[(CLUSTER, ALTER_CONFIGS)],
+            msg!(alter_client_quotas::Request { entries: one() }),
+        ),
+    ]
+}
+
+/// Returns the rule of every API that can refuse a client. The last one deletes the topic.
+fn rules() -> Vec<Rule> {
+    let deletion = msg!(delete_topics::Request {
+        topic_names: vec![topic()]
+    });
+    let last = vec![rule(5, &[(TOPIC, DELETE)], deletion)];
+    [
+        record_rules(),
+        topic_rules(),
+        group_rules(),
+        cluster_rules(),
+        last,
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+fn metadata(name: &str, creates: bool) -> m::metadata::Request {
+    let topic = msg!(metadata::RequestTopic {
+        name: Some(name.to_owned())
+    });
+    msg!(metadata::Request {
+        topics: Some(vec![topic]),
+        allow_auto_topic_creation: creates
+    })
+}
+
+fn creation(name: &str) -> m::create_topics::Request {
+    let topic = msg!(create_topics::Topic {
+        name: name.to_owned(),
+        num_partitions: 1,
+        replication_factor: 1
+    });
+    msg!(create_topics::Request {
+        topics: vec![topic]
+    })
+}
+
+/// Returns the authorization errors in a response.
+fn refusals(response: &str) -> Vec<ErrorCode> {
+    let codes = [TOPIC, GROUP, CLUSTER, ID].map(|it| it.1);
+    let is_there = |code: &ErrorCode| {
+        [',', ' ']
+            .iter()
+            .any(|end| response.contains(&format!(" error_code: {}{end}", code.code())))
+    };
+    codes.into_iter().filter(is_there).collect()
+}
+
+fn grant(caller: &mut Caller, ((resource_type, _, name), operation): Permission) {
+    let creations = vec![m::create_acls::Creation {
+        resource_type,
+        resource_name: name.to_owned(),
+        resource_pattern_type: 3,
+        principal: "User:ANONYMOUS".to_owned(),
+        host: "127.0.0.1".to_owned(),
+        operation,
+        permission_type: 3,
+    }];
+    let response = caller.call(&m::create_acls::Request { creations }, 3);
+    assert_eq!(response.results[0].error_code, 0, "{response:?}");
+}
+
+fn revoke(caller: &mut Caller, ((resource_type, ..), operation): Permission) {
+    let filters = vec![msg!(delete_acls::Filter {
+        resource_type_filter: resource_type,
+        operation,
+        permission_type: 1
+    })];
+    let response = caller.call(&m::delete_acls::Request { filters }, 3);
+    assert_eq!(response.filter_results[0].matching_acls.len(), 1);
+}
+
+/// Starts a broker with a topic and a group, whose client has only these permissions.
+fn restricted(data: &Path, permissions: &[Permission]) -> (Broker, Caller) {
+    let settings = [
+        "--set",
+        AUTHORIZER,
+        "--set",
+        "offsets.topic.num.partitions=1",
+        "--set",
+        SUPER_USER,
+    ];
+    let broker = Broker::start_with(data, &settings);
+    let mut caller = Caller::new(broker.address(), "admin");
+    create_topic(&mut caller, TOPIC.2, 1);
+    await_coordinators(&mut caller);
+    commit(&mut caller, GROUP.2, TOPIC.2, 0, 0);
+    for &permission in permissions {
+        grant(&mut caller, permission);
+    }
+    broker.kill();
+    let broker = Broker::start_with(data, &settings[..4]);
+    let caller = Caller::new(broker.address(), "client");
+    (broker, caller)
+}
+
+/// Repeats a request while the group coordinator loads.
+fn loaded(mut call: impl FnMut() -> String) -> String {
+    let loading = format!(
+        " error_code: {}",
+        ErrorCode::CoordinatorLoadInProgress.code()
+    );
+    let mut responses = std::iter::repeat_with(&mut call).take(100_000);
+    responses.find(|it| !it.contains(&loading)).unwrap()
+}
+
+/// CVE-2018-17196 and others were APIs that nobody had given a check.
+#[test]
+fn every_advertised_api_has_an_authorization_rule() {
+    let rules: BTreeSet<i16> = rules().iter().map(|rule| rule.key.wire()).collect();
+    let scratch = Scratch::new("acl-apis");
+    let broker = Broker::start(scratch.path());
+    let advertised = Caller::new(broker.address(), "client")
+        .call(&m::api_versions::Request::default(), 0)
+        .api_keys;
+    assert!(advertised.len() >= rules.len());
+    let keys = advertised
+        .iter()
+        .map(|api| ApiKey::from_wire(api.api_key).unwrap());
+    let missing: Vec<ApiKey> = keys
+        .filter(|key| !OPEN.contains(key) && !rules.contains(&key.wire()))
+        .collect();
+    assert_eq!(missing, []);
+}
+
+#[test]
+fn a_client_without_acls_is_refused_and_cannot_tell_what_exists() {
+    let (scratch, empty) = (Scratch::new("acl-none"), Scratch::new("acl-empty"));
+    let (_broker, mut caller) = restricted(scratch.path(), &[]);
+    let other = Broker::start_with(empty.path(), &["--set", AUTHORIZER]);
+    let mut of_empty = Caller::new(other.address(), "client");
+    for Rule { key, needs, call } in rules() {
+        let response = call(&mut caller);
+        assert_eq!(refusals(&response), [needs[0].0.1], "{key}: {response}");
+        if key != ApiKey::Metadata {
+            assert_eq!(response, call(&mut of_empty), "{key}");
+        }
+    }
+    let named = metadata(TOPIC.2, true);
+    assert_eq!(
+        caller.call(&named, 12).topics,
+        of_empty.call(&named, 12).topics
+    );
+    let all = msg!(metadata::Request {
+        topics: None,
+        include_cluster_authorized_operations: true
+    });
+    let all = caller.call(&all, 10);
+    assert_eq!((all.topics, all.cluster_authorized_operations), (vec![], 0));
+    assert_eq!(
+        caller
+            .call(&m::describe_topic_partitions::Request::default(), 0)
+            .topics,
+        []
+    );
+    let groups = loaded(|| format!("{:?}", caller.call(&m::list_groups::Request::default(), 4)));
+    assert!(groups.contains("error_code: 0, groups: []"), "{groups}");
+}
+
+#[test]
+fn each_api_needs_exactly_the_permissions_of_its_rule() {
+    let scratch = Scratch::new("acl-rules");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER)]);
+    for Rule {
+        key,
+        mut needs,
+        call,
+    } in rules()
+    {
+        needs.retain(|it| ![(CLUSTER, ALTER), (CLUSTER, DESCRIBE)].contains(it));
+        for &permission in &needs {
+            // Describe is implied by most other operations, and must not stand in for them.
+            let weaker = Some((permission.0, DESCRIBE)).filter(|it| *it != permission);
+            weaker.inspect(|&it| grant(&mut caller, it));
+            let response = loaded(|| call(&mut caller));
+            assert_eq!(refusals(&response), [permission.0.1], "{key}: {response}");
+            weaker.inspect(|&it| revoke(&mut caller, it));
+            grant(&mut caller, permission);
+        }
+        let response = loaded(|| call(&mut caller));
+        assert_eq!(refusals(&response), [], "{key}: {response}");
+        for permission in needs {
+            revoke(&mut caller, permission);
+        }
+    }
+}
+
+#[test]
+fn a_forbidden_topic_id_does_not_reveal_its_name() {
+    let scratch = Scratch::new("acl-ids");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (TOPIC, DESCRIBE)]);
+    let topic_id = caller.call(&metadata(TOPIC.2, false), 12).topics[0].topic_id;
+    revoke(&mut caller, (TOPIC, DESCRIBE));
+    let by_id = msg!(metadata::Request {
+        topics: Some(vec![m::metadata::RequestTopic {
+            topic_id,
+            name: None
+        }])
+    });
+    let deletion = msg!(delete_topics::Request {
+        topics: vec![m::delete_topics::Topic {
+            topic_id,
+            name: None
+        }]
+    });
+    let responses = format!(
+        "{:?} {:?}",
+        caller.call(&by_id, 12),
+        caller.call(&deletion, 6)
+    );
+    assert_eq!(
+        responses.matches("error_code: 29").count(),
+        2,
+        "{responses}"
+    );
+    assert!(!responses.contains(TOPIC.2), "{responses}");
+    assert_eq!(
+        caller.call(&metadata(TOPIC.2, false), 12).topics[0].topic_id,
+        TopicId::ZERO
+    );
+}
+
+#[test]
+fn automatic_creation_needs_create_and_idempotence_needs_any_write() {
+    let scratch = Scratch::new("acl-implied");
+    let new = (TOPIC.0, TOPIC.1, "new");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (new, WRITE)]);
+    let code = |caller: &mut Caller, creates| {
+        caller.call(&metadata("new", creates), 12).topics[0].error_code
+    };
+    assert_eq!(code(&mut caller, true), TOPIC.1.code());
+    assert_eq!(
+        code(&mut caller, false),
+        ErrorCode::UnknownTopicOrPartition.code()
+    );
+    grant(&mut caller, (CLUSTER, CREATE));
+    assert_eq!(code(&mut caller, true), 0);
+    assert_eq!(
+        caller
+            .call(&m::init_producer_id::Request::default(), 4)
+            .error_code,
+        0
+    );
+    let request = m::metadata::Request {
+        include_topic_authorized_operations: true,
+        ..metadata("new", false)
+    };
+    let operations = caller.call(&request, 12).topics[0].topic_authorized_operations;
+    assert_eq!(operations, 1 << WRITE | 1 << DESCRIBE);
+}
+
+/// In CVE-2018-1288, a client could act as a replica.
+#[test]
+fn a_fetch_with_a_replica_id_needs_cluster_action() {
+    let scratch = Scratch::new("acl-replica");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (TOPIC, READ)]);
+    let request = m::fetch::Request {
+        replica_id: 2,
+        ..fetch_request(TOPIC.2, 1)
+    };
+    let code =
+        |caller: &mut Caller| caller.call(&request, 12).responses[0].partitions[0].error_code;
+    assert_eq!(code(&mut caller), TOPIC.1.code());
+    grant(&mut caller, (CLUSTER, CLUSTER_ACTION));
+    assert_eq!(code(&mut caller), 0);
+}
+
+#[test]
+fn a_waiting_fetch_and_its_session_lose_a_revoked_permission() {
+    let scratch = Scratch::new("acl-revoked");
+    let (broker, mut admin) = restricted(
+        scratch.path(),
+        &[(CLUSTER, ALTER), (TOPIC, READ), (TOPIC, WRITE)],
+    );
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    let first = m::fetch::Request {
+        session_epoch: 0,
+        ..fetch_request(TOPIC.2, 1)
+    };
+    let session_id = consumer.call(&first, 12).session_id;
+    assert_ne!(session_id, 0);
+    let waiting = msg!(fetch::Request {
+        session_id,
+        session_epoch: 1,
+        max_wait_ms: 60_000,
+        min_bytes: 1,
+        max_bytes: 1
+    });
+    consumer.send(&waiting, 12);
+    revoke(&mut admin, (TOPIC, READ));
+    admin.call(&produce_request(TOPIC.2, b"secret"), 9);
+    let response = consumer.receive::<m::fetch::Request>(12);
+    assert_eq!(
+        response.responses[0].partitions[0].error_code,
+        TOPIC.1.code()
+    );
+}
+
+/// Two of the three nodes are not the controller, and only node 1 trusts the client.
+#[test]
+fn the_controller_judges_a_forwarded_request_by_its_client_and_audits_it() {
+    let mut nodes = Nodes::reserve("acl-forwarded", 3);
+    let settings = [AUTHORIZER, SUPER_USER].map(str::to_owned);
+    for id in 1..=3 {
+        nodes.spawn(id, &settings[..if id == 1 { 2 } else { 1 }]);
+    }
+    let mut callers = [1, 2, 3].map(|id| {
+        nodes.await_log(id, " ready");
+        Caller::new(nodes.client_port(id).address(), "client")
+    });
+    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
+    for caller in &mut callers[1..] {
+        assert_eq!(create(caller, "a"), TOPIC.1.code());
+    }
+    assert_eq!(create(&mut callers[0], "a"), 0);
+    grant(&mut callers[0], (CLUSTER, CREATE));
+    assert_eq!(
+        (create(&mut callers[1], "b"), create(&mut callers[2], "c")),
+        (0, 0)
+    );
+
+    let controller = callers[0].call(&metadata("a", false), 12).controller_id;
+    let controller = usize::try_from(controller).unwrap();
+    let denied = nodes.await_log(controller, "audit: request denied");
+    for part in [
+        "User:ANONYMOUS",
+        "127.0.0.1",
+        "CreateTopics",
+        "Topic:a",
+        "has no ACLs",
+    ] {
+        assert!(denied.contains(part), "{denied}");
+    }
+    let created = nodes.await_log(controller, "created topic b");
+    assert!(
+        created.contains("Allow User:ANONYMOUS from 127.0.0.1 to Create Cluster"),
+        "{created}"
+    );
+}
+
+#[test]
+fn refusals_beyond_ten_a_second_are_only_counted() {
+    let mut nodes = Nodes::reserve("acl-flood", 1);
+    nodes.spawn(1, &[AUTHORIZER, "cores=1"].map(str::to_owned));
+    nodes.await_log(1, " ready");
+    let mut caller = Caller::new(nodes.client_port(1).address(), "client");
+    let groups = (0..500)
+        .map(|number| format!("g{number}\nforged"))
+        .collect();
+    caller.call(&msg!(describe_groups::Request { groups }), 5);
+    let first = nodes.await_log(1, "audit: request denied");
+    assert!(
+        first.contains("Group:g0") && first.contains("forged"),
+        "{first}"
+    );
+    let counted = nodes.await_log(1, "more requests were denied");
+    assert!(counted.contains("count=490"), "{counted}");
+}
+
+#[test]
+fn the_acl_command_adds_explains_lists_and_removes() {
+    let scratch = Scratch::new("acl-command");
+    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", SUPER_USER]);
+    let run = |args: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+        command
+            .arg("acl")
+            .args(args.split(' '))
+            .args(["-b", &broker.bootstrap()]);
+        let output = command.output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), text)
+    };
+    let deny = "--principal * --operation read --topic orders.secret --deny --host 10.0.0.1";
+    let test = "test --principal alice --operation";
+    for (args, code, want) in [
+        (
+            "add --principal alice --operation read --topic orders. --group g --prefixed",
+            0,
+            "to Read Group:Prefixed:g",
+        ),
+        (
+            &format!("add {deny}"),
+            0,
+            "added: Deny User:* from 10.0.0.1",
+        ),
+        (
+            &format!("{test} describe --topic orders.eu"),
+            0,
+            "allowed: Allow User:alice from * to Read Topic:Prefixed:orders.",
+        ),
+        (
+            &format!("{test} read --topic orders.secret --host 10.0.0.1"),
+            1,
+            "denied: Deny User:*",
+        ),
+        (
+            &format!("{test} write --topic orders.eu"),
+            1,
+            "none allows User:alice to Write",
+        ),
+        (&format!("{test} alter --cluster"), 1, "has no ACLs"),
+        (
+            "test --principal ANONYMOUS --operation alter --cluster",
+            0,
+            "is in super.users",
+        ),
+        (
+            "add --principal a --operation write --group g",
+            1,
+            "Write does not apply to a Group",
+        ),
+        (
+            "add --principal a --operation read --topic t --host example.com",
+            1,
+            "must be an IP address",
+        ),
+        ("list --topic orders.secret", 0, "10.0.0.1"),
+        (&format!("remove {deny}"), 0, "removed: Deny"),
+        (&format!("remove {deny}"), 1, "there is no such ACL"),
+    ] {
+        let output = run(args);
+        assert!(
+            output.0 == code && output.1.contains(want),
+            "{args}: {output:?}"
+        );
+    }
+    let listed: serde_json::Value =
+        serde_json::from_str(&run("list --topic orders.eu -o json").1).unwrap();
+    let want = serde_json::json!([{
+        "resource_type": "Topic", "pattern_type": "Prefixed", "name": "orders.",
+        "principal": "User:alice", "host": "*", "operation": "Read", "permission": "Allow",
+    }]);
+    assert_eq!(listed, want);
+}
