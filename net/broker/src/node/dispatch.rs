@@ -7,6 +7,7 @@ use wire::api::ApiKey;
 
 use super::services::Services;
 use crate::api::{Access, Caller, HandlerResult, RequestContext, cost};
+use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
 
@@ -18,7 +19,9 @@ pub(super) struct Handlers {
 
 impl Service for Handlers {
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
-        if request.key != ApiKey::ApiVersions {
+        let is_early =
+            mutants::is_on(Mutant::ServesBeforeMetadata) && request.key == ApiKey::Metadata;
+        if request.key != ApiKey::ApiVersions && !is_early {
             // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
         }
