@@ -36,6 +36,12 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
             ));
         }
     });
+    let hint = match (options.security.has_tls(), options.security.has_sasl()) {
+        (false, false) => {
+            "is this a Kafka listener without TLS? For TLS or SASL, use --command-config"
+        }
+        _ => "does security.protocol match the listener?",
+    };
     let connected = Cluster::connect(&addresses, options);
     drop(done);
     connected.map_err(|error| match error {
@@ -44,13 +50,11 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
             format!("{reason}; is a broker running there?{hint}").into()
         }
         Error::InvalidAddress { .. } => format!("{error}, such as localhost:9092").into(),
+        Error::Tls { .. } | Error::Authentication { .. } | Error::Token(_) => error.into(),
         other => {
             let listed = addresses.join(", ");
             let cause = with_causes(&other);
-            format!(
-                "no Kafka broker responded at {listed}: {cause}; is this a Kafka listener without TLS?"
-            )
-            .into()
+            format!("no Kafka broker responded at {listed}: {cause}; {hint}").into()
         }
     })
 }

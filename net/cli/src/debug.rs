@@ -243,11 +243,12 @@ fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()
         Ok(nodes) => nodes,
         Err(error) => return archive.add_result("nodes", Err::<&[u8], _>(error)),
     };
+    let client = http::AdminClient::of(cluster);
     let mut add = |pages: &[(&str, &str)]| -> std::io::Result<()> {
         for (node, address) in &nodes {
             for (page, name) in pages {
                 let result = match address {
-                    Some(address) => http::get_with_status(address, page).map(|(_, body)| body),
+                    Some(address) => client.get_with_status(address, page).map(|(_, body)| body),
                     None => Err("the node has no admin.listen".into()),
                 };
                 archive.add_result(&format!("nodes/{node}-{name}.txt"), result)?;

@@ -37,6 +37,7 @@ mod start_at;
 mod table;
 mod top;
 mod topic;
+mod user;
 mod web;
 
 pub use run::{Args, run};

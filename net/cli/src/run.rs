@@ -23,6 +23,7 @@ use crate::recover_quorum::{self, RecoverQuorum};
 use crate::start::{self, Dev, Serve};
 use crate::top::{self, Top};
 use crate::topic::{self, Topic};
+use crate::user::{self, User};
 
 /// The parsed command line.
 #[derive(Debug, Parser)]
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     Topic(Topic),
     /// List, describe, set and unset client quotas on any Kafka cluster
     Quota(Quota),
+    /// List, add and remove SCRAM users on any Kafka cluster
+    User(User),
     /// List, add, remove and test ACLs on any Kafka cluster
     Acl(Acl),
     /// Write lines or JSON to a topic on any Kafka cluster
@@ -94,6 +97,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Topic(command) => topic::run(&command),
         Command::Quota(command) => quota::run(&command),
         Command::Acl(command) => acl::run(&command),
+        Command::User(command) => user::run(&command),
         Command::Produce(command) => produce::run(&command),
         Command::Consume(command) => consume::run(&command),
         Command::Group(command) => group::run(&command),

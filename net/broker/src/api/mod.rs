@@ -12,6 +12,7 @@ mod message;
 mod metrics;
 mod partitions;
 mod quota;
+mod read_only;
 
 pub(crate) use access::{Access, Allowed, Caller, Op, audit, on, op, refusal_text};
 pub(crate) use affinity::Requester;
@@ -27,3 +28,4 @@ pub(crate) use partitions::{
     ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, resolve,
 };
 pub(crate) use quota::{Usage, throttle_ms};
+pub(crate) use read_only::is_read_only;

@@ -24,10 +24,10 @@ mod listeners;
 mod memory;
 mod node;
 mod paths;
-mod properties;
 mod quantity;
 #[cfg(test)]
 mod reference_doc;
+mod sasl;
 mod schema;
 mod security;
 mod server_properties;
@@ -39,6 +39,9 @@ mod topic_keys;
 mod typed;
 mod voters;
 
+use ::sasl::properties;
+
+pub(crate) use self::sasl::{KeyLocation, SaslConfig};
 pub use address::{Address, AddressUse, InvalidAddress};
 pub(crate) use broker_keys::leader_rate;
 pub(crate) use describe::{

@@ -126,6 +126,9 @@ node_keys! {
     /// machine, `all` for any client that can reach the port, or `off` for none. The console shows
     /// the contents of records.
     admin_console: ConsoleAccess = "admin.console", Kind::Choice(CONSOLE_USES), None, Some("local");
+    /// Whether anyone may read the metrics on a node that requires a login. They contain the names
+    /// of topics and groups.
+    has_public_metrics: bool = "admin.metrics.public", Kind::Boolean, None, Some("false");
     /// The voters of the controller quorum, each with the address at which other nodes reach it.
     /// Use the same list on every node of a cluster. If not set, the node runs standalone.
     quorum_voters: Vec<Voter> = "quorum.voters", Kind::Voters, None, None;

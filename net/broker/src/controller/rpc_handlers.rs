@@ -18,6 +18,7 @@ use wire::cluster::calls::{self, CallRejection, Forward, Forwarded};
 use super::active::ActiveController;
 use super::error::ControlError;
 use super::rpc_service::{NodeService, RpcHandler};
+use crate::api::is_read_only;
 use crate::causes::with_causes;
 
 fn applied(active: &ActiveController) -> calls::Applied {
@@ -366,11 +367,9 @@ impl RpcHandler for calls::ForwardToLeader {
         service: &NodeService,
         _from: NodeId,
     ) -> Result<calls::ForwardedToLeader, CallRejection> {
-        let forwardable = [ApiKey::Produce, ApiKey::ListOffsets];
-        if !forwardable
-            .iter()
-            .any(|key| key.wire() == self.request.api_key)
-        {
+        // The console reads from every node on behalf of its user.
+        let key = ApiKey::from_wire(self.request.api_key);
+        if !key.is_some_and(|key| key == ApiKey::Produce || is_read_only(key)) {
             return Err(CallRejection::Refused(
                 "this API cannot be forwarded to a partition leader".to_owned(),
             ));

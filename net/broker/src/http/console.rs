@@ -1,18 +1,15 @@
 //! The web console's static files, its queries, and the live counters of this node.
 
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use types::{ErrorCode, Latencies};
 
-use super::protocol::{Part, Response};
+use super::protocol::Response;
+use super::relay::{Relay, Reply};
 use crate::metrics::{NodeReport, ShardReport};
 use crate::shard::Shard;
-
-/// The timeout for each write of a response to the browser.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of records in one response.
 const RECORDS_MAX: usize = 500;
@@ -65,38 +62,14 @@ pub struct RecordSearch {
     pub cursor: Option<String>,
 }
 
-/// A console query, with the connection that is waiting for the response.
+/// A console query, with the means to execute it and to respond.
 pub struct ConsoleRequest {
     pub query: ConsoleQuery,
     /// The Kafka address of this node.
     pub broker: SocketAddr,
+    /// If this is set, the client must send its requests through it instead of connecting.
+    pub relay: Option<Relay>,
     pub reply: Reply,
-}
-
-/// An HTTP connection that has been detached from its shard and is waiting for a response.
-pub struct Reply {
-    pub(super) stream: TcpStream,
-    pub(crate) part: Part,
-}
-
-impl Reply {
-    /// Sends a JSON document, or an error message with status 502. Fails if the connection fails.
-    pub fn send(mut self, result: Result<&Value, &str>) -> std::io::Result<()> {
-        use std::io::Write as _;
-
-        self.stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
-        let response = match result {
-            Ok(document) => Response::json("200 OK", document),
-            Err(reason) => {
-                let document = json!({ "error": reason });
-                Response::json("502 Bad Gateway", &document)
-            }
-        };
-        for piece in response.into_pieces(self.part) {
-            self.stream.write_all(&piece)?;
-        }
-        self.stream.shutdown(std::net::Shutdown::Write)
-    }
 }
 
 impl ConsoleQuery {

@@ -5,13 +5,16 @@ mod console;
 mod incidents;
 mod kafka_metrics;
 mod listener;
+mod login;
 mod metrics;
 #[cfg(test)]
 mod metrics_doc;
 mod pages;
 mod protocol;
+mod relay;
 
-pub use console::{ConsoleQuery, ConsoleRequest, RecordSearch, Reply};
+pub use console::{ConsoleQuery, ConsoleRequest, RecordSearch};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
-pub(crate) use pages::Pages;
 pub use pages::unknown_logs_notice;
+pub(crate) use pages::{Console, Pages};
+pub use relay::{Relay, Reply};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::net::{IpAddr, TcpStream};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,14 +14,18 @@ use controller::image::{Broker, Partition, Reassignment, ReplicaState};
 use runtime::Watch;
 use server::Acceptor;
 use types::NodeId;
+use wire::api::ApiKey;
 
-use super::console::{ConsoleQuery, ConsoleRequest, Reply, live_document, static_file};
+use super::console::{ConsoleQuery, ConsoleRequest, live_document, static_file};
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
+use super::login::{Peer, identify, is_login_required};
 use super::metrics::render;
-use super::protocol::{HttpRequest, Part, Response};
+use super::protocol::{HttpRequest, Response};
+use super::relay::{Query, Written};
+use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
-use crate::controller::ControllerDriver;
+use crate::controller::{ControllerDriver, PeerBackend};
 use crate::groups::LagMonitor;
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::shard::Shard;
@@ -37,17 +41,29 @@ pub(crate) enum Page {
     /// The response is ready.
     Ready(Response),
     /// The query must be handed to a console thread, which runs it as a Kafka client.
-    Console(ConsoleQuery),
+    Console(ConsoleQuery, Caller),
 }
 
-/// Hands a console request to a thread that is not a shard.
-pub(crate) type ServeConsole = Box<dyn Fn(ConsoleRequest)>;
+/// A request that may be served.
+#[derive(Default)]
+pub(super) struct Visit {
+    /// `None` if the page is public and must be served without what needs a login.
+    pub(super) caller: Option<Caller>,
+}
+
+/// What executes the console's queries.
+pub(crate) struct Console {
+    /// Hands a request to a thread that is not a shard.
+    pub(crate) submit: Box<dyn Fn(ConsoleRequest)>,
+    /// Executes that thread's Kafka requests on this node.
+    pub(crate) backend: Box<dyn PeerBackend>,
+}
 
 /// The state needed to build the admin port's pages.
 pub(crate) struct Pages {
     shard: Rc<Shard>,
     acceptor: Rc<Acceptor>,
-    serve_console: ServeConsole,
+    console: Console,
     log_lines_lost: Arc<AtomicU64>,
     is_stopping: Rc<Watch<bool>>,
     lags: LagMonitor,
@@ -58,7 +74,7 @@ impl Pages {
     pub(crate) fn new(
         shard: Rc<Shard>,
         acceptor: Rc<Acceptor>,
-        serve_console: ServeConsole,
+        console: Console,
         log_lines_lost: Arc<AtomicU64>,
         is_stopping: Rc<Watch<bool>>,
     ) -> Self {
@@ -66,41 +82,73 @@ impl Pages {
             incidents: Incidents::watch(&shard),
             shard,
             acceptor,
-            serve_console,
+            console,
             log_lines_lost,
             is_stopping,
             lags: LagMonitor::default(),
         }
     }
 
-    /// Builds the response to a request, or returns the console query that will produce it.
-    pub(crate) async fn page(&self, request: &HttpRequest, peer: IpAddr) -> Page {
+    pub(super) fn shard(&self) -> &Shard {
+        &self.shard
+    }
+
+    /// Decides whether a request is served, and for whom.
+    pub(super) async fn admit(
+        &self,
+        request: &HttpRequest,
+        peer: &Peer,
+    ) -> Result<Visit, Response> {
+        let (shard, path) = (&self.shard, request.path.as_str());
+        let is_console = static_file(path).is_some() || path.starts_with("/api/");
+        if is_console && let Some(refusal) = self.deny_console(request, peer.address.ip()) {
+            return Err(refusal);
+        }
+        let is_metrics = matches!(path, "/metrics" | "/metrics/kafka");
+        if is_metrics && shard.config.has_public_metrics {
+            return Ok(Visit::default());
+        }
+        let caller = identify(shard, request, peer).await;
+        if !is_console && !is_metrics {
+            // Probes need no login, but only a user who may describe the cluster sees the details.
+            let describes = |it: &Caller| it.permits(&shard.image(), op::Describe, on::Cluster);
+            let caller = caller.ok().filter(describes);
+            return Ok(Visit { caller });
+        }
+        let caller = caller?;
+        if is_metrics || path == "/api/live" {
+            let access = Access::of_caller(shard, caller.clone(), ApiKey::DescribeCluster);
+            if access.authorize(op::Describe, on::Cluster).is_err() {
+                let text = "this page needs the permission Describe on the cluster\n";
+                return Err(Response::text("403 Forbidden", text));
+            }
+        }
+        let caller = Some(caller);
+        Ok(Visit { caller })
+    }
+
+    /// Builds the response to a request that [`Self::admit`] has accepted, or returns the console
+    /// query that will produce it.
+    pub(super) async fn page(&self, request: &HttpRequest, visit: Visit) -> Page {
         let path = request.path.as_str();
         if let Some(file) = static_file(path) {
-            return Page::Ready(match self.deny_console(request, peer) {
-                Some(refusal) => refusal,
-                None => file,
-            });
+            return Page::Ready(file);
         }
-        if path.starts_with("/api/") {
-            if let Some(refusal) = self.deny_console(request, peer) {
-                return Page::Ready(refusal);
-            }
-            if path == "/api/live" {
-                let reports = self.shard.reports().await;
-                let mut document = live_document(&self.report().await, &reports, &self.shard);
-                document["cluster"] = self.incidents.document(&self.shard);
-                return Page::Ready(Response::json("200 OK", &document));
-            }
-            if let Some(query) = ConsoleQuery::parse(path, &request.query) {
-                if self.acceptor.local_addrs().is_empty() {
-                    let text = "this node is a dedicated controller: use the console of a broker\n";
-                    return Page::Ready(Response::text(UNAVAILABLE, text));
-                }
-                return Page::Console(query);
-            }
+        if path == "/api/live" {
+            let reports = self.shard.reports().await;
+            let mut document = live_document(&self.report().await, &reports, &self.shard);
+            document["cluster"] = self.incidents.document(&self.shard);
+            return Page::Ready(Response::json("200 OK", &document));
         }
-        Page::Ready(self.monitoring_page(path).await)
+        let is_detailed = visit.caller.is_some();
+        if let Some((query, caller)) = ConsoleQuery::parse(path, &request.query).zip(visit.caller) {
+            if self.acceptor.local_addrs().is_empty() {
+                let text = "this node is a dedicated controller: use the console of a broker\n";
+                return Page::Ready(Response::text(UNAVAILABLE, text));
+            }
+            return Page::Console(query, caller);
+        }
+        Page::Ready(self.monitoring_page(path, is_detailed).await)
     }
 
     /// Returns a 403 response if the client may not use the console.
@@ -125,17 +173,26 @@ impl Pages {
         })
     }
 
-    /// Hands a query and its connection to the console's worker threads.
-    pub(crate) fn serve_console(&self, query: ConsoleQuery, stream: TcpStream, part: Part) {
-        let request = ConsoleRequest {
+    /// Hands a query to the console's worker threads, and waits for its response.
+    pub(super) async fn serve_console(
+        &self,
+        query: ConsoleQuery,
+        caller: &Caller,
+    ) -> Option<(Response, Written)> {
+        let config = &self.shard.config;
+        let first = config.security.listeners().first();
+        let is_relayed = is_login_required(config) || first.is_some_and(|it| it.protocol.has_tls());
+        let (running, relay, reply) = Query::new();
+        (self.console.submit)(ConsoleRequest {
             query,
             broker: self.acceptor.local_addrs()[0],
-            reply: Reply { stream, part },
-        };
-        (self.serve_console)(request);
+            relay: is_relayed.then_some(relay),
+            reply,
+        });
+        (running.run(&self.shard, &*self.console.backend, caller)).await
     }
 
-    async fn monitoring_page(&self, path: &str) -> Response {
+    async fn monitoring_page(&self, path: &str, is_detailed: bool) -> Response {
         match path {
             "/metrics" => Response {
                 status: "200 OK",
@@ -147,8 +204,8 @@ impl Pages {
                 content_type: METRICS,
                 body: self.kafka_metrics().await.into(),
             },
-            "/healthz" => self.health().await,
-            "/readyz" => self.readiness().await,
+            "/healthz" => self.health(is_detailed).await,
+            "/readyz" => self.readiness(is_detailed).await,
             _ => Response::text(
                 "404 Not Found",
                 "available pages: /, /metrics, /metrics/kafka, /healthz, /readyz\n",
@@ -211,12 +268,13 @@ impl Pages {
 
     /// Builds `/healthz`, which fails if a directory is offline or a partition is faulty. It is
     /// meant for alerts.
-    async fn health(&self) -> Response {
+    async fn health(&self, is_detailed: bool) -> Response {
         let problems = problems(&self.shard.reports().await);
-        if problems.is_empty() {
-            Response::text("200 OK", format!("ok\n{}", self.unknown_logs().await))
-        } else {
-            Response::text(UNAVAILABLE, problems)
+        match (problems.is_empty(), is_detailed) {
+            (true, true) => Response::text("200 OK", format!("ok\n{}", self.unknown_logs().await)),
+            (true, false) => Response::text("200 OK", "ok\n"),
+            (false, true) => Response::text(UNAVAILABLE, problems),
+            (false, false) => Response::text(UNAVAILABLE, "unhealthy; log in for details\n"),
         }
     }
 
@@ -235,18 +293,19 @@ impl Pages {
 
     /// Builds `/readyz`, which succeeds if the node serves clients, even if only for some
     /// partitions, and a rolling restart can move on to the next node.
-    async fn readiness(&self) -> Response {
+    async fn readiness(&self, is_detailed: bool) -> Response {
         let shard = &self.shard;
         let reports = shard.reports().await;
         let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
+        let details = problems(if is_detailed { &reports } else { &[] });
         if self.is_stopping.get() {
             Response::text(UNAVAILABLE, "stopping\n")
         } else if !is_ready {
             Response::text(UNAVAILABLE, "starting\n")
         } else if let Some(obstacle) = self.obstacle_in_cluster() {
-            Response::text(UNAVAILABLE, format!("{obstacle}\n{}", problems(&reports)))
+            Response::text(UNAVAILABLE, format!("{obstacle}\n{details}"))
         } else {
-            Response::text("200 OK", format!("ready\n{}", problems(&reports)))
+            Response::text("200 OK", format!("ready\n{details}"))
         }
     }
 

@@ -2,6 +2,7 @@
 //! connection.
 
 use bytes::Bytes;
+use types::Secret;
 
 /// The maximum size of a request head. It is generous because browsers send the cookies of every
 /// service on the same host.
@@ -11,6 +12,12 @@ pub(super) const REQUEST_SIZE_MAX: usize = 16 * 1024;
 /// framed.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                               connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// The status of a response that asks for credentials.
+pub(super) const UNAUTHORIZED: &str = "401 Unauthorized";
+
+/// The header fields that make a browser ask for a user name and a password.
+const CHALLENGE: &str = "www-authenticate: Basic realm=\"riverrun\", charset=\"UTF-8\"\r\n";
 
 /// The maximum number of header fields in a request.
 const HEADERS_MAX: usize = 128;
@@ -38,6 +45,8 @@ pub(crate) struct HttpRequest {
     pub(super) query: String,
     /// The `Host` header, without the port.
     pub(crate) host: String,
+    /// The `Authorization` header.
+    pub(super) authorization: Option<Secret>,
     pub(crate) part: Part,
 }
 
@@ -66,13 +75,17 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
             let path = path_of(request.path.unwrap_or_default());
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
             let (path, query) = (path.to_owned(), query.to_owned());
-            let mut headers = request.headers.iter();
-            let host = headers.find(|header| header.name.eq_ignore_ascii_case("host"));
-            let host = host.map_or_else(Default::default, |it| String::from_utf8_lossy(it.value));
+            let header = |name| {
+                let mut headers = request.headers.iter();
+                let found = headers.find(|header| header.name.eq_ignore_ascii_case(name));
+                found.map(|it| String::from_utf8_lossy(it.value))
+            };
+            let host = header("host").unwrap_or_default();
             Parsed::Complete(HttpRequest {
                 path,
                 query,
                 host: without_port(host.trim()).to_owned(),
+                authorization: header("authorization").map(Secret::new),
                 part,
             })
         }
@@ -130,11 +143,16 @@ impl Response {
             content_type,
             body,
         } = self;
+        let challenge = if status == UNAUTHORIZED {
+            CHALLENGE
+        } else {
+            ""
+        };
         // `allow` is required in a 405 response and harmless in all others.
         let head = format!(
             "HTTP/1.1 {status}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\
              allow: GET, HEAD\r\ncache-control: no-store\r\nx-content-type-options: nosniff\r\n\
-             content-security-policy: {CONTENT_POLICY}\r\nconnection: close\r\n\r\n",
+             content-security-policy: {CONTENT_POLICY}\r\n{challenge}connection: close\r\n\r\n",
             body.len()
         );
         let mut pieces = vec![Bytes::from(head)];
@@ -156,6 +174,7 @@ mod tests {
             path,
             query,
             host,
+            authorization: None,
             part,
         })
     }

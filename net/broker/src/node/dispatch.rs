@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use server::{Reply, Request, Service, Session};
+use server::{Authenticator, Reply, Request, Service, Session};
 use wire::api::ApiKey;
 
 use super::services::Services;
@@ -15,6 +15,7 @@ use crate::{admin, controller, fetch, groups, metadata, produce, security, trans
 pub(super) struct Handlers {
     shard: Rc<Shard>,
     services: Rc<Services>,
+    authenticator: security::SaslAuthenticator,
 }
 
 impl Service for Handlers {
@@ -37,11 +38,23 @@ impl Service for Handlers {
         });
         metered.await
     }
+
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        Some(&self.authenticator)
+    }
 }
 
 impl Handlers {
     pub(super) fn new(shard: Rc<Shard>, services: Rc<Services>) -> Self {
-        Self { shard, services }
+        let authenticator = security::SaslAuthenticator {
+            shard: Rc::clone(&shard),
+            logins: shard.service(),
+        };
+        Self {
+            shard,
+            services,
+            authenticator,
+        }
     }
 
     /// This future is part of its connection's task. Handlers are boxed so that an idle connection
@@ -79,22 +92,22 @@ impl Handlers {
         result.unwrap_or_else(Reply::Close)
     }
 
-    /// Executes a request that another node has forwarded, and never forwards it again. Returns
-    /// `None` for Fetch, which nodes do not forward.
+    /// Executes a request that another node or the console has forwarded, and never forwards it
+    /// again.
     pub(super) async fn execute_forwarded(
         &self,
         session: &Rc<Session>,
         caller: Caller,
         request: Request,
-    ) -> Option<Reply> {
+    ) -> Reply {
         let access = Access::of_caller(&self.shard, caller, request.key);
         let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
         let result = match request.key {
             ApiKey::Produce => Box::pin(produce::produce(&context, request)).await,
-            ApiKey::Fetch => return None,
+            ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, request),
             _ => Box::pin(execute(&context, &self.services, &request)).await,
         };
-        Some(result.unwrap_or_else(Reply::Close))
+        result.unwrap_or_else(Reply::Close)
     }
 }
 
@@ -144,7 +157,7 @@ async fn execute(
             security::describe_user_scram_credentials(context, request)
         }
         ApiKey::AlterUserScramCredentials => {
-            security::alter_user_scram_credentials(context, request)
+            security::alter_user_scram_credentials(context, request).await
         }
         ApiKey::DescribeTransactions => transactions::describe_transactions(context, request),
         ApiKey::ListTransactions => transactions::list_transactions(context, request),

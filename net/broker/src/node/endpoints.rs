@@ -8,12 +8,12 @@ use server::{Endpoint, Unauthenticated};
 
 use super::plan::StartError;
 use crate::config::ListenerAddress;
-use crate::security::Certificates;
+use crate::security::{Certificates, Logins};
 use crate::shard::Shard;
 
-/// Loads the certificates, keeps them current, and returns an endpoint for each listener. Called
-/// on shard 0.
-pub(super) async fn open(shard: &Shard) -> Result<Vec<Arc<Endpoint>>, StartError> {
+/// Loads the certificates, keeps them current, prepares logins, and returns an endpoint for each
+/// listener. Called on shard 0.
+pub(super) async fn open(shard: &Rc<Shard>) -> Result<Vec<Arc<Endpoint>>, StartError> {
     let security = &shard.config.security;
     let mut certificates = Certificates::default();
     if security.has_tls_listener() || security.has_admin_tls() {
@@ -45,11 +45,8 @@ pub(super) async fn open(shard: &Shard) -> Result<Vec<Arc<Endpoint>>, StartError
         .enumerate()
         .map(endpoint)
         .collect();
-    if endpoints.iter().any(|it| it.needs_login) {
-        return Err(StartError::Security(
-            "SASL listeners are not supported".to_owned(),
-        ));
-    }
+    let logins = shard.service::<Logins>();
+    logins.start(shard).await.map_err(StartError::Security)?;
     shard.register(Rc::new(certificates));
     Ok(endpoints)
 }

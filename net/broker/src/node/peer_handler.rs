@@ -22,27 +22,39 @@ const RESPONSE_MEMORY: ByteCount = ByteCount::mib(64);
 
 /// Serves RPCs with the worker of shard 0. The reference is weak because the worker indirectly owns
 /// this handler.
-pub(super) struct PeerHandler(Weak<Worker>);
+pub(super) struct PeerHandler {
+    worker: Weak<Worker>,
+    /// The address that forwarded requests appear to have arrived at.
+    local: SocketAddr,
+}
 
 impl PeerHandler {
     pub(super) fn of(worker: &Rc<Worker>) -> Self {
-        Self(Rc::downgrade(worker))
+        Self::at(worker, None)
+    }
+
+    /// Returns a handler whose responses advertise the listener at `local`.
+    pub(super) fn at(worker: &Rc<Worker>, local: Option<SocketAddr>) -> Self {
+        Self {
+            worker: Rc::downgrade(worker),
+            local: local.unwrap_or_else(|| ([0, 0, 0, 0], 0).into()),
+        }
     }
 }
 
 impl PeerBackend for PeerHandler {
     fn execute(&self, request: Forward) -> BackendFuture<Forwarded> {
-        let worker = self.0.upgrade();
-        Box::pin(async move { execute_forwarded(&worker?, request).await })
+        let (worker, local) = (self.worker.upgrade(), self.local);
+        Box::pin(async move { execute_forwarded(&worker?, request, local).await })
     }
 
     fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches> {
-        let worker = self.0.upgrade();
+        let worker = self.worker.upgrade();
         Box::pin(async move { read_local_batches(&*worker?, &request).await })
     }
 
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
-        let worker = self.0.upgrade()?;
+        let worker = self.worker.upgrade()?;
         let controller = worker.shard.try_service::<ControllerDriver>()?;
         let known = controller.image();
         Some(known.partition(partition)?.leader_epoch)
@@ -52,7 +64,7 @@ impl PeerBackend for PeerHandler {
         &self,
         request: calls::ReadTimestamps,
     ) -> BackendFuture<calls::FoundTimestamps> {
-        let worker = self.0.upgrade();
+        let worker = self.worker.upgrade();
         Box::pin(async move {
             let offsets: Vec<_> = request
                 .offsets
@@ -101,7 +113,11 @@ async fn read_local_batches(
 }
 
 /// Executes a client request that another node has forwarded.
-async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
+async fn execute_forwarded(
+    worker: &Rc<Worker>,
+    request: Forward,
+    local: SocketAddr,
+) -> Option<Forwarded> {
     let shard = &worker.shard;
     let key = ApiKey::from_wire(request.api_key)?;
     if !key.api().served.contains(request.api_version) {
@@ -109,12 +125,7 @@ async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forw
     }
     let now = runtime::now();
     let caller = Caller::of_forwarded(&shard.config, &request);
-    let (peer, local) = ((caller.address, 0), ([0, 0, 0, 0], 0));
-    let session = Rc::new(Session::new(
-        SocketAddr::from(peer),
-        SocketAddr::from(local),
-        now,
-    ));
+    let session = Rc::new(Session::new((caller.address, 0).into(), local, now));
     session.set_principal(caller.principal.clone());
     let request = Request {
         key,
@@ -128,7 +139,7 @@ async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forw
     let response = match worker
         .handlers
         .execute_forwarded(&session, caller, request)
-        .await?
+        .await
     {
         Reply::Now(response) => response,
         Reply::Later(deferred) => match deferred.await {
@@ -140,18 +151,15 @@ async fn execute_forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forw
     let revision = shard.try_service::<ControllerDriver>()?.applied_revision();
     Some(Forwarded {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
-        body: in_memory(&response)?,
+        body: in_memory(&response).await?,
     })
 }
 
-/// Copies the body of a response into one buffer. Returns `None` if it refers to file data.
-fn in_memory(response: &Response) -> Option<Bytes> {
+/// Copies the body of a response into one buffer. Returns `None` if a file cannot be read.
+async fn in_memory(response: &Response) -> Option<Bytes> {
     let mut body = Vec::new();
     for chunk in response.chunks() {
-        match chunk {
-            runtime::Chunk::Memory(bytes) => body.extend_from_slice(bytes),
-            runtime::Chunk::File { .. } => return None,
-        }
+        body.extend_from_slice(&chunk.clone().read().await.ok()?);
     }
     Some(body.into())
 }

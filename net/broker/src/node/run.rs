@@ -33,6 +33,7 @@ use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPart
 
 use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
+use super::peer_handler::PeerHandler;
 use super::plan::{Milestone, Plan, StartError};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
@@ -42,9 +43,10 @@ use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
     BrokerLifecycle, ControllerDriver, MessageQueue, QuorumDriver, initial_metadata,
 };
-use crate::http::{Admin, Pages};
+use crate::http::{Admin, Console, Pages};
 use crate::mutants::{Mutant, is_on};
 use crate::replication::{Conditions, start_replication};
+use crate::security::Certificates;
 use crate::shard::{OpenParams, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// The capacity of the Raft inbox and outbox. Further messages are dropped.
@@ -87,7 +89,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let endpoints = endpoints::open(shard).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
     let stop_requested = Rc::new(Watch::new(false));
-    let admin = listen_admin(shard, plan, &acceptor, &stop_requested).await?;
+    let admin = listen_admin(node, plan, &acceptor, &stop_requested).await?;
     let listening = Listening {
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
@@ -231,7 +233,7 @@ async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
 
 /// Starts the admin port, if one is configured.
 async fn listen_admin(
-    shard: &Rc<Shard>,
+    node: &Rc<Worker>,
     plan: &Arc<Plan>,
     acceptor: &Rc<Acceptor>,
     is_stopping: &Rc<Watch<bool>>,
@@ -239,15 +241,22 @@ async fn listen_admin(
     let Some(address) = plan.admin else {
         return Ok(None);
     };
-    let shared = Arc::clone(plan);
+    let (shard, shared) = (&node.shard, Arc::clone(plan));
+    let console = Console {
+        submit: Box::new(move |request| (shared.serve_console)(request)),
+        backend: Box::new(PeerHandler::at(
+            node,
+            acceptor.local_addrs().first().copied(),
+        )),
+    };
     let pages = Pages::new(
         Rc::clone(shard),
         Rc::clone(acceptor),
-        Box::new(move |request| (shared.serve_console)(request)),
+        console,
         Arc::clone(&plan.log_lines_lost),
         Rc::clone(is_stopping),
     );
-    match Admin::listen(pages, address).await {
+    match Admin::listen(pages, address, shard.service::<Certificates>().admin()).await {
         Ok(admin) => Ok(Some(admin)),
         Err(source) => Err(StartError::Listen { address, source }),
     }

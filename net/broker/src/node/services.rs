@@ -10,6 +10,7 @@ use crate::groups::Coordinators;
 use crate::partition::Partition;
 use crate::produce::ProducerIds;
 use crate::replication::{Replicas, ThrottleSchedule};
+use crate::security::Logins;
 use crate::shard::Shard;
 
 /// The services of one shard. None of them holds the shard.
@@ -48,6 +49,7 @@ impl Services {
         shard.register(Rc::clone(&replicas));
         shard.register(Rc::clone(&coordinators));
         shard.register(Rc::new(ThrottleSchedule::new()));
+        shard.register(Rc::new(Logins::new(shard)));
         Self {
             replicas,
             coordinators,

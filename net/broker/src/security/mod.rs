@@ -2,12 +2,16 @@
 
 mod acls;
 mod certificates;
+mod first_users;
+mod key_sets;
+mod logins;
 mod metrics;
 mod reload;
 mod scram;
 
 pub(crate) use acls::{create_acls, delete_acls, describe_acls};
 pub use certificates::{CertificateError, Certificates, ListenerTls};
+pub(crate) use logins::{Logins, SaslAuthenticator};
 #[cfg(test)]
 pub(crate) use metrics::SECURITY_METRICS;
 pub(crate) use metrics::write_security_metrics;

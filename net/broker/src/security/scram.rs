@@ -1,54 +1,123 @@
-//! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51). The broker has no
-//! authentication, so no user has credentials.
+//! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51), with Kafka's error texts.
 
 use std::collections::BTreeMap;
 
+use controller::credential::{CredentialChange, ScramCredential, ScramMechanism};
+use controller::image::LEVEL_SECURITY;
+use controller::{Image, Reply as Controlled, Request as Control};
+use sasl::scram::{Credential, Hash, ITERATIONS};
 use server::Request;
 use types::ErrorCode;
 use wire::messages::{
     alter_user_scram_credentials as alter, describe_user_scram_credentials as describe,
 };
 
-use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use crate::api::{HandlerResult, RequestContext, decode, error_text, on, op, outcome, respond};
+use crate::controller::{
+    LevelError, control_code, control_until, decide_code, default_deadline, require_level,
+};
 
-/// The mechanism codes of SCRAM-SHA-256 and SCRAM-SHA-512.
-const MECHANISMS: std::ops::RangeInclusive<i8> = 1..=2;
+/// The error code and message for one user.
+type Refusal = (ErrorCode, String);
 
-/// The minimum iteration count that Kafka accepts.
-const ITERATIONS_MIN: i32 = 4_096;
-
-/// The maximum iteration count that Kafka accepts.
-const ITERATIONS_MAX: i32 = 16_384;
-
-/// Handles DescribeUserScramCredentials, which fails for every user that the request names.
+/// Handles DescribeUserScramCredentials, which shows neither salts nor keys.
 pub(crate) fn describe_user_scram_credentials(
-    _context: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
     let body: describe::Request = decode(request)?;
+    let names = body.users.iter().flatten().map(|user| user.name.as_str());
+    let response = match context.authorize(op::Describe, on::Cluster) {
+        Ok(_) => describe::Response {
+            // Kafka returns an empty message instead of null.
+            error_message: Some(String::new()),
+            results: describe_users(&context.shard.image(), names),
+            ..Default::default()
+        },
+        Err(code) => {
+            let refused = |name: &str| describe::UserResult {
+                user: name.to_owned(),
+                error_code: code.code(),
+                ..Default::default()
+            };
+            describe::Response {
+                error_code: code.code(),
+                results: names.map(refused).collect(),
+                ..Default::default()
+            }
+        }
+    };
+    let codes = response.results.iter().map(|result| result.error_code);
+    let codes = outcome(codes.chain([response.error_code]));
+    respond(&response, request.version, codes)
+}
+
+/// Describes the named users, or all users if none is named.
+fn describe_users<'a>(
+    image: &'a Image,
+    names: impl Iterator<Item = &'a str>,
+) -> Vec<describe::UserResult> {
     let mut users: BTreeMap<&str, usize> = BTreeMap::new();
-    for user in body.users.iter().flatten() {
-        *users.entry(&user.name).or_default() += 1;
+    for name in names {
+        *users.entry(name).or_default() += 1;
+    }
+    if users.is_empty() {
+        users.extend(image.users().map(|user| (user, 1)));
     }
     let results = users.into_iter().map(|(user, count)| {
+        let credentials = image.credentials_of(user);
+        let credentials = credentials.map(|(mechanism, it)| describe::Credential {
+            mechanism: mechanism.wire(),
+            iterations: i32::try_from(it.iterations).unwrap_or(i32::MAX),
+        });
+        let mut result = describe::UserResult {
+            user: user.to_owned(),
+            error_code: 0,
+            error_message: Some(String::new()),
+            credential_infos: credentials.filter(|_| count == 1).collect(),
+        };
         let (code, reason) = if count > 1 {
             let reason =
                 "Cannot describe SCRAM credentials for the same user twice in a single request";
             (ErrorCode::DuplicateResource, reason)
-        } else {
+        } else if result.credential_infos.is_empty() {
             let reason = "Attempt to describe a user credential that does not exist";
             (ErrorCode::ResourceNotFound, reason)
+        } else {
+            return result;
         };
-        describe::UserResult {
+        result.error_code = code.code();
+        result.error_message = Some(format!("{reason}: {user}"));
+        result
+    });
+    results.collect()
+}
+
+/// Handles AlterUserScramCredentials. As in Kafka, a request may name each user only once.
+pub(crate) async fn alter_user_scram_credentials(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: alter::Request = decode(request)?;
+    let mut users = changes(&body);
+    match context.authorize(op::Alter, on::Cluster) {
+        Ok(_) => apply(context, request, &mut users).await,
+        Err(code) => {
+            let refusal = (code, "Cluster authorization failed.".to_owned());
+            for result in users.values_mut() {
+                *result = Err(refusal.clone());
+            }
+        }
+    }
+    let results = users.into_iter().map(|(user, result)| {
+        let (code, message) = result.err().unzip();
+        alter::UserResult {
             user: user.to_owned(),
-            error_code: code.code(),
-            error_message: Some(format!("{reason}: {user}")),
-            ..Default::default()
+            error_code: code.map_or(0, ErrorCode::code),
+            error_message: message,
         }
     });
-    let response = describe::Response {
-        // Kafka returns an empty message instead of null.
-        error_message: Some(String::new()),
+    let response = alter::Response {
         results: results.collect(),
         ..Default::default()
     };
@@ -56,74 +125,136 @@ pub(crate) fn describe_user_scram_credentials(
     respond(&response, request.version, codes)
 }
 
-/// Handles AlterUserScramCredentials, which fails for every user.
-pub(crate) fn alter_user_scram_credentials(
-    _context: &RequestContext<'_>,
+/// The change for each user, or the reason that it is not made.
+type Changes<'a> = BTreeMap<&'a str, Result<CredentialChange, Refusal>>;
+
+/// Sends the valid changes to the controller, and replaces those that fail with their errors.
+async fn apply(context: &RequestContext<'_>, request: &Request, users: &mut Changes<'_>) {
+    let valid: Vec<CredentialChange> = users.values().flatten().cloned().collect();
+    if valid.is_empty() {
+        return;
+    }
+    let count = valid.len();
+    let results = commit(context, request, valid).await;
+    let results = results.unwrap_or_else(|refusal| vec![Err(refusal); count]);
+    for (entry, result) in users.values_mut().filter(|it| it.is_ok()).zip(results) {
+        match (result, &*entry) {
+            (Err(refusal), _) => *entry = Err(refusal),
+            (Ok(()), Ok(change)) => {
+                let verb = (change.credential.as_ref()).map_or("deleted", |_| "set");
+                let (mechanism, user) = (change.mechanism.name(), &change.user);
+                let what = format_args!("{verb} the {mechanism} credential of {user}");
+                context.audit_change(op::Alter, on::Cluster, what);
+            }
+            (Ok(()), Err(_)) => {}
+        }
+    }
+}
+
+async fn commit(
+    context: &RequestContext<'_>,
     request: &Request,
-) -> HandlerResult {
-    let body: alter::Request = decode(request)?;
-    let response = alter::Response {
-        results: refusals(&body),
-        ..Default::default()
+    changes: Vec<CredentialChange>,
+) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+    let shard = context.shard;
+    let absent = || {
+        let reason = "Attempt to delete a user credential that does not exist";
+        (ErrorCode::ResourceNotFound, reason.to_owned())
     };
-    let codes = outcome(response.results.iter().map(|result| result.error_code));
-    respond(&response, request.version, codes)
+    if changes.iter().any(|it| it.credential.is_some()) {
+        let raised = require_level(shard, LEVEL_SECURITY).await;
+        raised.map_err(|error| (LevelError::CODE, error_text(&error)))?;
+    } else if shard.image().level() < LEVEL_SECURITY {
+        // Deleting nothing must not prevent a downgrade.
+        return Err(absent());
+    }
+    let control = Control::AlterCredentials(changes);
+    let refusal = |error| match decide_code(&error) {
+        ErrorCode::ResourceNotFound => absent(),
+        code => (code, error_text(&error)),
+    };
+    match control_until(&shard.mesh, control, default_deadline(request)).await {
+        Ok(Controlled::AlterCredentials(results)) => {
+            Ok(results.into_iter().map(|it| it.map_err(refusal)).collect())
+        }
+        Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
+        Err(error) => Err((control_code(&error), error_text(&error))),
+    }
 }
 
-/// Returns one error per user: the first that Kafka would report or, if Kafka would accept the
-/// change, that SCRAM is not supported.
-fn refusals(body: &alter::Request) -> Vec<alter::UserResult> {
-    let mut refused = BTreeMap::new();
-    for deletion in &body.deletions {
-        let absent = "Attempt to delete a user credential that does not exist";
-        let absent = (ErrorCode::ResourceNotFound, absent);
-        let reason = check(&deletion.name, deletion.mechanism, None).unwrap_or(absent);
-        refused.entry(deletion.name.as_str()).or_insert(reason);
+/// Validates each change in isolation. A user's first error counts.
+fn changes(body: &alter::Request) -> Changes<'_> {
+    let deletions = body.deletions.iter().map(|it| {
+        let change = hash_of(&it.name, it.mechanism).map(|hash| change(&it.name, hash, None));
+        (it.name.as_str(), change)
+    });
+    let upsertions = (body.upsertions.iter()).map(|it| (it.name.as_str(), upsertion(it)));
+    let mut users = Changes::new();
+    for (user, change) in deletions.chain(upsertions) {
+        let entry = users.entry(user).and_modify(|first| {
+            if first.is_ok() {
+                let reason = "A user credential cannot be altered twice in the same request";
+                *first = Err((ErrorCode::DuplicateResource, reason.to_owned()));
+            }
+        });
+        entry.or_insert(change);
     }
-    let unsupported = "SCRAM is not supported: riverrun has no authentication";
-    let unsupported = (ErrorCode::UnsupportedSaslMechanism, unsupported);
-    let duplicate = "A user credential cannot be altered twice in the same request";
-    let duplicate = (ErrorCode::DuplicateResource, duplicate);
-    for upsertion in &body.upsertions {
-        let reason = check(
-            &upsertion.name,
-            upsertion.mechanism,
-            Some(upsertion.iterations),
-        )
-        .unwrap_or(unsupported);
-        let first = refused.entry(upsertion.name.as_str());
-        first
-            .and_modify(|first| {
-                if *first == unsupported {
-                    *first = duplicate;
-                }
-            })
-            .or_insert(reason);
-    }
-    let result = |(user, (code, reason)): (&str, Reason)| alter::UserResult {
-        user: user.to_owned(),
-        error_code: code.code(),
-        error_message: Some(reason.to_owned()),
-    };
-    refused.into_iter().map(result).collect()
+    users
 }
 
-/// The error code and message for one user.
-type Reason = (ErrorCode, &'static str);
+fn upsertion(upsertion: &alter::Upsertion) -> Result<CredentialChange, Refusal> {
+    let hash = hash_of(&upsertion.name, upsertion.mechanism)?;
+    let iterations = u32::try_from(upsertion.iterations).unwrap_or(0);
+    if iterations < *ITERATIONS.start() {
+        return Err(unacceptable("Too few iterations"));
+    }
+    if iterations > *ITERATIONS.end() {
+        return Err(unacceptable("Too many iterations"));
+    }
+    let (salted, salt) = (&upsertion.salted_password, &upsertion.salt);
+    let credential = Credential::of_salted_password(hash, salted, salt, iterations);
+    Ok(change(&upsertion.name, hash, Some(credential)))
+}
 
-/// Validates one change in isolation, and returns its error if it has one.
-fn check(user: &str, mechanism: i8, iterations: Option<i32>) -> Option<Reason> {
-    let unacceptable = |reason| Some((ErrorCode::UnacceptableCredential, reason));
+fn hash_of(user: &str, mechanism: i8) -> Result<Hash, Refusal> {
     if user.is_empty() {
-        return unacceptable("Username must not be empty");
+        return Err(unacceptable("Username must not be empty"));
     }
-    if !MECHANISMS.contains(&mechanism) {
-        let reason = "Unknown SCRAM mechanism";
-        return Some((ErrorCode::UnsupportedSaslMechanism, reason));
+    let unknown = "Unknown SCRAM mechanism";
+    Hash::from_code(mechanism).ok_or_else(|| (ErrorCode::UnsupportedSaslMechanism, unknown.into()))
+}
+
+fn unacceptable(reason: &str) -> Refusal {
+    (ErrorCode::UnacceptableCredential, reason.to_owned())
+}
+
+/// Returns the change that sets a credential, or deletes it if there is none.
+pub(super) fn change(user: &str, hash: Hash, credential: Option<Credential>) -> CredentialChange {
+    CredentialChange {
+        user: user.to_owned(),
+        mechanism: mechanism_of(hash),
+        credential: credential.map(|it| ScramCredential {
+            salt: it.salt,
+            iterations: it.iterations,
+            stored_key: it.stored_key,
+            server_key: it.server_key,
+        }),
     }
-    match iterations {
-        Some(..ITERATIONS_MIN) => unacceptable("Too few iterations"),
-        Some(count) if count > ITERATIONS_MAX => unacceptable("Too many iterations"),
-        Some(_) | None => None,
+}
+
+pub(super) fn stored_credential(image: &Image, user: &str, hash: Hash) -> Option<Credential> {
+    let stored = image.credential(user, mechanism_of(hash))?.clone();
+    Some(Credential {
+        salt: stored.salt,
+        iterations: stored.iterations,
+        stored_key: stored.stored_key,
+        server_key: stored.server_key,
+    })
+}
+
+fn mechanism_of(hash: Hash) -> ScramMechanism {
+    match hash {
+        Hash::Sha256 => ScramMechanism::Sha256,
+        Hash::Sha512 => ScramMechanism::Sha512,
     }
 }

@@ -127,7 +127,9 @@ fn snapshot(cluster: &Cluster, nodes: &BTreeMap<NodeId, Option<String>>) -> Snap
     let mut snapshot = Snapshot::new();
     for (&node, address) in nodes {
         let page = match address {
-            Some(address) => http::get(address, "/metrics").map_err(|error| error.to_string()),
+            Some(address) => http::AdminClient::of(cluster)
+                .get(address, "/metrics")
+                .map_err(|error| error.to_string()),
             None => Err("no metrics; set admin.listen".to_owned()),
         };
         snapshot.insert(node, page.map(|page| Counters::read(&page, cluster.now())));

@@ -19,9 +19,12 @@ const NODES_AT_ONCE: usize = 16;
 /// Reads the metrics of every node. A node that protects them is reported with its refusal.
 pub(super) fn counters(cluster: &mut Cluster) -> Result<Value, Failure> {
     let (nodes, now) = (Vec::from_iter(admin_addresses(cluster)?), cluster.now());
+    let client = http::AdminClient::of(cluster).within(TIMEOUT);
     let read = |address: Option<&str>| {
         let address = address.ok_or("it has no admin.listen")?;
-        let page = http::get_within(address, "/metrics", TIMEOUT).map_err(|it| it.to_string())?;
+        let page = client
+            .get(address, "/metrics")
+            .map_err(|it| it.to_string())?;
         Ok::<_, String>(document(&Counters::read(&page, now)))
     };
     let mut rows = Vec::new();

@@ -9,9 +9,11 @@ use std::time::Duration;
 use broker::causes::with_causes;
 use broker::config::is_kafka_alias;
 use broker::http::{ConsoleQuery, ConsoleRequest};
+use bytes::Bytes;
 use client::admin::{ConfigResource, ConfigSource};
-use client::blocking::{Admin, Cluster, ClusterOptions};
+use client::blocking::{Admin, Cluster, ClusterOptions, Relay};
 use serde_json::{Value, json};
+use types::NodeId;
 
 use super::{groups, nodes, records, search, topics};
 use crate::cluster::{describe, health, quorum};
@@ -39,9 +41,7 @@ pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> 
     }
     Ok(move |request| {
         if let Err(TrySendError::Full(request)) = sender.try_send(request) {
-            // This response fits in the socket buffer, so the write does not block. It fails only
-            // if the client has disconnected.
-            let _disconnected = request.reply.send(Err("too many concurrent queries"));
+            request.reply.fail("too many concurrent queries");
         }
     })
 }
@@ -56,17 +56,38 @@ fn serve_requests(requests: &Mutex<Receiver<ConsoleRequest>>) {
         let Ok(request) = next else {
             return;
         };
-        let result = connect_and_execute(request.broker, &request.query);
-        let result = result.map_err(|error| with_causes(error.as_ref()));
-        // The client may have disconnected.
-        let _disconnected = request.reply.send(result.as_ref().map_err(String::as_str));
+        match connect_and_execute(&request) {
+            Ok(document) => request.reply.send(&document),
+            Err(error) if is_forbidden(&error) => request.reply.forbid(&with_causes(&*error)),
+            Err(error) => request.reply.fail(&with_causes(&*error)),
+        }
+    }
+}
+
+/// Returns whether the ACLs have refused a query.
+fn is_forbidden(error: &Failure) -> bool {
+    let Some(client::Error::Refused { refusal, .. }) = error.downcast_ref() else {
+        return false;
+    };
+    (refusal.known()).is_some_and(|code| code.name().ends_with("_AUTHORIZATION_FAILED"))
+}
+
+/// Lets the client send its requests as the console's user.
+#[derive(Debug)]
+struct UserRelay(broker::http::Relay);
+
+impl Relay for UserRelay {
+    fn call(&self, node: Option<NodeId>, frame: Bytes) -> std::io::Result<Bytes> {
+        self.0.call(node, frame)
     }
 }
 
 /// Connects to a broker and executes a query.
-fn connect_and_execute(broker: SocketAddr, query: &ConsoleQuery) -> Result<Value, Failure> {
+fn connect_and_execute(request: &ConsoleRequest) -> Result<Value, Failure> {
+    let relay = |relay| Arc::new(UserRelay(relay)) as Arc<dyn Relay>;
     let options = ClusterOptions {
         client_id: "riverrun-console".to_owned(),
+        relay: request.relay.clone().map(relay),
         connect_timeout: TIMEOUT,
         request_timeout: TIMEOUT,
         topic_timeout: TIMEOUT,
@@ -74,8 +95,8 @@ fn connect_and_execute(broker: SocketAddr, query: &ConsoleQuery) -> Result<Value
         failover_timeout: TIMEOUT,
         ..ClusterOptions::default()
     };
-    let broker = reachable(broker).to_string();
-    execute_query(Cluster::connect(&[&broker], options)?, query)
+    let broker = reachable(request.broker).to_string();
+    execute_query(Cluster::connect(&[&broker], options)?, &request.query)
 }
 
 pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Result<Value, Failure> {

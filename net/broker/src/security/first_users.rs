@@ -1,0 +1,138 @@
+//! Creates a new cluster's first SCRAM users from `sasl.scram.bootstrap.file`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::credential::{CredentialChange, USERS_MAX};
+use controller::image::LEVEL_SECURITY;
+use controller::{Reply, Request};
+use runtime::LogRateLimiter;
+use sasl::scram::{self, Credential, Hash};
+use types::{ByteCount, Secret};
+
+use super::scram::change;
+use crate::causes::with_causes;
+use crate::controller::{control_until, require_level};
+use crate::shard::Shard;
+
+pub(super) const KEY: &str = "sasl.scram.bootstrap.file";
+
+const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The time between two checks of whether this node has become the controller.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The password of each user.
+pub(super) type Passwords = BTreeMap<String, Secret>;
+
+pub(super) async fn read(path: &Path) -> Result<Passwords, String> {
+    let bytes = runtime::read_file(path, FILE_SIZE_MAX).await;
+    let parsed = bytes.map_err(|error| error.to_string()).and_then(|bytes| {
+        parse(str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8".to_owned())?)
+    });
+    parsed.map_err(|reason| format!("{KEY} {}: {reason}", path.display()))
+}
+
+/// Parses `name:password` lines. Errors quote nothing, because a line may be only a password.
+fn parse(text: &str) -> Result<Passwords, String> {
+    let mut passwords = Passwords::new();
+    for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
+        if line.trim().is_empty() || line.trim_start().starts_with('#') {
+            continue;
+        }
+        let (name, password) = line.split_once(':').unwrap_or_default();
+        let is_valid = change(name.trim(), Hash::Sha256, None).check().is_ok();
+        if !is_valid || password.is_empty() {
+            return Err(format!("line {number} is not name:password"));
+        }
+        let earlier = passwords.insert(name.trim().to_owned(), Secret::new(password));
+        if earlier.is_some() {
+            return Err(format!("line {number} repeats a user"));
+        }
+    }
+    match passwords.len() {
+        0 => Err("the file has no name:password line".to_owned()),
+        1..=USERS_MAX => Ok(passwords),
+        _ => Err(format!("the file has more than {USERS_MAX} users")),
+    }
+}
+
+/// Stores the users when this node is the controller. Returns once the cluster has had a
+/// credential, from any source, so that a deleted user never returns.
+pub(super) async fn create(shard: Rc<Shard>, passwords: Passwords) {
+    shard.ready().await;
+    let warnings = LogRateLimiter::default();
+    while !shard.image().has_had_credentials() {
+        let is_controller = shard.controller_node.get() == Some(shard.node());
+        if is_controller || !shard.is_clustered() {
+            match store(&shard, &passwords).await {
+                Ok(()) => return,
+                Err(reason) if warnings.is_due() => {
+                    tracing::warn!(reason, "the users of {KEY} cannot be created yet");
+                }
+                Err(_) => {}
+            }
+        }
+        runtime::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn store(shard: &Shard, passwords: &Passwords) -> Result<(), String> {
+    let raised = require_level(shard, LEVEL_SECURITY).await;
+    raised.map_err(|error| with_causes(&error))?;
+    let mut changes: Vec<CredentialChange> = Vec::new();
+    for (user, password) in passwords {
+        for hash in Hash::ALL {
+            let (salt, password) = (
+                scram::random_text(&runtime::random_bytes()),
+                password.clone(),
+            );
+            let credential = runtime::offload(move || {
+                let iterations = scram::ITERATIONS_DEFAULT;
+                Credential::of_password(hash, password.expose(), salt.as_bytes(), iterations)
+            });
+            changes.push(change(user, hash, Some(credential.await)));
+        }
+    }
+    let deadline = runtime::now().after(COMMIT_TIMEOUT);
+    let reply = control_until(
+        &shard.mesh,
+        Request::BootstrapCredentials(changes),
+        deadline,
+    )
+    .await;
+    if let Reply::BootstrapCredentials(true) = reply.map_err(|error| with_causes(&error))? {
+        let users: Vec<&String> = passwords.keys().take(10).collect();
+        let count = passwords.len();
+        tracing::info!(target: "audit", count, ?users, "created the users of {KEY}");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_read_verbatim_and_never_quoted() {
+        let read = parse("\u{feff}# users\r\n admin :a: b \r\n\r\nb:#\n").unwrap();
+        let read: Vec<_> = read
+            .iter()
+            .map(|(name, it)| (&**name, it.expose()))
+            .collect();
+        assert_eq!(read, [("admin", "a: b "), ("b", "#")]);
+        for (text, want) in [
+            ("a:b\nhunter2", "line 2 is not name:password"),
+            (":hunter2", "line 1 is not name:password"),
+            ("a:", "line 1 is not name:password"),
+            ("a:b\na:c", "line 2 repeats a user"),
+            ("", "the file has no name:password line"),
+        ] {
+            assert_eq!(parse(text).unwrap_err(), want);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Keeps the key sets of OAuth identity providers current. This runs on shard 0.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use runtime::Semaphore;
+use sasl::jwks::KeySet;
+use types::{ByteCount, Monotonic};
+
+use crate::causes::with_causes;
+use crate::config::KeyLocation;
+
+/// The maximum size of a key set's file.
+const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The time between two reads of a file.
+const FILE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The minimum time between two loads that clients cause, and the time until a failed one is
+/// retried. Anyone can send a token with an unknown key.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time between two checks of whether a request has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// One key set and its location.
+pub(super) struct KeySource {
+    origin: Origin,
+    /// The last set that was valid.
+    keys: RefCell<Arc<KeySet>>,
+    loading: Semaphore,
+    /// The time of the last load that an unknown key has caused.
+    last_miss: Cell<Option<Monotonic>>,
+    /// The reason that the last load failed, so that it is logged only once.
+    failure: RefCell<Option<String>>,
+}
+
+enum Origin {
+    File(PathBuf),
+    Url(tls::HttpClient, String, Duration),
+}
+
+impl KeySource {
+    /// Fails if the trust store for an HTTPS URL cannot be read.
+    pub(super) fn new(location: &KeyLocation) -> Result<Self, tls::Error> {
+        let origin = match location {
+            KeyLocation::File(path) => Origin::File(path.clone()),
+            KeyLocation::Url {
+                url,
+                tls,
+                refresh_interval,
+            } => Origin::Url(
+                tls::HttpClient::new(url, tls)?,
+                without_secrets(url),
+                *refresh_interval,
+            ),
+        };
+        Ok(Self {
+            origin,
+            keys: RefCell::default(),
+            loading: Semaphore::new(1),
+            last_miss: Cell::new(None),
+            failure: RefCell::new(None),
+        })
+    }
+
+    /// Loads the set periodically. Never returns.
+    pub(super) async fn run(self: Rc<Self>) {
+        loop {
+            let permit = self.loading.acquire(1).await;
+            self.load().await;
+            drop(permit);
+            let has_failed = self.failure.borrow().is_some();
+            runtime::sleep(match self.origin {
+                Origin::File(_) => FILE_INTERVAL,
+                Origin::Url(.., interval) if has_failed => interval.min(RETRY_INTERVAL),
+                Origin::Url(.., interval) => interval,
+            })
+            .await;
+        }
+    }
+
+    /// Returns the current set. `lacking` is a set in which the caller did not find a key, and
+    /// causes a load unless there was one recently.
+    pub(super) async fn keys(&self, lacking: Option<Arc<KeySet>>) -> Arc<KeySet> {
+        if let Some(lacking) = lacking {
+            let _permit = self.loading.acquire(1).await;
+            let is_due = |last: Monotonic| runtime::now().since(last) >= RETRY_INTERVAL;
+            let is_current = Arc::ptr_eq(&lacking, &self.keys.borrow());
+            if is_current && self.last_miss.get().is_none_or(is_due) {
+                self.load().await;
+                self.last_miss.set(Some(runtime::now()));
+            }
+        }
+        Arc::clone(&self.keys.borrow())
+    }
+
+    async fn load(&self) {
+        let location = &self.origin;
+        let read = location.read().await.map_err(|error| with_causes(&error));
+        match read.and_then(|json| KeySet::parse(&json).map_err(|error| error.to_string())) {
+            Ok(keys) => {
+                if self.failure.take().is_some() || keys != **self.keys.borrow() {
+                    tracing::info!(%location, "loaded the OAuth key set");
+                    self.keys.replace(Arc::new(keys));
+                }
+            }
+            Err(reason) => {
+                if self.failure.borrow().as_ref() != Some(&reason) {
+                    tracing::error!(
+                        %location,
+                        reason,
+                        "cannot load the OAuth key set; the last valid one, if any, stays in use"
+                    );
+                }
+                self.failure.replace(Some(reason));
+            }
+        }
+    }
+}
+
+impl Origin {
+    async fn read(&self) -> io::Result<Vec<u8>> {
+        let http = match self {
+            Self::File(path) => return runtime::read_file(path, FILE_SIZE_MAX).await,
+            Self::Url(http, ..) => http.clone(),
+        };
+        // The request gets its own thread, because a provider that does not respond would keep the
+        // shard's helper threads from opening files.
+        let builder = thread::Builder::new().name("key-set".to_owned());
+        let request = builder.spawn(move || http.get())?;
+        while !request.is_finished() {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        let panicked = |_| Err(io::Error::other("the request failed"));
+        request.join().unwrap_or_else(panicked)
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => path.display().fmt(f),
+            Self::Url(_, url, _) => f.write_str(url),
+        }
+    }
+}
+
+/// Removes the user information and the query from a URL.
+fn without_secrets(url: &str) -> String {
+    let url = url.split_once('?').map_or(url, |(start, _)| start);
+    match (url.split_once("://"), url.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://{rest}"),
+        _ => url.to_owned(),
+    }
+}
