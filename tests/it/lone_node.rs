@@ -291,7 +291,7 @@ fn acl_requests_return_security_disabled() {
 }
 
 #[test]
-fn there_are_no_scram_credentials() {
+fn invalid_requests_for_scram_credentials_get_the_errors_of_kafka() {
     let (_scratch, broker) = broker("scram");
     let described = |users: Option<&[&str]>| -> Vec<(String, Outcome)> {
         let user = |name: &&str| describe_user_scram_credentials::User {
@@ -345,7 +345,7 @@ fn there_are_no_scram_credentials() {
     let want = [
         ("", 93),
         ("few", 93),
-        ("fine", 33),
+        ("fine", 0),
         ("gone", 91),
         ("many", 93),
         ("odd", 33),

@@ -28,6 +28,7 @@ mod large_batches;
 mod limits;
 mod listeners;
 mod logging;
+mod logins;
 mod lone_node;
 mod membership;
 mod memory;

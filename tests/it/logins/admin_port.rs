@@ -1,0 +1,106 @@
+//! The admin port and the console obey the same users and ACLs as the Kafka listeners.
+
+use sasl::oauth::basic_authorization;
+use wire::messages::create_acls;
+
+use super::fixture::{PASSWORD, Secured, log_in, scram};
+
+/// Lets alice read the topic `open`.
+fn allow_alice(security: &client::security::Security, bootstrap: &str) {
+    let options = client::blocking::ClusterOptions {
+        security: security.clone(),
+        ..Default::default()
+    };
+    let bootstrap: Vec<&str> = bootstrap.split(',').collect();
+    let mut cluster = client::blocking::Cluster::connect(&bootstrap, options).unwrap();
+    let creation = create_acls::Creation {
+        resource_type: 2,
+        resource_name: "open".to_owned(),
+        resource_pattern_type: 3,
+        principal: "User:alice".to_owned(),
+        host: "*".to_owned(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let creations = vec![creation];
+    let created = cluster.call(
+        client::blocking::Peer::Any,
+        &create_acls::Request { creations },
+    );
+    assert_eq!(created.unwrap().results[0].error_code, 0);
+}
+
+/// The class of Pulsar's CVE-2021-41571, in which an HTTP page bypassed the ACLs.
+#[test]
+fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
+    let mut cluster = Secured::reserve("login-console", 3);
+    cluster.encrypt();
+    cluster.set(&[
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:admin",
+    ]);
+    cluster.start_all();
+    let login = cluster.login("admin", "SCRAM-SHA-512");
+    for topic in ["open", "closed"] {
+        cluster.run_ok(&format!("topic create {topic} --partitions 3 {login}"), b"");
+    }
+    for partition in 0..3 {
+        let produce = format!("produce open --partition {partition} {login}");
+        cluster.run_ok(&produce, format!("record-{partition}\n").as_bytes());
+    }
+    let properties = cluster.properties("admin", "SCRAM-SHA-256");
+    let properties = client::properties::Properties::parse(&properties);
+    let security = client::security::Security::from_properties(&properties).unwrap();
+    allow_alice(&security, &cluster.bootstrap());
+
+    let user = |name| basic_authorization(name, &format!("{PASSWORD}{name}"));
+    let (admin, alice, bob) = (user("admin"), user("alice"), user("bob"));
+    let wrong = basic_authorization("admin", "wrong");
+    for (path, authorization, want) in [
+        ("/", None, 401),
+        ("/api/topics", None, 401),
+        ("/api/topics", Some(&wrong), 401),
+        ("/metrics", None, 401),
+        ("/metrics", Some(&alice), 403),
+        ("/metrics/kafka", Some(&alice), 403),
+        ("/api/live", Some(&alice), 403),
+        ("/api/records?topic=closed", Some(&alice), 403),
+        ("/api/records?topic=open", Some(&bob), 403),
+        ("/", Some(&alice), 200),
+        ("/metrics", Some(&admin), 200),
+        ("/api/cluster", Some(&admin), 200),
+        ("/api/groups", Some(&admin), 200),
+        ("/healthz", None, 200),
+    ] {
+        let (status, response) = cluster.get(path, authorization);
+        assert_eq!(status, want, "{path}: {response}");
+        assert_eq!(response.contains("www-authenticate: Basic"), want == 401);
+    }
+    let (_, topics) = cluster.get("/api/topics", Some(&alice));
+    assert!(
+        topics.contains("\"open\"") && !topics.contains("closed"),
+        "{topics}"
+    );
+    let (_, records) = cluster.get("/api/records?topic=open", Some(&alice));
+    for partition in 0..3 {
+        assert!(
+            records.contains(&format!("record-{partition}")),
+            "{records}"
+        );
+    }
+    let top = cluster.run_ok(&format!("top --once --interval 100ms {login}"), b"");
+    assert!(!top.contains("HTTP") && !top.contains("TLS"), "{top}");
+}
+
+#[test]
+fn metrics_can_be_public_while_the_console_needs_a_login() {
+    let node = Secured::start("login-metrics", &["admin.metrics.public=true"]);
+    assert_eq!(node.get("/metrics", None).0, 200);
+    assert_eq!(node.get("/api/live", None).0, 401);
+    let credentials = scram(sasl::scram::Hash::Sha256, "admin", "admin");
+    assert!(log_in(&mut node.caller(), &credentials).is_ok());
+    let admin = basic_authorization("admin", &format!("{PASSWORD}admin"));
+    let (status, cluster) = node.get("/api/cluster", Some(&admin));
+    assert_eq!(status, 200, "{cluster}");
+    assert!(cluster.contains(&node.address(1).port().to_string()));
+}

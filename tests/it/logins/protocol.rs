@@ -1,0 +1,139 @@
+//! What a connection may do before, during and after authentication.
+
+use std::time::{Duration, Instant};
+
+use sasl::scram::Hash;
+use wire::messages::{api_versions, metadata, sasl_authenticate, sasl_handshake};
+
+use super::fixture::{PASSWORD, Secured, handshake, is_served, log_in, plain, scram};
+use crate::support::raw::{self, Raw};
+use crate::support::{Broker, Caller, Scratch};
+
+#[test]
+fn nothing_is_served_before_a_successful_login() {
+    let node = Secured::start("login-order", &[]);
+    let mut caller = node.caller();
+    let versions = caller.call(&api_versions::Request::default(), 0);
+    assert_eq!(versions.error_code, 0);
+    assert!(!is_served(&mut caller));
+
+    let mut caller = node.caller();
+    assert_eq!(handshake(&mut caller, "PLAIN").error_code, 0);
+    assert!(!is_served(&mut caller));
+
+    let mut caller = node.caller();
+    let refused = handshake(&mut caller, "GSSAPI");
+    assert_eq!(refused.error_code, 33);
+    assert_eq!(
+        refused.mechanisms,
+        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
+    );
+    assert!(!is_served(&mut caller));
+
+    for (password, code) in [("wrong", 58), ("alice", 0)] {
+        // The request is already in the socket when the password is checked.
+        let mut caller = node.caller();
+        let mechanism = "PLAIN".to_owned();
+        let auth_bytes = format!("\0alice\0{PASSWORD}{password}").into();
+        caller.send(&sasl_handshake::Request { mechanism }, 1);
+        caller.send(&sasl_authenticate::Request { auth_bytes }, 1);
+        caller.send(&metadata::Request::default(), 9);
+        caller.receive::<sasl_handshake::Request>(1);
+        let verdict = caller.receive::<sasl_authenticate::Request>(1);
+        assert_eq!(verdict.error_code, code);
+        let served = caller.try_receive::<metadata::Request>(9);
+        assert_eq!(served.is_some(), code == 0);
+    }
+    let line = node.await_log(1, "the password is wrong");
+    assert!(
+        line.contains("User:alice") && !line.contains(PASSWORD),
+        "{line}"
+    );
+
+    // The class of CVE-2022-34917: the announced size alone closes the connection.
+    let mut raw = Raw::connect(node.address(1));
+    raw.send(&65_537_i32.to_be_bytes());
+    assert!(raw.is_closed());
+    node.await_log(1, "65537 bytes");
+
+    // After version 0 of the handshake, tokens are bare frames.
+    let mut raw = Raw::connect(node.address(1));
+    raw.send_frame(&raw::request(17, 0, 1, b"\0\x05PLAIN"));
+    assert_eq!(raw.frame().unwrap()[..6], [0, 0, 0, 1, 0, 0]);
+    raw.send_frame(format!("\0bob\0{PASSWORD}bob").as_bytes());
+    assert!(raw.frame().unwrap().is_empty());
+    raw.send_frame(&raw::request(3, 0, 2, &[0; 4]));
+    assert_eq!(raw.frame().unwrap()[..4], [0, 0, 0, 2]);
+}
+
+#[test]
+fn a_listener_without_sasl_refuses_the_handshake_and_stays_open() {
+    let scratch = Scratch::new("login-none");
+    let broker = Broker::start(scratch.path());
+    let mut caller = Caller::new(broker.address(), "logins");
+    assert_eq!(handshake(&mut caller, "PLAIN").error_code, 34);
+    assert!(is_served(&mut caller));
+}
+
+#[test]
+fn failures_look_alike_and_are_slowed_down() {
+    let node = Secured::start("login-failures", &[]);
+    for hash in Hash::ALL {
+        let attempt = |user, password| log_in(&mut node.caller(), &scram(hash, user, password));
+        assert_eq!(attempt("admin", "admin"), Ok(0));
+        let started = Instant::now();
+        let wrong = attempt("admin", "wrong").unwrap_err();
+        assert!(started.elapsed() >= Duration::from_millis(100));
+        assert_eq!(wrong.0, 58);
+        assert_eq!(attempt("nobody", "wrong"), Err(wrong));
+    }
+    let at_once = |count, user| {
+        let address = node.address(1);
+        std::thread::scope(|scope| {
+            let attempt = move || log_in(&mut Caller::new(address, "logins"), &plain(user));
+            let attempts: Vec<_> = (0..count).map(|_| scope.spawn(attempt)).collect();
+            let results = attempts.into_iter().map(|it| it.join().unwrap());
+            results.flatten().count()
+        })
+    };
+    assert_eq!(at_once(16, "nobody"), 0);
+    let started = Instant::now();
+    assert_eq!(at_once(6, "alice"), 6);
+    assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+/// The class of Pulsar's CVE-2023-31007, in which a session outlived its credential.
+#[test]
+fn a_session_ends_unless_the_same_user_authenticates_again() {
+    let node = Secured::start("login-renewal", &["connections.max.reauth.ms=1500"]);
+    let session = || {
+        let mut caller = node.caller();
+        assert_eq!(log_in(&mut caller, &plain("alice")), Ok(1_500));
+        caller
+    };
+    let (mut idle, started, mut busy) = (session(), Instant::now(), session());
+
+    let changed = log_in(&mut session(), &plain("bob")).unwrap_err();
+    assert!(
+        changed.0 == 58 && changed.1.contains("principals"),
+        "{changed:?}"
+    );
+    let changed = log_in(&mut session(), &scram(Hash::Sha256, "admin", "admin")).unwrap_err();
+    assert!(
+        changed.0 == 58 && changed.1.contains("mechanism"),
+        "{changed:?}"
+    );
+
+    while is_served(&mut busy) {
+        assert!(started.elapsed() < Duration::from_secs(30));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert!(started.elapsed() >= Duration::from_millis(1_500));
+    assert_eq!(log_in(&mut idle, &plain("alice")), Ok(1_500));
+    assert_eq!(
+        handshake(&mut idle, "PLAIN").error_code,
+        34,
+        "once a second"
+    );
+    assert!(is_served(&mut idle));
+}

@@ -1,0 +1,167 @@
+//! OAUTHBEARER, with an identity provider on a loopback port.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use sasl::Credentials;
+use serde_json::{Value, json};
+use types::Secret;
+
+use super::fixture::{Secured, is_served, log_in};
+
+const RULES: [&str; 3] = [
+    "sasl.enabled.mechanisms=OAUTHBEARER",
+    "sasl.oauthbearer.expected.issuer=idp",
+    "sasl.oauthbearer.expected.audience=kafka",
+];
+
+struct Key(&'static str, EcdsaKeyPair);
+
+impl Key {
+    fn new(id: &'static str) -> Self {
+        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random);
+        Self(id, pair.unwrap())
+    }
+
+    fn set(&self) -> Value {
+        let (x, y) = self.1.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it));
+        json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": self.0, "x": x, "y": y}]})
+    }
+
+    /// Returns a token that is valid for an hour.
+    fn token(&self, audience: &str) -> String {
+        let now = client::blocking::wall_clock().0 / 1_000;
+        let header = json!({"alg": "ES256", "kid": self.0});
+        let claims =
+            json!({"iss": "idp", "aud": audience, "sub": "app", "iat": now, "exp": now + 3_600});
+        let parts = [header, claims].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string()));
+        let signed = parts.join(".");
+        let signature = self.1.sign(&SystemRandom::new(), signed.as_bytes());
+        format!(
+            "{signed}.{}",
+            BASE64_URL_SAFE_NO_PAD.encode(signature.unwrap())
+        )
+    }
+}
+
+fn bearer(token: String) -> Credentials {
+    let (token, extensions) = (Secret::new(token), Vec::new());
+    Credentials::Bearer { token, extensions }
+}
+
+/// The document that a provider serves, and the requests that it has received.
+type Provider = Arc<Mutex<(Value, Vec<String>)>>;
+
+/// Serves a JSON document at every path, and returns the URL.
+fn serve(document: Value) -> (String, Provider) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let provider = Arc::new(Mutex::new((document, Vec::new())));
+    let shared = Arc::clone(&provider);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (mut reader, mut request) = (BufReader::new(&stream), String::new());
+            while reader.read_line(&mut request).unwrap() > 2 {}
+            let length = request
+                .lines()
+                .find_map(|it| it.strip_prefix("content-length: "));
+            let mut body = reader.take(length.map_or(0, |it| it.parse().unwrap()));
+            body.read_to_string(&mut request).unwrap();
+            let (document, requests) = &mut *shared.lock().unwrap();
+            requests.push(request);
+            write!(
+                &stream,
+                "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{document}"
+            )
+            .unwrap();
+        }
+    });
+    (url, provider)
+}
+
+#[test]
+fn a_new_key_is_fetched_on_demand_but_not_for_every_unknown_one() {
+    let (old, new) = (Key::new("old"), Key::new("new"));
+    let (url, provider) = serve(old.set());
+    let location = format!("sasl.oauthbearer.jwks.endpoint.url={url}");
+    let node = Secured::start("tokens-url", &[&RULES[..], &[&location]].concat());
+    let attempt = |token| log_in(&mut node.caller(), &bearer(token));
+
+    let lifetime = attempt(old.token("kafka")).unwrap();
+    assert!((3_500_000..=3_600_000).contains(&lifetime), "{lifetime}");
+    let invalid = Err((58, r#"{"status":"invalid_token"}"#.to_owned()));
+    assert_eq!(attempt(old.token("other")), invalid);
+    assert_eq!(attempt(Key::new("old").token("kafka")), invalid);
+
+    provider.lock().unwrap().0 = new.set();
+    assert!(attempt(new.token("kafka")).is_ok());
+    assert_eq!(attempt(old.token("kafka")), invalid);
+    assert_eq!(provider.lock().unwrap().1.len(), 2);
+
+    let header = |key: &Key| Secret::new(format!("Bearer {}", key.token("kafka")));
+    assert_eq!(node.get("/metrics", Some(&header(&new))).0, 200);
+    assert_eq!(node.get("/metrics", Some(&header(&old))).0, 401);
+}
+
+#[test]
+fn the_command_line_takes_a_token_from_a_file_or_an_endpoint() {
+    let (key, mut node) = (Key::new("k"), Secured::reserve("tokens-file", 1));
+    let keys = node.write("keys", &key.set().to_string());
+    node.set(&RULES);
+    node.set(&[&format!("sasl.oauthbearer.jwks.endpoint.url=file://{keys}")]);
+    node.start_all();
+    let file = format!("file:{}", node.write("token", &(key.token("kafka") + "\n")));
+    let (endpoint, provider) = serve(json!({"access_token": key.token("kafka")}));
+    for url in [file, endpoint] {
+        let properties = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+             sasl.oauthbearer.token.endpoint.url={url}\n\
+             sasl.jaas.config=M required clientId=\"a\" clientSecret=\"b\" scope=\"c d\";"
+        );
+        let properties = node.write("client", &properties);
+        node.run_ok(&format!("topic list --command-config {properties}"), b"");
+    }
+    let request = provider.lock().unwrap().1[0].clone();
+    assert!(
+        request.contains("authorization: Basic YTpi\r\n"),
+        "{request}"
+    );
+    assert!(request.ends_with("grant_type=client_credentials&scope=c+d"));
+
+    node.write("keys", "{");
+    node.await_log(1, "cannot load the OAuth key set");
+    let mut caller = node.caller();
+    assert!(log_in(&mut caller, &bearer(key.token("kafka"))).is_ok());
+    assert!(is_served(&mut caller));
+}
+
+#[test]
+fn a_node_does_not_start_with_settings_that_would_accept_any_token() {
+    let node = Secured::reserve("tokens-unverified", 1);
+    let keys = "sasl.oauthbearer.jwks.endpoint.url=file:/keys";
+    for (settings, want) in [
+        (RULES, "jwks.endpoint.url"),
+        ([RULES[0], RULES[1], keys], "expected.audience"),
+        ([RULES[0], RULES[2], keys], "expected.issuer"),
+        (
+            [RULES[0], "sasl.server.callback.handler.class=a.B", keys],
+            "Java classes",
+        ),
+    ] {
+        let settings = [node.settings_of(1), settings.map(String::from).to_vec()].concat();
+        let output = node.command("serve", 1, &settings).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && stderr.contains(want),
+            "{stderr}"
+        );
+    }
+}
