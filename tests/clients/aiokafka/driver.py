@@ -2,18 +2,29 @@
 
 import asyncio
 import sys
+from functools import partial
 
 import aiokafka
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 
-from contract import Assignment, data, serve, text
+from contract import SECURITY, Assignment, data, python_security, serve, text
 
 ASSIGNORS = {"range": RangePartitionAssignor, "roundrobin": RoundRobinPartitionAssignor}
 
 # Heartbeats are only sent while the event loop runs, which is enough because `serve` polls a member continuously.
 run = asyncio.new_event_loop().run_until_complete
+
+
+class Token(AbstractTokenProvider):
+    async def token(self):
+        return SECURITY["token"]
+
+
+new_consumer = partial(AIOKafkaConsumer, **python_security(Token()))
+new_producer = partial(AIOKafkaProducer, **python_security(Token()))
 
 
 class Client:
@@ -27,7 +38,7 @@ class Client:
         run(self._produce(**request))
 
     async def _produce(self, topic, codec, idempotent, records):
-        producer = AIOKafkaProducer(
+        producer = new_producer(
             bootstrap_servers=self.bootstrap,
             acks="all",
             compression_type=None if codec == "none" else codec,
@@ -50,7 +61,7 @@ class Client:
         await producer.stop()
 
     async def _reader(self, topic_partition):
-        consumer = AIOKafkaConsumer(bootstrap_servers=self.bootstrap, enable_auto_commit=False)
+        consumer = new_consumer(bootstrap_servers=self.bootstrap, enable_auto_commit=False)
         await consumer.start()
         consumer.assign([topic_partition])
         return consumer
@@ -98,7 +109,7 @@ class Client:
         return run(self._topics())
 
     async def _topics(self):
-        consumer = AIOKafkaConsumer(bootstrap_servers=self.bootstrap)
+        consumer = new_consumer(bootstrap_servers=self.bootstrap)
         await consumer.start()
         names = sorted(await consumer.topics())
         await consumer.stop()
@@ -108,7 +119,7 @@ class Client:
         return run(self._match(**request))
 
     async def _match(self, group, pattern, count):
-        consumer = AIOKafkaConsumer(
+        consumer = new_consumer(
             bootstrap_servers=self.bootstrap,
             group_id=group,
             auto_offset_reset="earliest",
@@ -124,7 +135,7 @@ class Client:
         run(self._transact(**request))
 
     async def _transact(self, topic, transactional_id, value):
-        producer = AIOKafkaProducer(bootstrap_servers=self.bootstrap, transactional_id=transactional_id)
+        producer = new_producer(bootstrap_servers=self.bootstrap, transactional_id=transactional_id)
         await producer.start()
         async with producer.transaction():
             await producer.send_and_wait(topic, data(value))
@@ -141,7 +152,7 @@ class Member(ConsumerRebalanceListener):
         run(self._start(bootstrap, group, assignor, instance, session_ms))
 
     async def _start(self, bootstrap, group, assignor, instance, session_ms):
-        self.consumer = AIOKafkaConsumer(
+        self.consumer = new_consumer(
             bootstrap_servers=bootstrap,
             group_id=group,
             group_instance_id=instance,

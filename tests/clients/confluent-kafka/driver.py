@@ -1,16 +1,20 @@
 """The confluent-kafka (librdkafka) driver. See ../contract/README.md."""
 
 import sys
+import time
 
 import confluent_kafka
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from contract import Assignment, data, serve, text
+from contract import SECURITY, Assignment, data, librdkafka_security, serve, text
 
 
 class Client:
     def __init__(self, bootstrap):
         self.common = {"bootstrap.servers": bootstrap, "topic.metadata.refresh.interval.ms": 1000}
+        self.common |= librdkafka_security()
+        if "token" in SECURITY:
+            self.common["oauth_cb"] = lambda _: (SECURITY["token"], time.time() + 3600)
 
     def version(self):
         return {"version": f"{confluent_kafka.__version__} (librdkafka {confluent_kafka.libversion()[0]})"}

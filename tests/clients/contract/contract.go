@@ -3,6 +3,8 @@ package contract
 
 import (
 	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -11,6 +13,38 @@ import (
 	"sync"
 	"time"
 )
+
+// Security holds the settings of DRIVER_SECURITY. TLS is nil without it.
+var Security = readSecurity()
+
+type security struct {
+	Authority, Certificate, Key, Mechanism, User, Password, Token string
+
+	TLS *tls.Config `json:"-"`
+}
+
+func readSecurity() (it security) {
+	text := os.Getenv("DRIVER_SECURITY")
+	if text == "" {
+		return it
+	}
+	must := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	must(json.Unmarshal([]byte(text), &it))
+	authority, err := os.ReadFile(it.Authority)
+	must(err)
+	it.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+	it.TLS.RootCAs.AppendCertsFromPEM(authority)
+	if it.Key != "" {
+		pair, err := tls.LoadX509KeyPair(it.Certificate, it.Key)
+		must(err)
+		it.TLS.Certificates = []tls.Certificate{pair}
+	}
+	return it
+}
 
 // Record is the harness's representation of a record. A nil key or value is null.
 type Record struct {

@@ -3,9 +3,36 @@
 import json
 import os
 import queue
+import ssl
 import sys
 import threading
 import time
+
+SECURITY = json.loads(os.environ.get("DRIVER_SECURITY", "{}"))
+
+
+def renamed(names):
+    """Returns the security settings that are present, under a client's own names."""
+    return {name: SECURITY[field] for field, name in names.items() if field in SECURITY}
+
+
+def librdkafka_security():
+    files = {"authority": "ssl.ca.location", "certificate": "ssl.certificate.location", "key": "ssl.key.location"}
+    login = {"mechanism": "sasl.mechanism", "user": "sasl.username", "password": "sasl.password"}
+    return renamed({"protocol": "security.protocol"} | files | login)
+
+
+def python_security(token_provider):
+    """Returns the arguments that kafka-python and aiokafka share."""
+    login = {"mechanism": "sasl_mechanism", "user": "sasl_plain_username", "password": "sasl_plain_password"}
+    arguments = renamed({"protocol": "security_protocol"} | login)
+    if SECURITY:
+        arguments["ssl_context"] = ssl.create_default_context(cafile=SECURITY["authority"])
+    if "key" in SECURITY:
+        arguments["ssl_context"].load_cert_chain(SECURITY["certificate"], SECURITY["key"])
+    if "token" in SECURITY:
+        arguments["sasl_oauth_token_provider"] = token_provider
+    return arguments
 
 
 def emit(message):

@@ -12,6 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"riverrun/tests/clients/contract"
 )
@@ -37,6 +40,21 @@ func withTimeout() (context.Context, context.CancelFunc) {
 }
 
 func (c client) open(options ...kgo.Opt) (*kgo.Client, error) {
+	security := contract.Security
+	if security.TLS != nil {
+		options = append(options, kgo.DialTLSConfig(security.TLS))
+	}
+	password := scram.Auth{User: security.User, Pass: security.Password}
+	switch security.Mechanism {
+	case "PLAIN":
+		options = append(options, kgo.SASL(plain.Auth{User: security.User, Pass: security.Password}.AsMechanism()))
+	case "SCRAM-SHA-256":
+		options = append(options, kgo.SASL(password.AsSha256Mechanism()))
+	case "SCRAM-SHA-512":
+		options = append(options, kgo.SASL(password.AsSha512Mechanism()))
+	case "OAUTHBEARER":
+		options = append(options, kgo.SASL(oauth.Auth{Token: security.Token}.AsMechanism()))
+	}
 	return kgo.NewClient(append(options, kgo.SeedBrokers(c.bootstrap))...)
 }
 

@@ -11,7 +11,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import groups, page, records, topics
+from . import groups, page, records, secured, topics
 from .bench import Bench, text_lines
 from .broker import Broker
 from .clients import NO_PAIR, PAIRS, all_clients
@@ -143,6 +143,7 @@ def arguments():
     parser.add_argument("--only", help="names of clients, separated by commas")
     parser.add_argument("--cases", help=f"of {', '.join(CASES)}, pairs; or the sets {', '.join(SETS)}")
     parser.add_argument("--quick", action="store_true", help="run the set `quick` and two pairs (two minutes)")
+    parser.add_argument("--security", action="store_true", help="run each client over TLS and with each mechanism")
     parser.add_argument("--json", action="store_true", help="results on standard output as JSON instead of tables")
     parser.add_argument("--jobs", type=int, default=2, help="number of clients to run in parallel (2)")
     return parser.parse_args()
@@ -165,6 +166,8 @@ def picked(options):
 def main():
     options = arguments()
     clients, cases, pairs = picked(options)
+    if options.security:
+        sys.exit(1 if secured.run(ROOT, options, clients) else 0)
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="clients-") as scratch:
         broker = Broker(ROOT, Path(scratch), options.bootstrap, options.nodes)

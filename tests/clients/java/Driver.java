@@ -44,8 +44,10 @@ public final class Driver {
     private final Map<String, Object> common;
     private Member member;
 
-    private Driver(String bootstrap) {
-        common = Map.of("bootstrap.servers", bootstrap);
+    private Driver(String bootstrap) throws Exception {
+        common = new HashMap<>(Map.of("bootstrap.servers", bootstrap));
+        JsonNode security = JSON.readTree(System.getenv().getOrDefault("DRIVER_SECURITY", "{}"));
+        security.path("java").properties().forEach(it -> common.put(it.getKey(), it.getValue().asText()));
     }
 
     public static void main(String[] arguments) throws Exception {

@@ -1,20 +1,31 @@
 """The kafka-python driver. See ../contract/README.md."""
 
 import sys
+from functools import partial
 
 import kafka
 from kafka import ConsumerRebalanceListener, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
+from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from contract import Assignment, data, serve, text
+from contract import SECURITY, Assignment, data, python_security, serve, text
 
 ASSIGNORS = {
     "range": RangePartitionAssignor,
     "roundrobin": RoundRobinPartitionAssignor,
     "cooperative-sticky": CooperativeStickyAssignor,
 }
+
+
+class Token(AbstractTokenProvider):
+    def token(self):
+        return SECURITY["token"]
+
+
+new_consumer = partial(KafkaConsumer, **python_security(Token()))
+new_producer = partial(KafkaProducer, **python_security(Token()))
 
 
 class Client:
@@ -25,7 +36,7 @@ class Client:
         return {"version": kafka.__version__}
 
     def produce(self, topic, codec, idempotent, records):
-        producer = KafkaProducer(
+        producer = new_producer(
             bootstrap_servers=self.bootstrap,
             acks="all",
             compression_type=None if codec == "none" else codec,
@@ -49,7 +60,7 @@ class Client:
         producer.close()
 
     def _reader(self):
-        return KafkaConsumer(bootstrap_servers=self.bootstrap, enable_auto_commit=False, consumer_timeout_ms=10_000)
+        return new_consumer(bootstrap_servers=self.bootstrap, enable_auto_commit=False, consumer_timeout_ms=10_000)
 
     def fetch(self, topic, partition, reads):
         consumer = self._reader()
@@ -91,7 +102,7 @@ class Client:
         return {"topics": names}
 
     def match(self, group, pattern, count):
-        consumer = KafkaConsumer(
+        consumer = new_consumer(
             bootstrap_servers=self.bootstrap,
             group_id=group,
             auto_offset_reset="earliest",
@@ -104,7 +115,7 @@ class Client:
         return {"records": [(message.topic, text(message.value)) for message in messages]}
 
     def transact(self, topic, transactional_id, value):
-        producer = KafkaProducer(bootstrap_servers=self.bootstrap, transactional_id=transactional_id)
+        producer = new_producer(bootstrap_servers=self.bootstrap, transactional_id=transactional_id)
         producer.init_transactions()
         producer.begin_transaction()
         producer.send(topic, data(value))
@@ -119,7 +130,7 @@ class Member(ConsumerRebalanceListener):
     def __init__(self, bootstrap, group, topic, assignor, instance, session_ms):
         self.topic = topic
         self.assignment = Assignment()
-        self.consumer = KafkaConsumer(
+        self.consumer = new_consumer(
             bootstrap_servers=bootstrap,
             group_id=group,
             group_instance_id=instance,

@@ -2,6 +2,7 @@
 
 'use strict'
 
+const fs = require('fs')
 const readline = require('readline')
 const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = require('kafkajs')
 const snappy = require('kafkajs-snappy')
@@ -14,6 +15,17 @@ const CODECS = {
   snappy: CompressionTypes.Snappy,
   lz4: CompressionTypes.LZ4,
   zstd: CompressionTypes.ZSTD,
+}
+
+function security() {
+  if (!process.env.DRIVER_SECURITY) return {}
+  const { authority, certificate, key, mechanism, user, password, token } = JSON.parse(process.env.DRIVER_SECURITY)
+  const read = (path) => path && fs.readFileSync(path)
+  const oauthBearerProvider = async () => ({ value: token })
+  return {
+    ssl: { ca: read(authority), cert: read(certificate), key: read(key) },
+    sasl: mechanism && { mechanism: mechanism.toLowerCase(), username: user, password, oauthBearerProvider },
+  }
 }
 
 function emit(message) {
@@ -51,7 +63,7 @@ function toPairs(map) {
 
 class Driver {
   constructor(bootstrap) {
-    this.kafka = new Kafka({ clientId: 'driver', brokers: [bootstrap], logLevel: logLevel.WARN })
+    this.kafka = new Kafka({ clientId: 'driver', brokers: [bootstrap], logLevel: logLevel.WARN, ...security() })
     this.groups = 0
   }
 

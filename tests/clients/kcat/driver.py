@@ -7,13 +7,14 @@ import sys
 import threading
 from itertools import groupby
 
-from contract import Assignment, emit, serve
+from contract import Assignment, emit, librdkafka_security, serve
 
 REBALANCED = re.compile(r"^% Group \S+ rebalanced\b.*?: (?:incremental )?(assign|revoke)")
+KCAT = ["kcat", *(word for name, value in librdkafka_security().items() for word in ("-X", f"{name}={value}"))]
 
 
 def kcat(*arguments, given=None):
-    ran = subprocess.run(["kcat", *arguments], input=given, capture_output=True, text=True, timeout=30)
+    ran = subprocess.run([*KCAT, *arguments], input=given, capture_output=True, text=True, timeout=30)
     if ran.returncode:
         raise RuntimeError(ran.stderr.strip())
     return ran.stdout
@@ -102,7 +103,7 @@ class Member:
         } | ({"group.instance.id": instance} if instance else {})
         settings = [word for name, value in properties.items() for word in ("-X", f"{name}={value}")]
         self.process = subprocess.Popen(
-            ["kcat", "-b", bootstrap, *settings, "-u", "-J", "-G", group, topic],
+            [*KCAT, "-b", bootstrap, *settings, "-u", "-J", "-G", group, topic],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,

@@ -30,10 +30,23 @@ var assignors = map[string]func() sarama.BalanceStrategy{
 
 type client struct{ brokers []string }
 
+type token string
+
+func (t token) Token() (*sarama.AccessToken, error) {
+	return &sarama.AccessToken{Token: string(t)}, nil
+}
+
 func config() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.MaxVersion
 	config.Metadata.RefreshFrequency = time.Second
+	security := contract.Security
+	config.Net.TLS.Enable, config.Net.TLS.Config = security.TLS != nil, security.TLS
+	if security.Mechanism != "" {
+		config.Net.SASL.Enable, config.Net.SASL.Mechanism = true, sarama.SASLMechanism(security.Mechanism)
+		config.Net.SASL.User, config.Net.SASL.Password = security.User, security.Password
+		config.Net.SASL.TokenProvider = token(security.Token)
+	}
 	return config
 }
 
