@@ -2,6 +2,7 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -308,4 +309,30 @@ fn an_unusable_store_stops_the_start() {
         "{error}"
     );
     assert!(error.contains("server.jks") && error.contains("keytool -importkeystore"));
+}
+
+#[test]
+fn a_secure_development_node_serves_only_its_user_across_restarts() {
+    let scratch = Scratch::new("tls-dev");
+    let properties = scratch.path().join("client.properties");
+    let run = |broker: &Broker, arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+        command
+            .args(arguments)
+            .args(["-b", &broker.bootstrap(), "--command-config"]);
+        command.arg(&properties).output().unwrap()
+    };
+    let broker = Broker::start_with(scratch.path(), &["--secure"]);
+    let created = run(&broker, &["topic", "create", "orders"]);
+    assert!(created.status.success(), "{created:?}");
+    let first = std::fs::read_to_string(&properties).unwrap();
+    assert_eq!(properties.metadata().unwrap().mode() & 0o777, 0o600);
+    broker.terminate();
+
+    let broker = Broker::start_with(scratch.path(), &["--secure"]);
+    assert_eq!(std::fs::read_to_string(&properties).unwrap(), first);
+    let listed = run(&broker, &["topic", "list"]).stdout;
+    assert!(String::from_utf8(listed).unwrap().contains("orders"));
+    std::fs::write(&properties, first.replace("password=\"", "password=\"x")).unwrap();
+    assert!(!run(&broker, &["topic", "list"]).status.success());
 }

@@ -24,6 +24,7 @@ use types::{BLOCK_SIZE, ByteCount, NodeId};
 use wire::cluster::calls::NodeStatus;
 
 use crate::args::OutputFormat;
+use crate::certificates::{EXPIRY, check_certificates};
 use crate::config::load;
 use crate::failure::{Failure, OutputError};
 use crate::mount_options::mounted_with_discard;
@@ -104,6 +105,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     let mut checks = runtime::preflight();
     checks.push(check_open_files(&config)?);
     let can_start = checks.iter().all(Check::is_ok);
+    checks.extend(check_certificates(&config));
     let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
@@ -169,6 +171,10 @@ fn check_discard(path: &Path) -> Option<Check> {
         name: DISCARD,
         outcome,
     })
+}
+
+fn is_warning(check: &Check) -> bool {
+    [DISCARD, EXPIRY].contains(&check.name)
 }
 
 fn create_failed(path: &Path, error: &io::Error) -> Check {
@@ -309,11 +315,7 @@ fn print_table(
     for check in checks {
         match &check.outcome {
             Outcome::Ok { detail } => {
-                let verdict = if check.name == DISCARD {
-                    "warning"
-                } else {
-                    "ok"
-                };
+                let verdict = if is_warning(check) { "warning" } else { "ok" };
                 stdout.line(format_args!("{verdict:<8}{:<28}{detail}", check.name))?;
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
@@ -338,7 +340,7 @@ fn to_json(checks: &[Check], measured: &[Measurement]) -> serde_json::Value {
         .iter()
         .map(|check| match &check.outcome {
             Outcome::Ok { detail } => {
-                let (name, warning) = (check.name, check.name == DISCARD);
+                let (name, warning) = (check.name, is_warning(check));
                 serde_json::json!({ "name": name, "ok": true, "warning": warning, "detail": detail })
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {

@@ -5,6 +5,7 @@
 
 mod acl;
 mod args;
+mod certificates;
 mod cluster;
 mod config;
 mod connect;

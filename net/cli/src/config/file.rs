@@ -1,10 +1,12 @@
 //! Loads a node's configuration from its file, the environment and the command line.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use broker::rpc::ClusterSettings;
+use broker::security::Certificates;
 use serde_json::json;
 
 use crate::args::OutputFormat;
@@ -110,9 +112,14 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     let Loaded { config, ignored } = load(Some(&command.file), &command.set)?;
     // Run the same checks across keys as `serve` does.
     ClusterSettings::read(&config)?;
-    let mut table = Table::new([("key", Align::Left), ("value", Align::Left)]);
+    Certificates::load(&config)?;
+    let mut given: BTreeMap<&str, &str> = config.security.shown().collect();
     for (key, value) in config.all_given() {
-        table.row([key.to_owned(), value.to_owned()]);
+        given.insert(key, value);
+    }
+    let mut table = Table::new([("key", Align::Left), ("value", Align::Left)]);
+    for (key, value) in &given {
+        table.row([(*key).to_owned(), (*value).to_owned()]);
     }
     let mut text = format!("{} is valid\n\n{table}", command.file.display());
     if !ignored.is_empty() {
@@ -131,7 +138,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
         text,
         json: json!({
             "file": command.file,
-            "configs": config.all_given().collect::<std::collections::BTreeMap<_, _>>(),
+            "configs": given,
             "ignored": ignored.collect::<Vec<_>>(),
         }),
     };

@@ -30,6 +30,10 @@ pub(crate) struct Dev {
     /// Use a temporary data directory and delete it on exit
     #[arg(long, conflicts_with = "data")]
     pub(super) ephemeral: bool,
+    /// Require TLS, a SCRAM login and ACLs; certificates, a super user and client.properties are
+    /// created in the data directory
+    #[arg(long)]
+    pub(super) secure: bool,
     /// Set any other configuration key
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,

@@ -21,6 +21,7 @@ use broker::rpc::ClusterSettings;
 use runtime::{LaunchOptions, Pinning};
 
 use super::args::{Dev, Serve};
+use super::dev_security::{DevSecurity, LISTENER};
 use super::logging::{LogWriter, Logging};
 use super::{dev_cluster, mounts};
 use crate::config::{Loaded, load, load_for_dev};
@@ -50,6 +51,22 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
             .map(|admin| format!("admin.listen={admin}")),
     );
     settings.extend(args.cores.map(|cores| format!("cores={cores}")));
+    let mut security = None;
+    if args.secure {
+        // A new data directory must be empty, so the node's data goes below the other files.
+        let base = data.map_or_else(|| dev_cluster::base(args), PathBuf::as_path);
+        let listen = args.listen.as_deref().unwrap_or("127.0.0.1:9092");
+        settings.push(format!(
+            "data.dir={}",
+            dev_cluster::data_dir(base, 1).display()
+        ));
+        settings.push(format!("listen={LISTENER}{listen}"));
+        settings.extend(
+            security
+                .insert(DevSecurity::prepare(base, listen)?)
+                .settings(),
+        );
+    }
     settings.extend(args.set.iter().cloned());
     let loaded = load_for_dev(&settings)?;
     let config = &loaded.config;
@@ -57,6 +74,7 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
         shards: launch_options(config)?.cpus.len(),
         data: config.data_dirs.clone(),
         durability: config.given("durability").unwrap_or("group").to_owned(),
+        security,
     };
     let temporary_dir = scratch.as_ref().map(|scratch| scratch.0.clone());
     let banner = Arc::new(banner);
@@ -413,6 +431,7 @@ struct Banner {
     data: Vec<PathBuf>,
     /// The default durability of topics.
     durability: String,
+    security: Option<DevSecurity>,
 }
 
 impl Banner {
@@ -440,16 +459,20 @@ impl Banner {
         if let Some(admin) = admin {
             writeln!(stdout, "admin http://{admin}")?;
         }
-        writeln!(
-            stdout,
-            "produce: echo hello | riverrun produce greetings -b {address}"
-        )?;
-        writeln!(
-            stdout,
-            "         echo hello | kcat -P -b {address} -t greetings"
-        )?;
-        writeln!(stdout, "consume: riverrun consume greetings -b {address}")?;
-        writeln!(stdout, "         kcat -C -b {address} -t greetings")?;
+        if let Some(security) = &self.security {
+            writeln!(stdout, "{}", security.usage(&address.to_string()))?;
+        } else {
+            writeln!(
+                stdout,
+                "produce: echo hello | riverrun produce greetings -b {address}"
+            )?;
+            writeln!(
+                stdout,
+                "         echo hello | kcat -P -b {address} -t greetings"
+            )?;
+            writeln!(stdout, "consume: riverrun consume greetings -b {address}")?;
+            writeln!(stdout, "         kcat -C -b {address} -t greetings")?;
+        }
         writeln!(stdout, "press ctrl-c to stop")?;
         writeln!(stdout, "listening on {address}")
     }

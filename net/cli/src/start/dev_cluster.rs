@@ -25,6 +25,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
 
 use super::args::Dev;
+use super::dev_security::{DevSecurity, LISTENER};
 use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
 
@@ -75,6 +76,8 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     // Validate the settings here, or every node would print the same error.
     NodeConfig::parse("", &args.set)?;
     let config = common_config(base, first.ip(), count)?;
+    let security = args.secure.then(|| DevSecurity::prepare(base, listen));
+    let security = security.transpose()?;
     let (events, received) = channel();
     let mut nodes = Vec::new();
     for number in 1..=count {
@@ -82,7 +85,14 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
             print_stderr(&format!("node {number} is already running (process {pid})"));
             continue;
         }
-        match start(args, &config, [first, admin], number, &events) {
+        match start(
+            args,
+            &config,
+            [first, admin],
+            number,
+            &events,
+            security.as_ref(),
+        ) {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 signal(&nodes, Signal::TERM);
@@ -94,11 +104,11 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
         return Err("all nodes are already running".into());
     }
     forward_signals(events)?;
-    supervise(&nodes, &received, base)
+    supervise(&nodes, &received, base, security.as_ref())
 }
 
 /// Returns the parent of the nodes' data directories.
-fn base(args: &Dev) -> &Path {
+pub(super) fn base(args: &Dev) -> &Path {
     let given = args.data.as_deref();
     given.unwrap_or_else(|| Path::new("./riverrun-data"))
 }
@@ -192,7 +202,7 @@ fn free_address(host: IpAddr) -> io::Result<SocketAddr> {
 
 /// Returns a node's data directory. Node 1 takes over the data of an earlier single-node run in
 /// `base`.
-fn data_dir(base: &Path, number: u16) -> PathBuf {
+pub(super) fn data_dir(base: &Path, number: u16) -> PathBuf {
     if number == 1 && base.join("meta").exists() {
         base.to_path_buf()
     } else {
@@ -228,6 +238,7 @@ fn start(
     firsts: [SocketAddr; 2],
     number: u16,
     events: &Sender<Event>,
+    security: Option<&DevSecurity>,
 ) -> Result<Node, Failure> {
     let data = data_dir(base(args), number);
     let [listen, admin] = firsts.map(|first| match first.port() {
@@ -237,17 +248,19 @@ fn start(
     let (listen, admin) = (listen?, admin?);
     // The nodes share the machine, so each gets one core by default.
     let cores = args.cores.unwrap_or(1);
+    let name = security.map_or("", |_| LISTENER);
     let mut settings = vec![
         format!("node.id={number}"),
         data_setting(base(args), number)?,
-        format!("listen={listen}"),
+        format!("listen={name}{listen}"),
         format!("admin.listen={admin}"),
         format!("cores={cores}"),
         "shards.pinned=false".to_owned(),
     ];
     if listen.ip().is_unspecified() {
-        settings.push(format!("advertised=127.0.0.1:{}", listen.port()));
+        settings.push(format!("advertised={name}127.0.0.1:{}", listen.port()));
     }
+    settings.extend(security.into_iter().flat_map(DevSecurity::settings));
     settings.extend(args.set.iter().cloned());
     let (ready, socket) = ready_socket(number)?;
     let mut command = Command::new(std::env::current_exe()?);
@@ -333,7 +346,12 @@ fn forward_signals(events: Sender<Event>) -> io::Result<()> {
 }
 
 /// Waits until all nodes have exited, and stops them when a signal arrives.
-fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<(), Failure> {
+fn supervise(
+    nodes: &[Node],
+    received: &Receiver<Event>,
+    base: &Path,
+    security: Option<&DevSecurity>,
+) -> Result<(), Failure> {
     let mut starting: Vec<u16> = nodes.iter().map(|it| it.number).collect();
     let mut running: Vec<&Node> = nodes.iter().collect();
     let mut signals = 0;
@@ -362,7 +380,7 @@ fn supervise(nodes: &[Node], received: &Receiver<Event>, base: &Path) -> Result<
             }
         }
         if was_starting && starting.is_empty() && !running.is_empty() && signals == 0 {
-            print_banner(&running, base)?;
+            print_banner(&running, base, security)?;
         }
     }
     if signals == 0 {
@@ -378,7 +396,11 @@ fn signal<'a>(nodes: impl IntoIterator<Item = &'a Node>, signal: Signal) {
     }
 }
 
-fn print_banner(nodes: &[&Node], base: &Path) -> Result<(), Failure> {
+fn print_banner(
+    nodes: &[&Node],
+    base: &Path,
+    security: Option<&DevSecurity>,
+) -> Result<(), Failure> {
     let mut stdout = Stdout::open()?;
     let version = env!("CARGO_PKG_VERSION");
     stdout.line(format_args!(
@@ -399,6 +421,9 @@ fn print_banner(nodes: &[&Node], base: &Path) -> Result<(), Failure> {
         ))?;
     }
     let addresses: Vec<String> = nodes.iter().map(|it| it.listen.to_string()).collect();
+    if let Some(security) = security {
+        stdout.line(security.usage(&addresses.join(",")))?;
+    }
     stdout.line("press ctrl-c to stop all nodes")?;
     stdout.line(format_args!("listening on {}", addresses.join(",")))?;
     stdout.flush()?;

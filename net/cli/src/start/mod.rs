@@ -3,6 +3,7 @@
 mod args;
 mod command;
 mod dev_cluster;
+mod dev_security;
 mod logging;
 mod mounts;
 
