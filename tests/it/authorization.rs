@@ -230,6 +230,21 @@ fn group_rules() -> Vec<Rule> {
                 key_type: 1
             }),
         ),
+        rule(
+            0,
+            describe,
+            msg!(consumer_group_describe::Request {
+                group_ids: vec![group()]
+            }),
+        ),
+        rule(
+            0,
+            &[(GROUP, READ), (TOPIC, DESCRIBE)],
+            msg!(consumer_group_heartbeat::Request {
+                group_id: group(),
+                subscribed_topic_names: Some(vec![topic()])
+            }),
+        ),
         rule(5, read, msg!(join_group::Request { group_id: group() })),
         rule(3, read, msg!(sync_group::Request { group_id: group() })),
         rule(3, read, msg!(heartbeat::Request { group_id: group() })),

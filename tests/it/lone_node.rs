@@ -200,13 +200,17 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
         if version < 3 {
             continue;
         }
-        let [supported] = response.supported_features.as_slice() else {
+        let [supported, groups] = response.supported_features.as_slice() else {
             panic!("{response:?}");
         };
         assert_eq!(supported.name, "metadata.version");
+        assert_eq!(
+            (groups.name.as_str(), groups.min_version),
+            ("group.version", 1)
+        );
         // Below version 4, clients reject the whole response if a minimum level is 0 (KAFKA-17492).
         assert!(supported.min_version > 0);
-        let [finalized] = response.finalized_features.as_slice() else {
+        let [finalized, _] = response.finalized_features.as_slice() else {
             panic!("{response:?}");
         };
         assert_eq!(finalized.name, "metadata.version");
@@ -228,10 +232,10 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
             "Local controller 1 only supports versions 30-30",
         ),
         (
-            ("group.version", 1, 1),
+            ("share.version", 1, 1),
             "Local controller 1 does not support this feature.",
         ),
-        (("group.version", 0, 2), "Feature group.version not found."),
+        (("share.version", 0, 2), "Feature share.version not found."),
         (("", -1, 1), "A feature version cannot be less than 0."),
         (
             ("group.version", 1, 9),

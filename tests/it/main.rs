@@ -16,6 +16,7 @@ mod authorization;
 mod cli;
 mod cluster;
 mod compaction;
+mod consumer_groups;
 mod control_plane;
 mod directories;
 mod durability;

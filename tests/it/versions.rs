@@ -3,16 +3,16 @@
 use wire::api::ApiKey;
 use wire::messages::{
     add_raft_voter, alter_client_quotas, alter_configs, alter_partition_reassignments,
-    alter_replica_log_dirs, alter_user_scram_credentials, api_versions, create_acls,
-    create_partitions, create_topics, delete_acls, delete_groups, delete_records, delete_topics,
-    describe_acls, describe_client_quotas, describe_cluster, describe_configs, describe_groups,
-    describe_log_dirs, describe_producers, describe_quorum, describe_topic_partitions,
-    describe_transactions, describe_user_scram_credentials, elect_leaders, fetch, find_coordinator,
-    heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group,
-    list_config_resources, list_groups, list_offsets, list_partition_reassignments,
-    list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
-    offset_for_leader_epoch, produce, remove_raft_voter, sync_group, unregister_broker,
-    update_features,
+    alter_replica_log_dirs, alter_user_scram_credentials, api_versions, consumer_group_describe,
+    consumer_group_heartbeat, create_acls, create_partitions, create_topics, delete_acls,
+    delete_groups, delete_records, delete_topics, describe_acls, describe_client_quotas,
+    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
+    describe_quorum, describe_topic_partitions, describe_transactions,
+    describe_user_scram_credentials, elect_leaders, fetch, find_coordinator, heartbeat,
+    incremental_alter_configs, init_producer_id, join_group, leave_group, list_config_resources,
+    list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata,
+    offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
+    remove_raft_voter, sync_group, unregister_broker, update_features,
 };
 
 use crate::support::librdkafka::Producer;
@@ -161,7 +161,8 @@ fn call_remaining_apis(broker: &Broker) {
     call_all_versions(broker, |_| incremental_alter_configs::Request::default());
     call_cluster_admin_apis(broker);
     call_group_apis(broker);
-    let covered = 48;
+    // The tests of authentication cover SaslHandshake and SaslAuthenticate.
+    let covered = 52;
     assert_eq!(
         wire::api::table().len(),
         covered,
@@ -186,6 +187,8 @@ fn call_group_apis(broker: &Broker) {
     });
     call_all_versions(broker, |_| offset_delete::Request::default());
     call_all_versions(broker, |_| describe_groups::Request::default());
+    call_all_versions(broker, |_| consumer_group_heartbeat::Request::default());
+    call_all_versions(broker, |_| consumer_group_describe::Request::default());
     call_all_versions(broker, |_| list_groups::Request::default());
     call_all_versions(broker, |_| delete_groups::Request::default());
 }

@@ -41,6 +41,11 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
         "it follows ClusterAction on the cluster",
     ),
     (
+        "groups/consumer_describe.rs",
+        1,
+        "each topic is checked before the response is sent",
+    ),
+    (
         "groups/find_coordinator.rs",
         1,
         "the topic is the coordinator's own",

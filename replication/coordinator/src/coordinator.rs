@@ -1,24 +1,33 @@
 //! The coordinator's state machine. It dispatches requests and timers to the rules, and applies
 //! their writes in order once they are durable.
 
+mod immediate;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
-use types::Offset;
+use types::{Latencies, Offset, ProducerId, TransactionResult};
 
+use crate::catalog::{Catalog, CatalogChange};
+use crate::consumer::ConsumerState;
 use crate::deleted::TopicsDeleted;
 use crate::error::{AppendFailure, GroupError};
-use crate::group::{Group, milliseconds};
+use crate::group::Group;
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentState;
 use crate::queues::{GroupQueues, Task};
 use crate::record::Record;
-use crate::request::{OffsetFetch, Request, RequestId, Stability};
+use crate::request::{OffsetFetch, Request, RequestId};
 use crate::response::{Action, AppendId, Now, Response};
-use crate::rules::{self, Capacity, Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
+use crate::rules::{Capacity, Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
 use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
 use crate::text::GroupId;
 use crate::timers::{TimerKey, Timers};
+
+/// The time that an OffsetFetch request for stable offsets waits for open transactions. Their
+/// markers usually arrive sooner than a client would retry.
+const STABLE_WAIT: Duration = Duration::from_millis(100);
 
 /// The coordinator for the groups stored in one partition of `__consumer_offsets`.
 ///
@@ -28,7 +37,8 @@ use crate::timers::{TimerKey, Timers};
 /// 3. Every request gets exactly one response.
 /// 4. `members_bytes` is the memory used by the members of all groups, and `reserved` is the
 ///    capacity reserved by the writes in flight.
-pub struct Coordinator {
+pub struct Coordinator<C = ()> {
+    catalog: C,
     settings: Settings,
     persistent: PersistentState,
     is_loaded: bool,
@@ -41,6 +51,9 @@ pub struct Coordinator {
     next_append_id: u64,
     /// The last group checked by the current retention pass, if one is in progress.
     expired_to: Option<GroupId>,
+    /// The OffsetFetch requests that wait for open transactions.
+    fetches: BTreeMap<(GroupId, RequestId), OffsetFetch>,
+    handovers: Latencies,
 }
 
 impl Coordinator {
@@ -64,6 +77,9 @@ impl Coordinator {
 
     fn with_state(settings: Settings, persistent: PersistentState) -> Self {
         Self {
+            catalog: (),
+            fetches: BTreeMap::new(),
+            handovers: Latencies::default(),
             settings,
             persistent,
             is_loaded: false,
@@ -76,6 +92,110 @@ impl Coordinator {
             next_append_id: 0,
             expired_to: None,
         }
+    }
+}
+
+impl<C: Catalog> Coordinator<C> {
+    /// Replaces the coordinator's view of the metadata.
+    pub fn with_catalog<D>(self, catalog: D) -> Coordinator<D> {
+        Coordinator {
+            catalog,
+            settings: self.settings,
+            persistent: self.persistent,
+            is_loaded: self.is_loaded,
+            groups: self.groups,
+            members_bytes: self.members_bytes,
+            reserved: self.reserved,
+            timers: self.timers,
+            queues: self.queues,
+            writes: self.writes,
+            next_append_id: self.next_append_id,
+            expired_to: self.expired_to,
+            fetches: self.fetches,
+            handovers: self.handovers,
+        }
+    }
+
+    /// Returns how long members have waited for partitions that others had to give up.
+    pub fn handovers(&self) -> &Latencies {
+        &self.handovers
+    }
+
+    /// Replays a record that belongs to a producer's transaction. Panics like [`Self::apply`].
+    pub fn apply_pending(&mut self, producer: ProducerId, record: Record) {
+        assert!(
+            !self.is_loaded,
+            "records are replayed only before loading completes"
+        );
+        self.persistent.apply_pending(producer, record);
+    }
+
+    /// Applies a committed transaction marker. Call this in log order, both during replay and
+    /// between the calls to [`Self::committed`].
+    pub fn end_transaction(
+        &mut self,
+        producer: ProducerId,
+        result: TransactionResult,
+    ) -> Vec<Action> {
+        let mut actions = Vec::new();
+        let groups = self.persistent.end_transaction(producer, result);
+        for group in &groups {
+            if self.groups.contains_key(group) {
+                self.reconcile_group(group);
+            }
+            let range = (group.clone(), RequestId(0))..=(group.clone(), RequestId(u64::MAX));
+            let waiting = self
+                .fetches
+                .range(range)
+                .map(|(key, fetch)| (key.1, self.fetch(fetch)));
+            let stable: Vec<_> = waiting
+                .filter(|(_, response)| !is_unstable(response))
+                .collect();
+            for (request_id, response) in stable {
+                self.fetches.remove(&(group.clone(), request_id));
+                self.timers
+                    .cancel(&TimerKey::Fetch(group.clone(), request_id));
+                actions.push(Action::Reply {
+                    request_id,
+                    response,
+                });
+            }
+        }
+        actions
+    }
+
+    /// Updates the assignments of the groups that a change of the metadata affects.
+    pub fn catalog_changed(&mut self, now: Now, change: &CatalogChange) -> Vec<Action> {
+        let is_affected = |state: &ConsumerState| match change {
+            CatalogChange::Topics(names) if state.patterns.is_empty() => {
+                names.iter().any(|it| state.is_subscribed_to(it.as_str()))
+            }
+            _ => true,
+        };
+        let groups = self.groups.iter();
+        let affected = groups.filter(|(_, it)| {
+            it.consumer
+                .as_ref()
+                .is_some_and(|it| is_affected(&it.state))
+        });
+        let ids: Vec<GroupId> = affected.map(|(id, _)| id.clone()).collect();
+        let mut actions = Vec::new();
+        for id in &ids {
+            self.admit(now, id, Task::Refresh(change.clone()), &mut actions);
+        }
+        actions
+    }
+
+    /// Returns whether the oldest append in flight is a partial update of a group. Later records
+    /// build on it, so it must not be reported as failed if it can become durable while this
+    /// coordinator goes on writing.
+    pub fn needs_certain_outcome(&self) -> bool {
+        let mut records = self
+            .writes
+            .front()
+            .into_iter()
+            .flat_map(|(_, _, it)| &it.records);
+        records.any(|record| matches!(record, Record::Consumer { .. }))
     }
 
     /// Returns the durable state of all groups.
@@ -109,16 +229,7 @@ impl Coordinator {
         };
         let mut actions = Vec::new();
         self.reconcile_group(&id);
-        self.in_scope(now, &id, &mut actions, |scope| {
-            for member in scope.group.member_ids() {
-                if !mutants::is_on(Mutant::SessionsForgottenAtLoad) {
-                    scope.arm_session(&member);
-                }
-            }
-            if scope.group.len() > scope.settings.group_max_size {
-                scope.prepare_rebalance();
-            }
-        });
+        self.in_scope(now, &id, &mut actions, activate);
         Some(actions)
     }
 
@@ -129,7 +240,13 @@ impl Coordinator {
     /// size of its group.
     pub fn request(&mut self, now: Now, request_id: RequestId, request: Request) -> Vec<Action> {
         let mut actions = Vec::new();
-        if let Some(response) = self.respond_immediately(&request) {
+        let mut response = self.respond_immediately(&request);
+        if let (None, Request::ConsumerHeartbeat(beat)) = (&response, &request) {
+            self.in_scope(now, &beat.group, &mut actions, |scope| {
+                response = scope.unchanged_heartbeat(beat);
+            });
+        }
+        if let Some(response) = response {
             actions.push(Action::Reply {
                 request_id,
                 response,
@@ -165,13 +282,17 @@ impl Coordinator {
         let (group, write) = self.take_write(append_id);
         let mut actions = Vec::new();
         for record in write.records {
-            if !self.mutant_skips(&record) {
+            if let Some(producer) = write.producer {
+                self.persistent.apply_pending(producer.id, record);
+            } else if !self.mutant_skips(&record) {
                 self.persistent.apply(record);
             }
         }
+        self.convert_group(now, &group, &mut actions);
         self.reconcile_group(&group);
         match write.effect {
             Effect::None => {}
+            Effect::Respond(replies) => actions.extend(replies.into_iter().map(reply)),
             Effect::Resume(task) => self.queues.push_front(&group, task),
             Effect::Stabilise(assignments) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
@@ -210,6 +331,16 @@ impl Coordinator {
                 });
             }
             Effect::Resume(_) | Effect::None => {}
+            Effect::Respond(replies) => {
+                actions.extend(
+                    replies
+                        .into_iter()
+                        .map(|(id, it)| reply((id, it.failed(error)))),
+                );
+                self.in_scope(now, &group, &mut actions, |scope| {
+                    scope.reset_consumer_group();
+                });
+            }
             Effect::Stabilise(_) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
                     scope.reject_assignments(error);
@@ -257,7 +388,15 @@ impl Coordinator {
         for key in due {
             match &key {
                 TimerKey::Retention => self.expire_offsets(now, &mut actions),
-                TimerKey::Join(group) | TimerKey::Sync(group) | TimerKey::Session(group, _) => {
+                TimerKey::Fetch(group, id) => {
+                    let fetch = self.fetches.remove(&(group.clone(), *id));
+                    actions.extend(fetch.map(|fetch| reply((*id, self.fetch(&fetch)))));
+                }
+                TimerKey::Join(group)
+                | TimerKey::Sync(group)
+                | TimerKey::Session(group, _)
+                | TimerKey::Rebalance(group, _)
+                | TimerKey::Refresh(group) => {
                     let group = group.clone();
                     self.admit(now, &group, Task::Timer(key), &mut actions);
                 }
@@ -281,6 +420,11 @@ impl Coordinator {
                     let response = Response::join_error(replaced.join.member, error);
                     outbox.reply(replaced.request_id, response);
                 }
+                Effect::Respond(replies) => {
+                    for (request_id, response) in replies {
+                        outbox.reply(request_id, response.failed(error));
+                    }
+                }
                 Effect::Resume(_) | Effect::None | Effect::Stabilise(_) => {}
             }
             if let Some((request_id, response)) = write.reply {
@@ -292,74 +436,13 @@ impl Coordinator {
                 outbox.reply(request_id, Response::error_for(&request, error));
             }
         }
+        for (_, request_id) in std::mem::take(&mut self.fetches).into_keys() {
+            outbox.reply(request_id, Response::OffsetFetch(Err(error)));
+        }
         for group in self.groups.values_mut() {
-            for id in group.member_ids() {
-                if let Some(request_id) = group.take_joining(&id) {
-                    outbox.reply(request_id, Response::join_error(id.clone(), error));
-                }
-                if let Some(request_id) = group.take_syncing(&id) {
-                    outbox.reply(request_id, Response::Sync(Err(error)));
-                }
-            }
+            fail_parked(group, error, &mut outbox);
         }
-        let replies = outbox.replies.into_iter();
-        let actions = replies.map(|(request_id, response)| Action::Reply {
-            request_id,
-            response,
-        });
-        actions.collect()
-    }
-
-    /// Returns the response to a request that bypasses the group's queue: any request during
-    /// loading, a read of durable state, or an invalid request.
-    fn respond_immediately(&self, request: &Request) -> Option<Response> {
-        if !self.is_loaded {
-            return Some(Response::error_for(request, GroupError::Loading));
-        }
-        match request {
-            Request::OffsetFetch(fetch) if fetch.stability == Stability::Optional => {
-                Some(self.fetch(fetch))
-            }
-            Request::Describe(id) => {
-                let group = self.groups.get(id).ok_or(GroupError::GroupNotFound);
-                Some(Response::Describe(group.map(rules::describe)))
-            }
-            Request::List(list) => Some(Response::List(Ok(rules::list(self.groups.iter(), list)))),
-            Request::Join(_)
-            | Request::Sync(_)
-            | Request::Heartbeat(_)
-            | Request::Leave(_)
-            | Request::OffsetDelete(_) => {
-                let error = self.validate(request)?;
-                Some(Response::error_for(request, error))
-            }
-            Request::OffsetCommit(_)
-            | Request::OffsetFetch(_)
-            | Request::DeleteGroup(_)
-            | Request::TopicsDeleted(_) => None,
-        }
-    }
-
-    /// Runs the checks that need no group state: the group ID is not empty, and the session timeout
-    /// is in range.
-    fn validate(&self, request: &Request) -> Option<GroupError> {
-        // A group with an empty ID may have offsets, but no members.
-        if request.group().is_some_and(GroupId::is_empty) {
-            return Some(GroupError::InvalidGroupId);
-        }
-        let Request::Join(join) = request else {
-            return None;
-        };
-        let shortest = self.settings.group_min_session_timeout;
-        let longest = self.settings.group_max_session_timeout;
-        let session = milliseconds(join.session_timeout_ms);
-        let is_allowed = (shortest..=longest).contains(&session);
-        (!is_allowed).then_some(GroupError::InvalidSessionTimeout)
-    }
-
-    fn fetch(&self, fetch: &OffsetFetch) -> Response {
-        let persistent = self.persistent.group(&fetch.group);
-        Response::OffsetFetch(Ok(rules::fetch(persistent, &fetch.wanted)))
+        outbox.replies.into_iter().map(reply).collect()
     }
 
     fn delete_topic_offsets(
@@ -369,7 +452,8 @@ impl Coordinator {
         actions: &mut Vec<Action>,
     ) {
         let groups = self.persistent.groups();
-        let affected = groups.filter(|(_, group)| deleted.affects(&group.offsets));
+        let affected = groups
+            .filter(|(_, group)| deleted.affects(&group.offsets) || !group.pending.is_empty());
         // Commits that are in flight or queued may also be for these topics.
         let busy = self.queues.groups();
         let ids: BTreeSet<GroupId> = affected.map(|(id, _)| id).chain(busy).cloned().collect();
@@ -426,10 +510,28 @@ impl Coordinator {
         match task {
             Task::Request(request_id, Request::OffsetFetch(fetch)) => {
                 let response = self.fetch(&fetch);
-                actions.push(Action::Reply {
-                    request_id,
-                    response,
+                if is_unstable(&response) && self.fetches.len() < self.settings.group_waiting_max {
+                    self.fetches.insert((group.clone(), request_id), fetch);
+                    let key = TimerKey::Fetch(group.clone(), request_id);
+                    self.timers.set(key, now.monotonic.after(STABLE_WAIT));
+                } else {
+                    actions.push(reply((request_id, response)));
+                }
+            }
+            Task::Request(request_id, Request::ConsumerHeartbeat(beat))
+                if self
+                    .groups
+                    .get(group)
+                    .is_some_and(|it| it.consumer.is_some()) =>
+            {
+                let mut beats = vec![(request_id, beat)];
+                self.queues.take_heartbeats(group, &mut beats);
+                self.in_scope(now, group, actions, |scope| {
+                    scope.consumer_heartbeats(beats);
                 });
+            }
+            Task::Refresh(change) => {
+                self.in_scope(now, group, actions, |scope| scope.refresh(&change));
             }
             Task::Request(request_id, request) if !self.groups.contains_key(group) => {
                 let mut outbox = Outbox::default();
@@ -501,6 +603,7 @@ impl Coordinator {
         rule(&mut Scope {
             now,
             settings: &self.settings,
+            catalog: &self.catalog,
             capacity,
             id,
             group,
@@ -519,11 +622,18 @@ impl Coordinator {
             request_id,
             response,
         }));
+        for wait in outbox.handovers {
+            self.handovers.record(wait);
+        }
         if let Some(write) = outbox.write {
             let append_id = AppendId(self.next_append_id);
             self.next_append_id += 1;
             let records = write.records.iter().map(Record::encode).collect();
-            actions.push(Action::Append { append_id, records });
+            actions.push(Action::Append {
+                append_id,
+                records,
+                producer: write.producer,
+            });
             self.queues.lock(group, write.lock_scope);
             self.reserved.groups += write.reservation.groups;
             self.reserved.offsets += write.reservation.offsets;
@@ -537,6 +647,25 @@ impl Coordinator {
         self.reserved.groups -= write.reservation.groups;
         self.reserved.offsets -= write.reservation.offsets;
         (group, write)
+    }
+
+    /// Rebuilds the in-memory group if the records just applied have changed its protocol.
+    fn convert_group(&mut self, now: Now, id: &GroupId, actions: &mut Vec<Action>) {
+        let (Some(group), Some(persistent)) = (self.groups.get_mut(id), self.persistent.group(id))
+        else {
+            return;
+        };
+        if group.consumer.is_some() == persistent.consumer.is_some() {
+            return;
+        }
+        let mut outbox = Outbox::default();
+        fail_parked(group, GroupError::RebalanceInProgress, &mut outbox);
+        actions.extend(outbox.replies.into_iter().map(reply));
+        self.members_bytes -= group.size_bytes();
+        *group = Group::from_persistent(persistent);
+        self.members_bytes += group.size_bytes();
+        self.timers.cancel_group(id);
+        self.in_scope(now, id, actions, activate);
     }
 
     /// Creates or removes the in-memory group to match the persistent state.
@@ -566,5 +695,35 @@ impl Coordinator {
         let known = self.persistent.group(group);
         let exists = known.is_some_and(|group| group.offset(topic, *partition).is_some());
         mutants::is_on(Mutant::FirstCommitStays) && exists
+    }
+}
+
+fn reply((request_id, response): (RequestId, Response)) -> Action {
+    Action::Reply {
+        request_id,
+        response,
+    }
+}
+
+fn activate(scope: &mut Scope<'_>) {
+    scope.activate();
+}
+
+fn is_unstable(response: &Response) -> bool {
+    let Response::OffsetFetch(Ok(topics)) = response else {
+        return false;
+    };
+    topics.iter().any(|topic| !topic.unstable.is_empty())
+}
+
+/// Fails the parked JoinGroup and SyncGroup requests of a classic group.
+fn fail_parked(group: &mut Group, error: GroupError, outbox: &mut Outbox) {
+    for id in group.member_ids() {
+        if let Some(request_id) = group.take_joining(&id) {
+            outbox.reply(request_id, Response::join_error(id.clone(), error));
+        }
+        if let Some(request_id) = group.take_syncing(&id) {
+            outbox.reply(request_id, Response::Sync(Err(error)));
+        }
     }
 }

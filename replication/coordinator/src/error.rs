@@ -58,6 +58,33 @@ pub enum GroupError {
     /// `GROUP_SUBSCRIBED_TO_TOPIC`.
     #[error("the group is subscribed to the topic")]
     SubscribedToTopic,
+    /// `FENCED_MEMBER_EPOCH`.
+    #[error("the member epoch is not the current one; give up all partitions and rejoin")]
+    FencedMemberEpoch,
+    /// `STALE_MEMBER_EPOCH`: the member may retry with its next epoch.
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    /// `UNRELEASED_INSTANCE_ID`.
+    #[error("the member that uses this instance ID has not left the group")]
+    UnreleasedInstance,
+    /// `UNSUPPORTED_ASSIGNOR`.
+    #[error("the assignor is not in group.consumer.assignors")]
+    UnsupportedAssignor,
+    /// `INVALID_REGULAR_EXPRESSION`.
+    #[error("the pattern is not a valid RE2 regular expression, or is too large")]
+    InvalidPattern,
+    /// `GROUP_ID_NOT_FOUND`: a classic group with members cannot be converted.
+    #[error(
+        "the classic group cannot be converted: group.consumer.migration.policy forbids it, or \
+         the group is too large, is not a group of consumers, or uses a custom assignor"
+    )]
+    CannotUpgrade,
+    /// `UNSUPPORTED_VERSION`.
+    #[error("members of the consumer protocol must use OffsetCommit version 9 or later")]
+    UnsupportedVersion,
+    /// `INVALID_PRODUCER_EPOCH`.
+    #[error("the producer's transaction has ended")]
+    ProducerFenced,
 }
 
 /// The reason why an append failed.
@@ -69,6 +96,8 @@ pub enum AppendFailure {
     NotOwner,
     /// The batch exceeds the log's size limit.
     TooLarge,
+    /// The transaction of the batch has ended.
+    ProducerFenced,
 }
 
 impl From<AppendFailure> for GroupError {
@@ -78,6 +107,7 @@ impl From<AppendFailure> for GroupError {
             AppendFailure::Unavailable => Self::NotAvailable,
             AppendFailure::NotOwner => Self::NotCoordinator,
             AppendFailure::TooLarge => Self::RecordTooLarge,
+            AppendFailure::ProducerFenced => Self::ProducerFenced,
         }
     }
 }

@@ -4,7 +4,8 @@
 //! without I/O, clock or randomness. Its *persistent* state is the result of applying the
 //! partition's records: the last generation and the offsets of every group. Its *in-memory* state
 //! tracks rebalances, parked requests and sessions. That part is lost on restart, after which
-//! members rejoin.
+//! members rejoin. A group of the consumer protocol (KIP-848) is persistent as a whole, so its
+//! members continue without a rebalance.
 //!
 //! ```text
 //! request() ─┐                       ┌─► Reply
@@ -24,11 +25,12 @@
 //! any time.
 //!
 //! Invariants:
-//! 1. Only `apply` changes the persistent state, and the same records always produce the same
-//!    state.
+//! 1. Only records and transaction markers change the persistent state, and the same log always
+//!    produces the same state.
 //! 2. Commits, deletions, assignments and the departure of the last member are durable before they
 //!    are acknowledged.
-//! 3. While a group record is in flight, all other work for that group is queued.
+//! 3. While a group record is in flight, all other work for that group is queued, except for
+//!    heartbeats of the consumer protocol that change nothing.
 //! 4. Every request gets exactly one response.
 //! 5. [`Settings`] bounds the memory that clients can make the coordinator use.
 //!
@@ -38,11 +40,16 @@
 //! Start reading at [`Coordinator`]. The `rules` module handles each request type, and [`record`]
 //! has the log format, which is Kafka's.
 
+mod assignor;
+mod catalog;
+mod consumer;
 mod coordinator;
 mod deleted;
 mod error;
 mod group;
 pub mod mutants;
+mod pattern;
+mod pending;
 mod persistent;
 mod queues;
 pub mod record;
@@ -54,20 +61,26 @@ mod snapshot;
 mod text;
 mod timers;
 
+pub use assignor::{Assignor, Candidate};
+pub use catalog::{Catalog, CatalogChange, Subscriber, TopicShape};
+pub use consumer::ConsumerState;
 pub use coordinator::Coordinator;
 pub use deleted::{TopicDeleted, TopicsDeleted};
 pub use error::{AppendFailure, GroupError};
+pub use pattern::{InvalidPattern, Pattern};
+pub use pending::PendingOffsets;
 pub use persistent::{Offsets, PersistentGroup, PersistentState};
 pub use record::{Record, RecordBytes};
 pub use request::{
-    Claim, Heartbeat, Join, KnownMember, Leave, LeavingMember, List, MissingGroup, NewOffset,
-    OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request, RequestId, SkipAssignment,
-    Stability, Sync, Wanted, WantedTopic,
+    Claim, ConsumerHeartbeat, Heartbeat, Join, KnownMember, Leave, LeavingMember, List,
+    MissingGroup, NewOffset, OffsetCommit, OffsetDelete, OffsetFetch, Producer, Protocol, Request,
+    RequestId, SkipAssignment, Stability, Sync, Wanted, WantedTopic,
 };
 pub use response::{
-    Action, AppendId, Described, DescribedMember, FetchedTopic, GroupState, JoinError, Joined,
-    JoinedMember, Listed, Now, Response, Synced,
+    Action, AppendId, Described, DescribedConsumer, DescribedConsumerGroup, DescribedMember,
+    FetchedTopic, GroupState, GroupType, JoinError, Joined, JoinedMember, Listed, MemberUpdate,
+    Now, Response, Synced,
 };
-pub use settings::Settings;
+pub use settings::{ConsumerSettings, MigrationPolicy, Settings, Timing};
 pub use snapshot::SnapshotError;
 pub use text::{Blob, GroupId, InstanceId, MemberId, TEXT_SIZE_MAX, Text, TextTooLong};

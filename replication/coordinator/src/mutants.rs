@@ -21,5 +21,25 @@ types::mutants! {
         ActiveOffsetsExpire,
         /// A rebalance does not increment the generation.
         GenerationStays,
+        /// A transaction's offset overwrites a plain commit that is later in the log.
+        PendingOffsetWins,
+        /// A partition is assigned before its owner has revoked it.
+        AssignedBeforeRevoked,
+        /// A partition that returns to a member during its revocation gets no owner.
+        ReturningPartitionLost,
+        /// A member is told its epoch and assignment before they are durable.
+        HeartbeatBeforeDurable,
+        /// A heartbeat without a list of partitions confirms a revocation.
+        NullConfirmsRevocation,
+        /// A member that has missed a response is fenced.
+        PreviousEpochFenced,
+        /// Heartbeats restart the time in which a member must revoke.
+        HeartbeatsRenewRebalance,
+        /// A member commits with an old epoch for a partition that it has lost.
+        OldEpochCommitsLostPartition,
+        /// A new coordinator does not check whether topics have changed.
+        TopicChangeMissedAtLoad,
+        /// The conversion to a classic group leaves the members' targets in the log.
+        ConversionForgetsTombstone,
     }
 }

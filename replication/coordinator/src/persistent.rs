@@ -3,12 +3,14 @@
 //! Replaying the log therefore always restores the same state, even after compaction has removed
 //! older records and tombstones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use types::{PartitionIndex, TopicName};
+use types::{PartitionIndex, ProducerId, TopicName, TransactionResult};
 
+use crate::consumer::ConsumerState;
 use crate::mutants::{self, Mutant};
+use crate::pending::PendingOffsets;
 use crate::record::{CommittedOffset, GroupMetadata, Record};
 use crate::text::GroupId;
 
@@ -17,16 +19,24 @@ pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>
 
 /// The persistent state of one group.
 ///
-/// Invariant: the group has metadata or offsets. Otherwise the log would contain only tombstones
+/// Invariant: at least one field is not empty. Otherwise the log would contain only tombstones
 /// for it, and replay could not restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PersistentGroup {
     /// The last generation, or `None` for a simple group, which has only offsets.
     pub metadata: Option<GroupMetadata>,
+    /// Set instead of `metadata` if the group uses the consumer protocol.
+    pub consumer: Option<Box<ConsumerState>>,
     pub offsets: Offsets,
+    pub pending: PendingOffsets,
 }
 
 impl PersistentGroup {
+    /// Returns whether the group would vanish if its open transactions aborted.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.metadata.is_none() && self.consumer.is_none() && self.offsets.is_empty()
+    }
+
     pub fn offset_count(&self) -> usize {
         self.offsets.values().map(BTreeMap::len).sum()
     }
@@ -47,6 +57,8 @@ impl PersistentGroup {
 pub struct PersistentState {
     groups: BTreeMap<GroupId, PersistentGroup>,
     weight: usize,
+    /// The groups in which each open transaction has committed offsets.
+    transactions: BTreeMap<ProducerId, BTreeSet<GroupId>>,
 }
 
 impl PersistentState {
@@ -83,7 +95,8 @@ impl PersistentState {
         self.weight
     }
 
-    /// Returns one record per live key. Applying these records reproduces the state.
+    /// Returns one record per live key. Applying these records reproduces the state, except for
+    /// pending offsets.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.groups.iter().flat_map(|(id, group)| {
             let metadata = group.metadata.iter().map(|value| Record::Group {
@@ -99,13 +112,96 @@ impl PersistentState {
                     value: Some(value.clone()),
                 })
             });
-            metadata.chain(offsets)
+            let consumer = group.consumer.iter().flat_map(|it| it.records());
+            let consumer = consumer.map(|record| Record::Consumer {
+                group: id.clone(),
+                record,
+            });
+            metadata.chain(consumer).chain(offsets)
         })
     }
 
     /// Applies a durable record. Any record is valid in any state.
     pub(crate) fn apply(&mut self, record: Record) {
+        if let Record::Offset {
+            group,
+            topic,
+            partition,
+            value,
+        } = &record
+            && !self.transactions.is_empty()
+            && !(value.is_some() && mutants::is_on(Mutant::PendingOffsetWins))
+            && let Some(known) = self.groups.get_mut(group)
+        {
+            self.weight -= known.pending.weight();
+            known.pending.remove(topic, *partition);
+            self.weight += known.pending.weight();
+            self.drop_if_empty(group);
+        }
+        self.store(record);
+    }
+
+    /// Applies a record of an open transaction. Only offsets are written in transactions.
+    pub(crate) fn apply_pending(&mut self, producer: ProducerId, record: Record) {
+        if let Record::Offset {
+            group,
+            topic,
+            partition,
+            value: Some(value),
+        } = record
+        {
+            self.transactions
+                .entry(producer)
+                .or_default()
+                .insert(group.clone());
+            let pending = &mut self.groups.entry(group).or_default().pending;
+            self.weight -= pending.weight();
+            pending.add(producer, (topic, partition), value);
+            self.weight += pending.weight();
+        }
+    }
+
+    /// Applies a transaction marker, and returns the groups that it concerns.
+    pub(crate) fn end_transaction(
+        &mut self,
+        producer: ProducerId,
+        result: TransactionResult,
+    ) -> BTreeSet<GroupId> {
+        let ids = self.transactions.remove(&producer).unwrap_or_default();
+        for id in &ids {
+            let Some(group) = self.groups.get_mut(id) else {
+                continue;
+            };
+            self.weight -= group.pending.weight();
+            let committed = group.pending.end(producer, result);
+            self.weight += group.pending.weight();
+            for ((topic, partition), value) in committed {
+                let (group, value) = (id.clone(), Some(value));
+                self.store(Record::Offset {
+                    group,
+                    topic,
+                    partition,
+                    value,
+                });
+            }
+            self.drop_if_empty(id);
+        }
+        ids
+    }
+
+    /// Returns whether any transaction has committed offsets and not yet ended.
+    pub fn has_open_transactions(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    fn store(&mut self, record: Record) {
         match record {
+            Record::Consumer { group, record } => {
+                let consumer = &mut self.groups.entry(group.clone()).or_default().consumer;
+                consumer.get_or_insert_default().apply(&record);
+                consumer.take_if(|state| state.is_deleted());
+                self.drop_if_empty(&group);
+            }
             Record::Offset {
                 group,
                 topic,
@@ -162,7 +258,7 @@ impl PersistentState {
 
     fn drop_if_empty(&mut self, id: &GroupId) {
         let group = self.groups.get(id);
-        if group.is_some_and(|group| group.metadata.is_none() && group.offsets.is_empty()) {
+        if group.is_some_and(|group| group.is_provisional() && group.pending.is_empty()) {
             self.groups.remove(id);
         }
     }

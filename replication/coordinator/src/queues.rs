@@ -11,10 +11,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::catalog::CatalogChange;
 use crate::deleted::TopicsDeleted;
-use crate::request::{OffsetFetch, Request, RequestId, Stability};
+use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, Stability};
 use crate::text::GroupId;
 use crate::timers::TimerKey;
+
+/// The approximate size limit for the records of the heartbeats that share one write.
+const HEARTBEATS_BYTES_MAX: usize = 512 * 1024;
 
 /// The tasks that a write blocks while it is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +39,8 @@ pub(crate) enum Task {
     Expire,
     /// Delete the offsets of deleted topics.
     TopicsDeleted(TopicsDeleted),
+    /// Update the target assignment after a change of the metadata.
+    Refresh(CatalogChange),
 }
 
 impl Task {
@@ -50,7 +56,7 @@ impl Task {
                         ..
                     })
             ),
-            Self::Timer(_) => false,
+            Self::Timer(_) | Self::Refresh(_) => false,
             Self::Expire | Self::TopicsDeleted(_) => true,
         }
     }
@@ -120,6 +126,29 @@ impl GroupQueues {
         queue.waiting.pop_front()
     }
 
+    /// Moves waiting heartbeats of the consumer protocol to `beats`, as many as fit in one write.
+    pub(crate) fn take_heartbeats(
+        &mut self,
+        group: &GroupId,
+        beats: &mut Vec<(RequestId, Box<ConsumerHeartbeat>)>,
+    ) {
+        let Some(queue) = self.queues.get_mut(group) else {
+            return;
+        };
+        let mut size: usize = beats.iter().map(|(_, beat)| written_bytes(beat)).sum();
+        for task in std::mem::take(&mut queue.waiting) {
+            match task {
+                Task::Request(id, Request::ConsumerHeartbeat(beat))
+                    if size < HEARTBEATS_BYTES_MAX =>
+                {
+                    size += written_bytes(&beat);
+                    beats.push((id, beat));
+                }
+                task => queue.waiting.push_back(task),
+            }
+        }
+    }
+
     /// Records that a write is in flight.
     pub(crate) fn lock(&mut self, group: &GroupId, lock_scope: LockScope) {
         let queue = self.queues.entry(group.clone()).or_default();
@@ -148,4 +177,12 @@ impl GroupQueues {
             .flat_map(|queue| queue.waiting)
             .collect()
     }
+}
+
+/// Estimates the size of the records that a heartbeat causes, excluding lists of partitions.
+fn written_bytes(beat: &ConsumerHeartbeat) -> usize {
+    let texts = beat.topics.iter().flatten().chain(&beat.pattern);
+    let texts = texts.chain(&beat.rack).chain([&beat.client_id]);
+    let key = 32 + beat.group.as_str().len() + beat.member.as_str().len();
+    3 * key + texts.map(|it| it.as_str().len() + 2).sum::<usize>()
 }

@@ -3,9 +3,15 @@
 //! The caller parses names and other strings, but passes numbers on unvalidated. It must also split
 //! a request that names several groups, because each group may have a different coordinator.
 
-use types::{LeaderEpoch, PartitionIndex, TopicId, TopicName};
+use std::collections::BTreeSet;
 
+use types::{
+    LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
+};
+
+use crate::catalog::Subscriber;
 use crate::deleted::TopicsDeleted;
+pub use crate::text::Protocol;
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
 /// Identifies a request. The caller chooses it, and it is returned with exactly one response.
@@ -28,6 +34,10 @@ pub enum Request {
     OffsetDelete(OffsetDelete),
     DeleteGroup(GroupId),
     Describe(GroupId),
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
+    /// ConsumerGroupDescribe for one group.
+    ConsumerDescribe(GroupId),
     /// ListGroups.
     List(List),
     /// Deletes the offsets of topics that have been deleted.
@@ -49,14 +59,6 @@ pub enum SkipAssignment {
     /// Version 9 and later.
     Supported,
     Unsupported,
-}
-
-/// An assignment strategy that a member supports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Protocol {
-    pub name: Text,
-    /// For consumers, the encoded subscription.
-    pub metadata: Blob,
 }
 
 /// A JoinGroup request.
@@ -112,6 +114,33 @@ pub struct Heartbeat {
     pub claim: Claim,
 }
 
+/// A ConsumerGroupHeartbeat request. A field that is `None` has not changed since the last one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerHeartbeat {
+    pub group: GroupId,
+    pub member: MemberId,
+    /// 0 joins, -1 leaves, and -2 leaves but keeps the partitions of a static member.
+    pub epoch: i32,
+    pub instance: Option<InstanceId>,
+    pub rack: Option<Text>,
+    pub client_id: Text,
+    pub client_host: Text,
+    pub subscriber: Subscriber,
+    pub rebalance_timeout_ms: Option<i32>,
+    pub topics: Option<BTreeSet<Text>>,
+    /// An empty pattern removes the previous one.
+    pub pattern: Option<Text>,
+    pub assignor: Option<Text>,
+    pub owned: Option<BTreeSet<TopicPartition>>,
+}
+
+/// The producer in whose transaction offsets are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    pub id: ProducerId,
+    pub epoch: ProducerEpoch,
+}
+
 /// A LeaveGroup request, sent by a member or an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leave {
@@ -128,12 +157,14 @@ pub struct LeavingMember {
     pub instance: Option<InstanceId>,
 }
 
-/// An OffsetCommit request.
+/// An OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
     pub group: GroupId,
     /// A consumer that is not a member sends an empty ID and a negative generation.
     pub claim: Claim,
+    /// If set, the offsets are pending until this producer's transaction ends.
+    pub producer: Option<Producer>,
     pub missing_group: MissingGroup,
     /// The client's retention time for these offsets (versions 2 to 4).
     pub retention_ms: Option<i64>,
@@ -184,7 +215,7 @@ pub struct WantedTopic {
     pub partitions: Vec<PartitionIndex>,
 }
 
-/// Whether OffsetFetch waits for commits in flight.
+/// Whether OffsetFetch waits for commits in flight and, briefly, for open transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stability {
     /// Wait for them (`require_stable`).
@@ -199,6 +230,8 @@ pub struct OffsetFetch {
     pub group: GroupId,
     pub wanted: Wanted,
     pub stability: Stability,
+    /// The sender, if it names itself (version 9 and later).
+    pub claim: Option<Claim>,
 }
 
 /// An OffsetDelete request.
@@ -214,7 +247,7 @@ pub struct OffsetDelete {
 pub struct List {
     /// State names, such as `Stable`.
     pub states: Vec<String>,
-    /// Group types. All groups of this coordinator are `classic`.
+    /// Group types: `classic` or `consumer`.
     pub types: Vec<String>,
 }
 
@@ -229,7 +262,10 @@ impl Request {
             Self::OffsetCommit(commit) => Some(&commit.group),
             Self::OffsetFetch(fetch) => Some(&fetch.group),
             Self::OffsetDelete(delete) => Some(&delete.group),
-            Self::DeleteGroup(group) | Self::Describe(group) => Some(group),
+            Self::ConsumerHeartbeat(beat) => Some(&beat.group),
+            Self::ConsumerDescribe(group) | Self::DeleteGroup(group) | Self::Describe(group) => {
+                Some(group)
+            }
             Self::List(_) | Self::TopicsDeleted(_) => None,
         }
     }

@@ -1,10 +1,14 @@
 //! The coordinator's output: actions for the caller, and responses for clients.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use types::{Monotonic, PartitionIndex, TimestampMs, TopicName};
 
+use crate::assignor::Assignor;
 use crate::error::GroupError;
-use crate::record::{CommittedOffset, RecordBytes};
-use crate::request::{Request, RequestId};
+use crate::record::{CommittedOffset, CurrentAssignment, Partitions, RecordBytes, Subscription};
+use crate::request::{Producer, Request, RequestId};
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
 /// The current time on both clocks.
@@ -30,6 +34,8 @@ pub enum Action {
         append_id: AppendId,
         /// Never empty.
         records: Vec<RecordBytes>,
+        /// If set, the batch belongs to this producer's transaction.
+        producer: Option<Producer>,
     },
     /// Send a response, or drop it if the client has disconnected.
     Reply {
@@ -55,10 +61,61 @@ pub enum Response {
     DeleteGroup(Result<(), GroupError>),
     /// [`GroupError::GroupNotFound`] corresponds to Kafka's state `Dead`.
     Describe(Result<Described, GroupError>),
+    ConsumerHeartbeat(Result<MemberUpdate, GroupError>),
+    ConsumerDescribe(Result<DescribedConsumerGroup, GroupError>),
     /// Sorted by group ID.
     List(Result<Vec<Listed>, GroupError>),
     /// Sent as soon as the deletions are queued. The tombstones may not be durable yet.
     TopicsDeleted(Result<(), GroupError>),
+}
+
+/// A successful ConsumerGroupHeartbeat response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberUpdate {
+    pub member: MemberId,
+    pub epoch: i32,
+    /// The time until the member's next heartbeat.
+    pub interval: Duration,
+    /// `None` if it has not changed.
+    pub assignment: Option<Partitions>,
+}
+
+/// A group in a ConsumerGroupDescribe response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedConsumerGroup {
+    pub state: GroupState,
+    pub epoch: i32,
+    /// The group epoch for which the targets were computed.
+    pub assignment_epoch: i32,
+    pub assignor: Assignor,
+    pub members: Vec<DescribedConsumer>,
+}
+
+/// A member in a ConsumerGroupDescribe response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedConsumer {
+    pub member: MemberId,
+    pub subscription: Arc<Subscription>,
+    pub current: Arc<CurrentAssignment>,
+    pub target: Arc<Partitions>,
+}
+
+/// The protocol of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupType {
+    /// A member computes the assignment.
+    Classic,
+    /// The coordinator computes the assignment (KIP-848).
+    Consumer,
+}
+
+impl GroupType {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+        }
+    }
 }
 
 /// A successful JoinGroup response.
@@ -112,6 +169,8 @@ pub struct FetchedTopic {
     pub topic: TopicName,
     /// `None` for a partition without a committed offset.
     pub partitions: Vec<(PartitionIndex, Option<CommittedOffset>)>,
+    /// The partitions with offsets in an open transaction, if the request requires stable ones.
+    pub unstable: Vec<PartitionIndex>,
 }
 
 /// The state of a group as reported to clients.
@@ -123,6 +182,10 @@ pub enum GroupState {
     PreparingRebalance,
     /// Waiting for the leader's assignments.
     CompletingRebalance,
+    /// The target assignment is older than the group epoch.
+    Assigning,
+    /// Members are moving to their target assignments.
+    Reconciling,
     /// The assignments are durable.
     Stable,
 }
@@ -134,6 +197,8 @@ impl GroupState {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
             Self::Stable => "Stable",
         }
     }
@@ -171,6 +236,7 @@ pub struct Listed {
     /// Empty if the group has never had a member.
     pub protocol_type: Text,
     pub state: GroupState,
+    pub group_type: GroupType,
 }
 
 impl Response {
@@ -186,6 +252,8 @@ impl Response {
             Request::OffsetDelete(_) => Self::OffsetDelete(Err(error)),
             Request::DeleteGroup(_) => Self::DeleteGroup(Err(error)),
             Request::Describe(_) => Self::Describe(Err(error)),
+            Request::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
+            Request::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
             Request::List(_) => Self::List(Err(error)),
             Request::TopicsDeleted(_) => Self::TopicsDeleted(Err(error)),
         }
@@ -207,6 +275,8 @@ impl Response {
             Self::OffsetDelete(_) => Self::OffsetDelete(Err(error)),
             Self::DeleteGroup(_) => Self::DeleteGroup(Err(error)),
             Self::Describe(_) => Self::Describe(Err(error)),
+            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
+            Self::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
             Self::List(_) => Self::List(Err(error)),
             Self::TopicsDeleted(_) => Self::TopicsDeleted(Err(error)),
         }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use types::ByteCount;
 
+use crate::assignor::Assignor;
+
 /// The timeouts and limits of one coordinator. They do not affect replay, so they may change across
 /// restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,45 @@ pub struct Settings {
     pub group_pending_max: usize,
     /// The maximum number of requests queued behind a group's writes.
     pub group_waiting_max: usize,
+    pub consumer: ConsumerSettings,
+}
+
+/// The `group.consumer.*` settings, for groups that use the consumer protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerSettings {
+    pub timing: Timing,
+    pub group_max_size: usize,
+    /// The assignors that members may name. The first is the default.
+    pub assignors: Vec<Assignor>,
+    pub migration: MigrationPolicy,
+}
+
+/// The settings that each group's configs can override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timing {
+    pub session_timeout: Duration,
+    pub heartbeat_interval: Duration,
+    /// The minimum time between two runs of the assignor.
+    pub assignment_interval: Duration,
+}
+
+/// The directions in which a group with members may change its protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    Bidirectional,
+    Upgrade,
+    Downgrade,
+    Disabled,
+}
+
+impl MigrationPolicy {
+    pub(crate) fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub(crate) fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
+    }
 }
 
 impl Default for Settings {
@@ -53,6 +94,16 @@ impl Default for Settings {
             members_bytes_max: ByteCount::mib(128),
             group_pending_max: 10_000,
             group_waiting_max: 20_000,
+            consumer: ConsumerSettings {
+                timing: Timing {
+                    session_timeout: Duration::from_secs(45),
+                    heartbeat_interval: Duration::from_secs(5),
+                    assignment_interval: Duration::ZERO,
+                },
+                group_max_size: 5_000,
+                assignors: Assignor::ALL.to_vec(),
+                migration: MigrationPolicy::Bidirectional,
+            },
         }
     }
 }

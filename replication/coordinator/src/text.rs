@@ -88,6 +88,14 @@ texts! {
     Text;
 }
 
+/// An assignment strategy that a member supports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Protocol {
+    pub name: Text,
+    /// For consumers, the encoded subscription.
+    pub metadata: Blob,
+}
+
 impl MemberId {
     /// Generates the ID `prefix-uuid`, truncating the prefix if the result would be too long.
     ///

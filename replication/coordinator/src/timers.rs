@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::Monotonic;
 
+use crate::request::RequestId;
 use crate::text::{GroupId, MemberId};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,12 @@ pub(crate) enum TimerKey {
     Sync(GroupId),
     /// The session timeout of a member or pending member.
     Session(GroupId, MemberId),
+    /// The deadline for a member of a consumer-protocol group to revoke, join or sync.
+    Rebalance(GroupId, MemberId),
+    /// The next update of a group's target assignment.
+    Refresh(GroupId),
+    /// The end of an OffsetFetch request's wait for open transactions.
+    Fetch(GroupId, RequestId),
 }
 
 /// All timers of a coordinator.
@@ -97,12 +104,15 @@ impl Timers {
     pub(crate) fn cancel_group(&mut self, group: &GroupId) {
         self.cancel(&TimerKey::Join(group.clone()));
         self.cancel(&TimerKey::Sync(group.clone()));
-        let first = TimerKey::Session(group.clone(), MemberId::default());
-        let sessions = self.timers.range(first..).map(|(key, _)| key);
-        let of_group = |key: &&TimerKey| matches!(key, TimerKey::Session(id, _) if id == group);
-        let keys: Vec<TimerKey> = sessions.take_while(of_group).cloned().collect();
-        for key in &keys {
-            self.cancel(key);
+        self.cancel(&TimerKey::Refresh(group.clone()));
+        let of_group = |key: &&TimerKey| matches!(key, TimerKey::Session(id, _) | TimerKey::Rebalance(id, _) if id == group);
+        for kind in [TimerKey::Session, TimerKey::Rebalance] {
+            let first = kind(group.clone(), MemberId::default());
+            let following = self.timers.range(first..).map(|(key, _)| key);
+            let keys: Vec<TimerKey> = following.take_while(of_group).cloned().collect();
+            for key in &keys {
+                self.cancel(key);
+            }
         }
     }
 }

@@ -49,15 +49,7 @@ impl Coverage {
 
 /// The APIs that scripts do not send. Those of SASL belong to the setup of a connection, and those of
 /// transactions are declared but not advertised.
-const UNSCRIPTED: &[ApiKey] = &[
-    ApiKey::SaslHandshake,
-    ApiKey::SaslAuthenticate,
-    ApiKey::AddPartitionsToTxn,
-    ApiKey::AddOffsetsToTxn,
-    ApiKey::EndTxn,
-    ApiKey::WriteTxnMarkers,
-    ApiKey::TxnOffsetCommit,
-];
+const UNSCRIPTED: &[ApiKey] = &[ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// Returns the APIs of which the scripts must cover every version.
 pub(crate) fn scripted_apis() -> impl Iterator<Item = &'static Api> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use controller::image::Configs;
+use controller::image::{Configs, LEVEL_TRANSACTIONS};
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
 use controller::{DecideError, Reply as Controlled, Request as Control};
 use server::Request;
@@ -25,10 +25,12 @@ use crate::api::{
     refusal_text, respond,
 };
 use crate::config::{
-    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_loggers,
-    describe_topic,
+    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
+    describe_loggers, describe_topic,
 };
-use crate::controller::{control_code, control_until, decide_code, default_deadline};
+use crate::controller::{
+    LevelError, control_code, control_until, decide_code, default_deadline, require_level,
+};
 use crate::shard::Shard;
 
 /// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
@@ -104,7 +106,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Reso
             return Err((ErrorCode::InvalidRequest, "the name is empty".to_owned()));
         }
         // Kafka returns defaults for any name. None of those configs would have an effect here.
-        RESOURCE_GROUP | RESOURCE_CLIENT_METRICS => return Ok(Vec::new()),
+        RESOURCE_CLIENT_METRICS => return Ok(Vec::new()),
         RESOURCE_BROKER_LOGGER if name == shard.node().to_string() => {
             return Ok(describe_loggers(&shard.config));
         }
@@ -117,7 +119,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Reso
         },
         ConfigResource::Broker(_) => describe_broker(&shard.config, &image, shard.router.shards()),
         ConfigResource::AllBrokers => describe_all_brokers(&image),
-        ConfigResource::Group(_) => Vec::new(),
+        ConfigResource::Group(name) => describe_group(&shard.config, image.group_configs(&name)),
     })
 }
 
@@ -184,7 +186,7 @@ pub(crate) fn list_config_resources(
     let wanted = if request.version < LIST_ALL_TYPES_VERSION {
         vec![RESOURCE_CLIENT_METRICS]
     } else if body.resource_types.is_empty() {
-        vec![RESOURCE_TOPIC, RESOURCE_BROKER]
+        vec![RESOURCE_TOPIC, RESOURCE_BROKER, RESOURCE_GROUP]
     } else {
         body.resource_types
     };
@@ -210,8 +212,13 @@ pub(crate) fn list_config_resources(
                     add(node.to_string(), kind);
                 }
             }
-            // The broker stores no configs for these resource types.
-            RESOURCE_CLIENT_METRICS | RESOURCE_GROUP => {}
+            RESOURCE_GROUP => {
+                for group in image.configured_groups() {
+                    add(group.to_owned(), kind);
+                }
+            }
+            // The broker stores no configs for this resource type.
+            RESOURCE_CLIENT_METRICS => {}
             _ => response.error_code = ErrorCode::UnsupportedVersion.code(),
         }
     }
@@ -396,9 +403,17 @@ fn value(name: &str, value: Option<&String>) -> Result<String, ResourceError> {
 async fn execute(
     context: &RequestContext<'_>,
     request: &Request,
-    planned: Vec<Result<ConfigAlteration, ResourceError>>,
+    mut planned: Vec<Result<ConfigAlteration, ResourceError>>,
     validate_only: bool,
 ) -> Vec<Result<(), ResourceError>> {
+    for plan in &mut planned {
+        if !validate_only
+            && matches!(plan, Ok(it) if matches!(it.resource, ConfigResource::Group(_)))
+            && let Err(error) = require_level(context.shard, LEVEL_TRANSACTIONS).await
+        {
+            *plan = Err((LevelError::CODE, error_text(&error)));
+        }
+    }
     let resources: Vec<ConfigAlteration> = planned
         .iter()
         .filter_map(|planned| planned.as_ref().ok())
@@ -544,10 +559,8 @@ fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource,
                 format!("this is broker {}, not '{name}'", shard.node()),
             )),
         },
-        RESOURCE_GROUP => Err((
-            ErrorCode::InvalidConfig,
-            "groups have no configs: riverrun supports only the classic group protocol".to_owned(),
-        )),
+        RESOURCE_GROUP if name.is_empty() => Err((ErrorCode::InvalidRequest, "the name is empty".to_owned())),
+        RESOURCE_GROUP => Ok(ConfigResource::Group(name.to_owned())),
         RESOURCE_BROKER_LOGGER => Err((
             ErrorCode::InvalidConfig,
             "the log level can only be set in the configuration file (logging.level), which takes effect at a restart"

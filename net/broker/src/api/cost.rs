@@ -55,7 +55,8 @@ fn described_size(shard: &Shard, request: &Request) -> usize {
             shard.image().partition_count() * ENTRY_SIZE
         }
         ApiKey::DescribeAcls | ApiKey::DeleteAcls => shard.image().acls().len() * ENTRY_SIZE,
-        ApiKey::DescribeGroups
+        ApiKey::ConsumerGroupDescribe
+        | ApiKey::DescribeGroups
         | ApiKey::DescribeProducers
         | ApiKey::DescribeTopicPartitions
         | ApiKey::ListGroups

@@ -88,10 +88,10 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
     ("kafka.metrics.", "`admin.listen` serves metrics"),
     (
         "group.consumer.",
-        "consumer groups use the classic protocol",
+        "the coordinator assigns partitions and resolves patterns without delay",
     ),
     ("group.share.", "there are no share groups"),
-    ("group.streams.", "consumer groups use the classic protocol"),
+    ("group.streams.", "there are no streams groups"),
     ("share.coordinator.", "there are no share groups"),
 ];
 

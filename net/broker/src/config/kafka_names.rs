@@ -100,8 +100,8 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
     fixed(
         "group.coordinator.rebalance.protocols",
         ConfigType::List,
-        "classic",
-        "Consumer groups use the classic protocol.",
+        "classic,consumer",
+        "Groups use the classic or the consumer protocol.",
     ),
     row("listener.security.protocol.map", Equivalent::Protocols),
     fixed(

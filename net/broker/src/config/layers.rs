@@ -25,6 +25,8 @@ pub(crate) enum ConfigSource {
     Default = 5,
     /// The level of a logger.
     Logger = 6,
+    /// Set for this group.
+    Group = 8,
 }
 
 impl ConfigSource {

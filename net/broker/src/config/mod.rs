@@ -13,6 +13,7 @@ mod document;
 mod engine;
 mod error;
 mod file;
+mod group_keys;
 mod kafka_cluster;
 mod kafka_names;
 mod kafka_sources;
@@ -49,6 +50,7 @@ pub(crate) use describe::{
 };
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};
+pub(crate) use group_keys::{consumer_settings, describe_group, group_timing};
 pub use kafka_names::is_kafka_alias;
 pub use kafka_sources::{KafkaSetting, read_properties};
 pub(crate) use key::ConfigType;

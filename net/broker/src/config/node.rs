@@ -315,9 +315,41 @@ node_keys! {
     /// How long an empty group waits for more members before its first rebalance.
     group_initial_delay: Duration = "group.initial.rebalance.delay.ms",
         Kind::Integer { min: 0, max: COUNT_MAX }, Milliseconds, Some("3000");
-    /// The maximum number of members in a consumer group.
+    /// The maximum number of members in a group that uses the classic protocol.
     group_size_max: usize = "group.max.size",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("5000");
+    /// The time after its last heartbeat at which a member of the consumer protocol is removed.
+    consumer_session: Duration = "group.consumer.session.timeout.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("45000");
+    /// The minimum for a group's own `consumer.session.timeout.ms`.
+    consumer_session_min: Duration = "group.consumer.min.session.timeout.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("45000");
+    /// The maximum for a group's own `consumer.session.timeout.ms`.
+    consumer_session_max: Duration = "group.consumer.max.session.timeout.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("60000");
+    /// The time between two heartbeats of a member of the consumer protocol. It must be shorter than
+    /// the session timeout. A member that waits for a partition gets a shorter interval.
+    consumer_heartbeat: Duration = "group.consumer.heartbeat.interval.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("5000");
+    /// The minimum for a group's own `consumer.heartbeat.interval.ms`.
+    consumer_heartbeat_min: Duration = "group.consumer.min.heartbeat.interval.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("5000");
+    /// The maximum for a group's own `consumer.heartbeat.interval.ms`.
+    consumer_heartbeat_max: Duration = "group.consumer.max.heartbeat.interval.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("15000");
+    /// The minimum time between two computations of a group's target assignment.
+    consumer_assignment_interval: Duration = "group.consumer.assignment.interval.ms",
+        Kind::Integer { min: 0, max: COUNT_MAX }, Milliseconds, Some("0");
+    /// The maximum number of members in a group that uses the consumer protocol.
+    consumer_group_size_max: usize = "group.consumer.max.size",
+        Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("5000");
+    /// The assignors that members of the consumer protocol can choose. The first is the default.
+    consumer_assignors: Vec<&'static str> = "group.consumer.assignors",
+        Kind::List(&["uniform", "range"]), None, Some("uniform,range");
+    /// The directions in which a group with members can change between the classic and the consumer
+    /// protocol. `upgrade` is from classic to consumer.
+    consumer_migration: &'static str = "group.consumer.migration.policy",
+        Kind::Choice(&["bidirectional", "upgrade", "downgrade", "disabled"]), None, Some("bidirectional");
     /// The maximum number of consumer groups per partition of `__consumer_offsets`.
     groups_max: usize = "groups.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("10000");

@@ -7,14 +7,14 @@ use controller::record::ConfigScope;
 use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
 use storage::Durability;
 
-use super::key::{TopicKey, nearest, normalized};
+use super::key::{Key, nearest, normalized};
 use super::kind::{InvalidValue, Kind, Value};
 use super::layers::{ConfigSource, layers, restriction};
 use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{broker_keys, kafka_names};
+use super::{broker_keys, group_keys, kafka_names};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -31,8 +31,8 @@ impl Schema {
 
 impl ConfigSchema for Schema {
     fn check(&self, kind: ResourceKind, name: &str, value: &str) -> Result<String, ConfigRefusal> {
-        let row = find(kind, name).ok_or_else(|| refusal(kind, name))?;
-        match row.key.parse(value) {
+        let key = find(kind, name).ok_or_else(|| refusal(kind, name))?;
+        match key.parse(value) {
             Ok(value) => Ok(value.to_string()),
             Err(InvalidValue::Config(refusal)) => Err(refusal),
             // Addresses and paths cannot change while the node runs.
@@ -55,14 +55,17 @@ impl ConfigSchema for Schema {
         allowed.map_or(Ok(()), |allowed| Err(ConfigRefusal::Scope { allowed }))
     }
 
-    /// Checks constraints between configs. As in Kafka, only topics are checked, including the
-    /// values that they inherit from the broker.
+    /// Checks constraints between configs. As in Kafka, topics and groups are checked, including
+    /// the values that they inherit from the broker.
     fn check_together(
         &self,
         image: &Image,
         kind: ResourceKind,
         configs: &Configs,
     ) -> Result<(), (&'static str, ConfigRefusal)> {
+        if kind == ResourceKind::Group {
+            return group_keys::check(&self.node, configs);
+        }
         let number = |name| {
             let row = topic_keys::find(name).expect("the config is in the table");
             let layers = layers(row, Some(configs), &self.node, image);
@@ -81,7 +84,7 @@ impl ConfigSchema for Schema {
     }
 
     fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str> {
-        let key = &find(kind, name)?.key;
+        let key = find(kind, name)?;
         let is_list = matches!(key.kind, Kind::List(_) | Kind::Replicas);
         let default = self.node.given(key.name).or(key.default);
         default.filter(|_| is_list)
@@ -93,12 +96,13 @@ impl ConfigSchema for Schema {
 }
 
 /// Finds a config that can be changed at runtime.
-fn find(kind: ResourceKind, name: &str) -> Option<&'static TopicKey> {
-    match kind {
+fn find(kind: ResourceKind, name: &str) -> Option<&'static Key> {
+    let row = match kind {
         ResourceKind::Topic => topic_keys::find(name),
         ResourceKind::Broker => topic_keys::find_by_key(name).or_else(|| broker_keys::find(name)),
-        ResourceKind::Group => None,
-    }
+        ResourceKind::Group => return group_keys::find(name),
+    };
+    row.map(|row| &row.key)
 }
 
 fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
@@ -109,7 +113,7 @@ fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
         },
         ResourceKind::Broker if is_fixed(name) => return ConfigRefusal::ReadOnly,
         ResourceKind::Broker => nearest(name, TOPIC_KEYS.iter().map(|row| row.key.name)),
-        ResourceKind::Group => None,
+        ResourceKind::Group => nearest(name, group_keys::NAMES.into_iter()),
     };
     ConfigRefusal::Unknown { nearest }
 }

@@ -33,12 +33,18 @@ struct Feature {
 /// The Kafka features that this broker advertises.
 ///
 /// Tools use `metadata.version` to identify the release. Level 30 is Kafka 4.3, whose APIs this
-/// broker serves. The features for groups, transactions, streams and share groups are omitted,
+/// broker serves. The features for transactions, streams groups and share groups are omitted,
 /// because they imply APIs that are not implemented.
-const FEATURES: &[Feature] = &[Feature {
-    name: "metadata.version",
-    level: 30,
-}];
+const FEATURES: &[Feature] = &[
+    Feature {
+        name: "metadata.version",
+        level: 30,
+    },
+    Feature {
+        name: "group.version",
+        level: 1,
+    },
+];
 
 /// A standalone node advertises its metadata level only while there is a higher one to raise it to.
 fn has_level_feature(shard: &Shard) -> bool {

@@ -22,9 +22,6 @@ use crate::api::{
 /// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
 
-/// The type of every group. In the classic protocol, the members compute the assignment.
-const CLASSIC: &str = "classic";
-
 /// The first version that returns an error for an unknown group (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
 
@@ -164,7 +161,7 @@ pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request)
                 group_id: listed.group.as_str().to_owned(),
                 protocol_type: listed.protocol_type.as_str().to_owned(),
                 group_state: listed.state.name().to_owned(),
-                group_type: CLASSIC.to_owned(),
+                group_type: listed.group_type.name().to_owned(),
             };
             response.groups = listed.into_iter().map(group).collect();
         }

@@ -4,16 +4,21 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use controller::Image;
-use coordinator::{GroupError, List, Listed, Request, Response, Settings, TopicsDeleted};
+use coordinator::{
+    CatalogChange, GroupError, List, Listed, Request, Response, Settings, TopicsDeleted,
+};
 use runtime::Receiver;
 use types::PartitionIndex;
 
+use super::catalog::ImageCatalog;
 use super::driver::CoordinatorDriver;
 use super::lag::Committed;
-use crate::config::{NodeConfig, OFFSETS_TOPIC};
+use super::metrics::Census;
+use crate::config::{NodeConfig, OFFSETS_TOPIC, consumer_settings};
 use crate::partition::{Partition, Role};
 
 /// The coordinators of one shard, keyed by their partition of `__consumer_offsets`.
@@ -27,7 +32,7 @@ impl Coordinators {
         &self,
         partition: &Rc<Partition>,
         image: &Rc<RefCell<Image>>,
-        config: &NodeConfig,
+        config: &Arc<NodeConfig>,
     ) {
         let id = partition.id();
         let is_offsets_topic = {
@@ -45,8 +50,11 @@ impl Coordinators {
         }
         self.resign_partition(id.partition);
         if matches!(role, Role::Leader(_)) {
-            let (partition, image) = (Rc::clone(partition), Rc::clone(image));
-            let driver = CoordinatorDriver::start(partition, image, settings(config));
+            let catalog = ImageCatalog {
+                image: Rc::clone(image),
+                config: Arc::clone(config),
+            };
+            let driver = CoordinatorDriver::start(Rc::clone(partition), catalog, settings(config));
             self.0.borrow_mut().insert(id.partition, driver);
         }
     }
@@ -115,8 +123,31 @@ impl Coordinators {
         all
     }
 
+    /// Counts the groups of the coordinators that are loaded.
+    pub(super) async fn census(&self) -> Census {
+        let mut census = Census::default();
+        for driver in self.drivers() {
+            driver.add_handovers(&mut census.handovers);
+            for group in listed(&driver, &List::default()).await.unwrap_or_default() {
+                *census
+                    .counts
+                    .entry((group.group_type, group.state))
+                    .or_default() += 1;
+            }
+            runtime::yield_if_due().await;
+        }
+        census
+    }
+
     fn drivers(&self) -> Vec<Rc<CoordinatorDriver>> {
         self.0.borrow().values().map(Rc::clone).collect()
+    }
+
+    /// Updates the assignments of the groups that a change of the image affects.
+    pub(crate) fn catalog_changed(&self, change: &CatalogChange) {
+        for driver in self.0.borrow().values() {
+            driver.catalog_changed(change);
+        }
     }
 
     /// Deletes the offsets of deleted topics in every coordinator.
@@ -153,6 +184,7 @@ fn settings(config: &NodeConfig) -> Settings {
         group_members_bytes_max: defaults
             .group_members_bytes_max
             .min(config.group_members_memory_max),
+        consumer: consumer_settings(config),
         ..defaults
     }
 }

@@ -17,17 +17,17 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
-use controller::Image;
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, AppendId, Coordinator, GroupError, GroupId, Now, RecordBytes, Request,
+    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Now, RecordBytes, Request,
     RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
 };
 use record::Invalid;
 use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
 use storage::{AppendError, CompactionPause, FirstSequence};
-use types::{Monotonic, Offset, PartitionIndex, TopicId, TopicName};
+use types::{Latencies, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
+use super::catalog::ImageCatalog;
 use super::lag::Committed;
 use super::load::{batch, load};
 use crate::causes::with_causes;
@@ -35,6 +35,8 @@ use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition, Role};
 
 /// The delay before retrying a failed load, if other replicas can repair the log.
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+type Coordinator = coordinator::Coordinator<ImageCatalog>;
 
 /// A group's committed offsets for one topic.
 type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
@@ -49,7 +51,7 @@ pub(super) struct CoordinatorDriver {
     partition: Rc<Partition>,
     /// The partition's role when this driver started.
     role: Role,
-    image: Rc<RefCell<Image>>,
+    catalog: ImageCatalog,
     /// `None` until the log is loaded, and after resigning.
     coordinator: RefCell<Option<Coordinator>>,
     state: Cell<State>,
@@ -111,13 +113,13 @@ impl CoordinatorDriver {
     /// Starts loading the log. Requests are served once it is loaded.
     pub(super) fn start(
         partition: Rc<Partition>,
-        image: Rc<RefCell<Image>>,
+        catalog: ImageCatalog,
         settings: Settings,
     ) -> Rc<Self> {
         let driver = Rc::new(Self {
             role: partition.role(),
             partition,
-            image,
+            catalog,
             coordinator: RefCell::new(None),
             state: Cell::new(State::Loading),
             waiting: RefCell::default(),
@@ -163,6 +165,7 @@ impl CoordinatorDriver {
                 }
             }
             // Freeing a million offsets would stall the shard.
+            let coordinator = coordinator.with_catalog(());
             let free = runtime::offload(move || drop(coordinator));
             runtime::spawn(Queue::Background, free).detach();
         }
@@ -239,6 +242,16 @@ impl CoordinatorDriver {
         self.step(|coordinator, now| coordinator.request(now, request_id, request));
     }
 
+    pub(super) fn catalog_changed(self: &Rc<Self>, change: &CatalogChange) {
+        self.step(|coordinator, now| coordinator.catalog_changed(now, change));
+    }
+
+    pub(super) fn add_handovers(&self, all: &mut Latencies) {
+        if let Some(coordinator) = self.coordinator.borrow().as_ref() {
+            all.merge(coordinator.handovers());
+        }
+    }
+
     fn request_id(&self) -> RequestId {
         RequestId(self.request_id_next.replace(self.request_id_next.get() + 1))
     }
@@ -248,7 +261,7 @@ impl CoordinatorDriver {
         let coordinator = loop {
             let pause = self.partition.log().pause_compaction().await;
             let error = match load(&self.partition, settings.clone()).await {
-                Ok(coordinator) => break coordinator,
+                Ok(coordinator) => break coordinator.with_catalog(self.catalog.clone()),
                 Err(error) => error,
             };
             // An offline data directory is logged once, not for each of its partitions.
@@ -333,7 +346,7 @@ impl CoordinatorDriver {
 
     /// Returns the topics in `committed` that no longer exist.
     fn deleted(&self, committed: BTreeSet<(TopicName, TopicId)>) -> TopicsDeleted {
-        let image = self.image.borrow();
+        let image = self.catalog.image.borrow();
         let deleted = committed.into_iter().filter_map(|(topic, topic_id)| {
             let known = image.topic_named(topic.as_str()).map(|topic| topic.id);
             let is_deleted = known.is_none_or(|known| !topic_id.is_zero() && topic_id != known);
@@ -361,7 +374,9 @@ impl CoordinatorDriver {
         };
         for action in actions {
             match action {
-                Action::Append { append_id, records } => self.appending.push((append_id, records)),
+                Action::Append {
+                    append_id, records, ..
+                } => self.appending.push((append_id, records)),
                 Action::Reply {
                     request_id,
                     response,
@@ -426,6 +441,22 @@ impl CoordinatorDriver {
         appended.map_err(|error| failure(&error))
     }
 
+    /// Waits until a batch is committed or has failed.
+    async fn outcome(&self, batch: AppendedBatch) -> Result<(), AppendFailure> {
+        let acknowledged = self.partition.acknowledged(batch, Acks::InSync).await;
+        let outcome = acknowledged.map(drop).map_err(|error| failure(&error));
+        let needs_certainty =
+            (self.coordinator.borrow().as_ref()).is_some_and(Coordinator::needs_certain_outcome);
+        if outcome != Err(AppendFailure::Unavailable) || !needs_certainty {
+            return outcome;
+        }
+        // The ISR has become too small, but the batch is in the log, and a successor will apply it.
+        match self.partition.log().committed_to(batch.end).await {
+            Ok(()) if self.partition.role() == self.role => Ok(()),
+            _ => Err(AppendFailure::NotOwner),
+        }
+    }
+
     /// Reports the result of each append to the coordinator (invariant 2).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
@@ -434,10 +465,7 @@ impl CoordinatorDriver {
                 appended,
             } = self.syncing.pop().await;
             let committed = match appended {
-                Ok(appended) => {
-                    let acknowledged = self.partition.acknowledged(appended, Acks::InSync).await;
-                    acknowledged.map(drop).map_err(|error| failure(&error))
-                }
+                Ok(appended) => self.outcome(appended).await,
                 Err(failure) => Err(failure),
             };
             match committed {

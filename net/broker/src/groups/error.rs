@@ -20,9 +20,16 @@ fn group_code(error: GroupError) -> ErrorCode {
         GroupError::GroupFull => ErrorCode::GroupMaxSizeReached,
         GroupError::CoordinatorFull => ErrorCode::PolicyViolation,
         GroupError::MetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
-        GroupError::GroupNotFound => ErrorCode::GroupIdNotFound,
+        GroupError::GroupNotFound | GroupError::CannotUpgrade => ErrorCode::GroupIdNotFound,
         GroupError::GroupNotEmpty => ErrorCode::NonEmptyGroup,
         GroupError::SubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
+        GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
+        GroupError::UnsupportedAssignor => ErrorCode::UnsupportedAssignor,
+        GroupError::InvalidPattern => ErrorCode::InvalidRegularExpression,
+        GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
+        GroupError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
     }
 }
 

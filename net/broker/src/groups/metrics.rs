@@ -1,4 +1,9 @@
-//! Metrics of consumer group lag.
+//! Metrics of consumer groups and their lag.
+
+use std::collections::BTreeMap;
+
+use coordinator::{GroupState, GroupType};
+use types::Latencies;
 
 use super::lag::{Committed, GroupLag};
 use crate::metrics::{Exposition, ROWS_PER_YIELD, Samples, families};
@@ -6,12 +11,34 @@ use crate::metrics::{Exposition, ROWS_PER_YIELD, Samples, families};
 families! {
     GROUP_METRICS;
 
+    /// Groups that this node coordinates, by protocol (`classic` or `consumer`) and state.
+    GROUPS = "riverrun_groups", Gauge, ["type", "state"], "";
+    /// Time that members of the consumer protocol waited for partitions that others had to give up.
+    HANDOVER_TIME = "riverrun_group_handover_seconds", Histogram, [], "";
     /// Records in the partition that the consumer group has not consumed yet.
     GROUP_LAG_RECORDS = "riverrun_group_lag_records", Gauge, ["group", "topic", "partition"], "";
     /// Age, by its timestamp, of the first record that the consumer group has not consumed yet. 0
     /// if the group has caught up.
     GROUP_LAG_TIME = "riverrun_group_lag_seconds", Gauge, ["group", "topic", "partition"],
         "exceeds what the application tolerates";
+}
+
+/// A summary of the groups of a shard or a node.
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    pub(super) counts: BTreeMap<(GroupType, GroupState), usize>,
+    pub(super) handovers: Latencies,
+}
+
+pub(crate) fn write_census_metrics(page: &mut Exposition, census: &Census) {
+    let mut samples = page.family(&GROUPS);
+    for ((group_type, state), count) in &census.counts {
+        samples.add(&[group_type.name(), state.name()], count);
+    }
+    let mut samples = page.family(&HANDOVER_TIME);
+    if census.handovers.count() > 0 {
+        samples.add_histogram(&[], &census.handovers);
+    }
 }
 
 /// Writes both lag families, with one sample per group, topic and partition.

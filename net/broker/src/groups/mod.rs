@@ -8,6 +8,9 @@
 //! connection reach the coordinator in order.
 
 mod admin;
+mod catalog;
+mod consumer_describe;
+mod consumer_heartbeat;
 mod coordinators;
 mod driver;
 mod error;
@@ -22,6 +25,8 @@ mod offset_fetch;
 mod routing;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
+pub(crate) use consumer_describe::consumer_group_describe;
+pub(crate) use consumer_heartbeat::consumer_group_heartbeat;
 pub(crate) use coordinators::Coordinators;
 pub(crate) use find_coordinator::find_coordinator;
 pub(crate) use lag::GroupLag;
@@ -29,7 +34,7 @@ pub(crate) use lag_monitor::LagMonitor;
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
 #[cfg(test)]
 pub(crate) use metrics::GROUP_METRICS;
-pub(crate) use metrics::write_group_metrics;
+pub(crate) use metrics::{Census, write_census_metrics, write_group_metrics};
 pub(crate) use offset_commit::{offset_commit, offset_delete};
 pub(crate) use offset_fetch::offset_fetch;
-pub(crate) use routing::serve_request;
+pub(crate) use routing::{census, serve_request};

@@ -95,6 +95,7 @@ fn commit(
             instance: parse_optional(body.group_instance_id.as_deref())?,
             generation: body.generation_id_or_member_epoch,
         },
+        producer: None,
         missing_group: if version >= MISSING_GROUP_VERSION {
             MissingGroup::NotFound
         } else {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use controller::Image;
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    FetchedTopic, GroupError, GroupId, OffsetFetch, Request as GroupRequest,
+    Claim, FetchedTopic, GroupError, GroupId, OffsetFetch, Request as GroupRequest,
     Response as GroupResponse, Stability, Wanted, WantedTopic,
 };
 use server::{Reply, Request};
@@ -136,8 +136,21 @@ async fn submit_group(
         group: GroupId::clone(&id),
         wanted,
         stability,
+        claim: claim(group)?,
     };
     Ok(submit(shard, coordinators, &id, GroupRequest::OffsetFetch(fetch)).await)
+}
+
+/// Returns the member that sends the request, unless it comes from a tool or an older client.
+fn claim(group: &Group) -> Result<Option<Claim>, ErrorCode> {
+    if group.member_id.is_none() && group.member_epoch < 0 {
+        return Ok(None);
+    }
+    Ok(Some(Claim {
+        member: parse(group.member_id.as_deref().unwrap_or_default())?,
+        instance: None,
+        generation: group.member_epoch,
+    }))
 }
 
 /// Converts the requested topics for the coordinator. Drops unknown topic IDs, invalid names and
@@ -371,6 +384,7 @@ mod tests {
         let partitions = (0..).zip(ids.map(committed));
         let fetched = FetchedTopic {
             topic: "t".parse().unwrap(),
+            unstable: Vec::new(),
             partitions: partitions
                 .map(|(index, offset)| (PartitionIndex::new(index).unwrap(), Some(offset)))
                 .collect(),

@@ -10,6 +10,7 @@ use types::{ErrorCode, PartitionIndex, ShardId, TopicPartition};
 
 use super::coordinators::Coordinators;
 use super::lag::Committed;
+use super::metrics::Census;
 use crate::api::{Access, Allowed, Op, on};
 use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
@@ -153,6 +154,22 @@ pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
     let mut all = Vec::new();
     for reply in replies.await {
         all.extend(reply.await.unwrap_or_default());
+    }
+    all
+}
+
+/// Counts the groups on this node. Skips shards that have stopped.
+pub(crate) async fn census(shard: &Shard) -> Census {
+    let replies = shard.run_on_all(Queue::Background, |shard| async move {
+        shard.service::<Coordinators>().census().await
+    });
+    let mut all = Census::default();
+    for reply in replies.await {
+        let census = reply.await.unwrap_or_default();
+        all.handovers.merge(&census.handovers);
+        for (key, count) in census.counts {
+            *all.counts.entry(key).or_default() += count;
+        }
     }
     all
 }

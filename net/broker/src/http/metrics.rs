@@ -5,7 +5,7 @@ use server::AcceptorMetrics;
 use crate::api::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 use crate::controller::write_controller_metrics;
 use crate::fetch::write_fetch_metrics;
-use crate::groups::{GroupLag, write_group_metrics};
+use crate::groups::{Census, GroupLag, write_census_metrics, write_group_metrics};
 use crate::metrics::{
     Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
 };
@@ -22,6 +22,7 @@ pub(super) async fn render(
     node: &NodeReport,
     reports: &[ShardReport],
     lags: &[GroupLag],
+    groups: &Census,
     acceptor: AcceptorMetrics,
 ) -> String {
     let mut page = Exposition::default();
@@ -38,6 +39,7 @@ pub(super) async fn render(
     write_partition_metrics(&mut page, reports);
     write_replication_metrics(&mut page, reports);
     write_log_metrics(&mut page, reports).await;
+    write_census_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
     page.finish()
 }

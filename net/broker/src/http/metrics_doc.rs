@@ -91,7 +91,13 @@ Each partition and each group is reported by exactly one node, so sums over all 
 
 fn empty_page() -> String {
     let node = NodeReport::default();
-    Simulation::new(1).block_on(render(&node, &[], &[], AcceptorMetrics::default()))
+    Simulation::new(1).block_on(render(
+        &node,
+        &[],
+        &[],
+        &crate::groups::Census::default(),
+        AcceptorMetrics::default(),
+    ))
 }
 
 /// Returns the families of all features, in page order.

@@ -218,7 +218,8 @@ impl Pages {
         let reports = shard.reports().await;
         let lags = self.lags.measure(shard, &reports).await;
         let node = self.report().await;
-        render(&node, &reports, &lags, self.acceptor.metrics()).await
+        let groups = crate::groups::census(shard).await;
+        render(&node, &reports, &lags, &groups, self.acceptor.metrics()).await
     }
 
     /// Renders the metrics under the names that Kafka dashboards expect.

@@ -50,11 +50,6 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
         });
     }
     let mut response = api_versions::Response::advertising(version, features::supported(shard));
-    // These APIs have messages but no handlers yet.
-    let unfinished = [24, 25, 26, 27, 28];
-    response
-        .api_keys
-        .retain(|api| !unfinished.contains(&api.api_key));
     // Finalized features are part of the metadata, so they are unknown until it is loaded.
     if shard.is_ready() {
         let revision = shard.image().revision();

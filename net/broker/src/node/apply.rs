@@ -4,10 +4,11 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use controller::record::ConfigScope;
 use controller::{Image, Record, image};
-use coordinator::TopicDeleted;
+use coordinator::{CatalogChange, TopicDeleted};
 use runtime::Queue;
 use storage::LogId;
 use types::{NodeId, TopicId, TopicPartition};
@@ -72,9 +73,12 @@ impl<'a> Applier<'a> {
             }
         }
         self.reconcile(touched, deleted);
+        self.coordinators
+            .catalog_changed(&CatalogChange::Everything);
     }
 
     fn apply(&self, records: &[Record]) {
+        let mut reshaped = BTreeSet::new();
         let mut touched = Touched::default();
         let mut deleted = Vec::new();
         for record in records {
@@ -86,10 +90,20 @@ impl<'a> Applier<'a> {
                     is_replaced: false,
                 }));
             }
+            reshaped.extend(reshaped_topic(&self.shard.image(), record));
             let applied = self.image.borrow_mut().apply(record);
             applied.expect("the controller applied the same record to the same image");
         }
         self.reconcile(touched, deleted);
+        // ACLs decide which topics a group's pattern matches.
+        let is_acl = |it: &Record| matches!(it, Record::AclsCreated(_) | Record::AclsDeleted(_));
+        if records.iter().any(is_acl) {
+            self.coordinators
+                .catalog_changed(&CatalogChange::Everything);
+        } else if !reshaped.is_empty() {
+            self.coordinators
+                .catalog_changed(&CatalogChange::Topics(Arc::new(reshaped)));
+        }
     }
 
     /// Reconciles the shard with the image (invariant 1 of `shard/state.rs`).
@@ -384,4 +398,15 @@ mod tests {
         });
         simulation.join(&node);
     }
+}
+
+/// Returns the topic that a record will create, delete or give more partitions.
+fn reshaped_topic(image: &Image, record: &Record) -> Option<types::TopicName> {
+    let id = match record {
+        Record::TopicCreated(created) => return Some(created.name.clone()),
+        Record::TopicDeleted { topic } => *topic,
+        Record::PartitionsAdded(added) => added.topic,
+        _ => return None,
+    };
+    Some(image.topic(id)?.name.clone())
 }

@@ -161,19 +161,19 @@ async fn execute(
         }
         ApiKey::DescribeTransactions => transactions::describe_transactions(context, request),
         ApiKey::ListTransactions => transactions::list_transactions(context, request),
-        ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::EndTxn
-        | ApiKey::WriteTxnMarkers
-        | ApiKey::TxnOffsetCommit
-        | ApiKey::SaslHandshake
-        | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
             types::ErrorCode::UnsupportedVersion,
         )),
         ApiKey::FindCoordinator => groups::find_coordinator(context, request).await,
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,
         ApiKey::Heartbeat => groups::heartbeat(context, coordinators, request).await,
+        ApiKey::ConsumerGroupHeartbeat => {
+            groups::consumer_group_heartbeat(context, coordinators, request).await
+        }
+        ApiKey::ConsumerGroupDescribe => {
+            groups::consumer_group_describe(context, coordinators, request).await
+        }
         ApiKey::LeaveGroup => groups::leave_group(context, coordinators, request).await,
         ApiKey::OffsetCommit => groups::offset_commit(context, coordinators, request).await,
         ApiKey::OffsetFetch => groups::offset_fetch(context, coordinators, request).await,

@@ -21,12 +21,18 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Fail
                 json: json!({ "group": name, "state": state, "type": kind, "members": null }),
             });
         }
-        GroupStatus::Classic(group) => group,
+        GroupStatus::Described(group) => group,
     };
     let count = group.members.len();
     let plural = if count == 1 { "" } else { "s" };
     let mut text = format!("{name}: {}, {count} member{plural}", group.state);
-    if !group.protocol.is_empty() {
+    if let Some(epochs) = group.epochs {
+        write!(
+            text,
+            ", consumer protocol, assignor {}, epoch {}",
+            group.protocol, epochs.group
+        )?;
+    } else if !group.protocol.is_empty() {
         write!(text, ", protocol {}", group.protocol)?;
     }
     text.push('\n');
@@ -35,25 +41,42 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Fail
     if !members.is_empty() {
         write!(text, "\n{}", table(&members))?;
     }
-    let member = |member: &&GroupMember| {
-        let entry = |(topic, partition)| json!({ "topic": topic, "partition": partition });
-        json!({
-            "id": member.id,
-            "instance_id": member.instance_id,
-            "client_id": member.client_id,
-            "host": host(member),
-            "partitions": member.partitions().into_iter().map(entry).collect::<Vec<_>>(),
-        })
-    };
-    let json = json!({
+    let mut json = json!({
         "group": name,
         "state": group.state,
         "type": "classic",
         "protocol_type": group.protocol_type,
         "protocol": group.protocol,
-        "members": members.iter().map(member).collect::<Vec<_>>(),
+        "members": members.iter().copied().map(member_json).collect::<Vec<_>>(),
     });
+    if let Some(epochs) = group.epochs {
+        json["type"] = json!("consumer");
+        json["epoch"] = json!(epochs.group);
+        json["assignment_epoch"] = json!(epochs.assignment);
+    }
     Ok(Report { text, json })
+}
+
+fn member_json(member: &GroupMember) -> serde_json::Value {
+    let entry =
+        |(topic, partition): &PartitionKey| json!({ "topic": topic, "partition": partition });
+    let mut json = json!({
+        "id": member.id,
+        "instance_id": member.instance_id,
+        "client_id": member.client_id,
+        "host": host(member),
+        "partitions": member.partitions().iter().map(entry).collect::<Vec<_>>(),
+    });
+    if let Some(target) = &member.target {
+        json["type"] = json!(if target.is_classic {
+            "classic"
+        } else {
+            "consumer"
+        });
+        json["epoch"] = json!(target.epoch);
+        json["target"] = target.partitions.iter().map(entry).collect();
+    }
+    json
 }
 
 fn table(members: &[&GroupMember]) -> Table<5> {
@@ -65,7 +88,13 @@ fn table(members: &[&GroupMember]) -> Table<5> {
         ("reads", Align::Left),
     ]);
     for member in members {
-        let parts = format_partitions(member.partitions());
+        let mut parts = format_partitions(member.partitions());
+        let target = member.target.as_ref();
+        let target = target.map(|it| format_partitions(it.partitions.clone()));
+        if let Some(target) = target.filter(|target| *target != parts) {
+            let shown = |parts: String| or_dash(Some(parts).filter(|it| !it.is_empty()));
+            parts = format!("{} (target {})", shown(parts), shown(target));
+        }
         table.row([
             member.client_id.clone(),
             host(member).to_owned(),

@@ -15,9 +15,9 @@ const LISTED_MEMBERS_MAX: usize = 10;
 pub(super) enum GroupStatus {
     /// The group does not exist.
     Absent,
-    /// The group uses the classic protocol.
-    Classic(DescribedGroup),
-    /// The group uses another protocol, so DescribeGroups does not return its members.
+    /// The group uses the classic or the consumer protocol.
+    Described(DescribedGroup),
+    /// The group uses another protocol, so its members are unknown.
     Other {
         state: String,
         /// The group type.
@@ -45,12 +45,12 @@ impl GroupStatus {
     pub(super) fn of(cluster: &mut Cluster, name: &str) -> Result<Self, client::Error> {
         let mut admin = Admin::new(cluster);
         match admin.describe_group(name) {
-            Ok(group) => return Ok(Self::Classic(group)),
+            Ok(group) => return Ok(Self::Described(group)),
             Err(client::Error::Refused { refusal, .. })
                 if refusal.known() == Some(ErrorCode::GroupIdNotFound) => {}
             Err(error) => return Err(error),
         }
-        // DescribeGroups does not find groups of other types, but ListGroups does.
+        // Only ListGroups finds groups of other types.
         let listed = admin.list_groups()?.into_iter().find(|it| it.id == name);
         Ok(listed.map_or(Self::Absent, |group| Self::Other {
             state: group.state,
@@ -62,15 +62,15 @@ impl GroupStatus {
     pub(super) fn state(&self) -> &str {
         match self {
             Self::Absent => "Dead",
-            Self::Classic(group) => &group.state,
+            Self::Described(group) => &group.state,
             Self::Other { state, .. } => state,
         }
     }
 
-    /// Returns the members. They are known only for classic groups.
+    /// Returns the members. They are unknown for other types of group.
     pub(super) fn members(&self) -> &[GroupMember] {
         match self {
-            Self::Classic(group) => &group.members,
+            Self::Described(group) => &group.members,
             Self::Absent | Self::Other { .. } => &[],
         }
     }
@@ -147,12 +147,14 @@ mod tests {
             client_id: "reader".into(),
             client_host: "/10.0.0.1".into(),
             assignment: bytes::Bytes::new(),
+            target: None,
         };
-        GroupStatus::Classic(DescribedGroup {
+        GroupStatus::Described(DescribedGroup {
             state: state.into(),
             protocol_type: "consumer".into(),
             protocol: String::new(),
             members: (0..members).map(member).collect(),
+            epochs: None,
         })
     }
 

@@ -2,7 +2,11 @@
 
 use bytes::Bytes;
 use types::{ErrorCode, NodeId};
-use wire::messages::{delete_groups, describe_groups, find_coordinator, leave_group, list_groups};
+use wire::consumer_protocol::{Assignment, TopicPartitions};
+use wire::messages::{
+    consumer_group_describe, delete_groups, describe_groups, find_coordinator, leave_group,
+    list_groups,
+};
 
 use super::results::{PartitionKey, assigned_partitions};
 use crate::error::BrokerError;
@@ -22,7 +26,7 @@ pub struct ListedGroup {
     pub group_type: String,
 }
 
-/// A group in a DescribeGroups response.
+/// A group in a DescribeGroups or ConsumerGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedGroup {
     pub state: String,
@@ -32,6 +36,25 @@ pub struct DescribedGroup {
     /// stable.
     pub protocol: String,
     pub members: Vec<GroupMember>,
+    /// Set if the group uses the consumer protocol, in which the broker assigns partitions.
+    pub epochs: Option<GroupEpochs>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupEpochs {
+    pub group: i32,
+    /// The group epoch for which the members' targets were computed.
+    pub assignment: i32,
+}
+
+/// A member's progress in a group that uses the consumer protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberTarget {
+    pub epoch: i32,
+    /// The partitions that the member will have once the group is stable.
+    pub partitions: Vec<PartitionKey>,
+    /// Whether the member itself still uses the classic protocol.
+    pub is_classic: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +64,10 @@ pub struct GroupMember {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// The encoded assignment from the group leader.
+    /// The current assignment, in the encoding of the classic protocol.
     pub assignment: Bytes,
+    /// Set if the group uses the consumer protocol.
+    pub target: Option<MemberTarget>,
 }
 
 impl GroupMember {
@@ -131,12 +156,56 @@ pub fn group_described(response: describe_groups::Response) -> Result<DescribedG
         client_id: member.client_id,
         client_host: member.client_host,
         assignment: member.member_assignment,
+        target: None,
     };
     Ok(DescribedGroup {
         state: group.group_state,
         protocol_type: group.protocol_type,
         protocol: group.protocol_data,
         members: group.members.into_iter().map(member).collect(),
+        epochs: None,
+    })
+}
+
+/// Parses a ConsumerGroupDescribe response for a single group.
+pub(crate) fn consumer_group_described(
+    response: consumer_group_describe::Response,
+) -> Result<DescribedGroup, BrokerError> {
+    let group = only(response.groups)?;
+    BrokerError::check(group.error_code, group.error_message)?;
+    let encode = |assignment: consumer_group_describe::Assignment| {
+        let topics = assignment.topic_partitions.into_iter();
+        let topics = topics.map(|it| TopicPartitions {
+            topic: it.topic_name,
+            partitions: it.partitions,
+        });
+        let assignment = Assignment {
+            assigned_partitions: topics.collect(),
+            user_data: None,
+        };
+        assignment.encode(0).unwrap_or_default()
+    };
+    let member = |member: consumer_group_describe::Member| GroupMember {
+        id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        assignment: encode(member.assignment),
+        target: Some(MemberTarget {
+            epoch: member.member_epoch,
+            partitions: assigned_partitions(&encode(member.target_assignment)),
+            is_classic: member.member_type == consumer_group_describe::MEMBER_CLASSIC,
+        }),
+    };
+    Ok(DescribedGroup {
+        state: group.group_state,
+        protocol_type: "consumer".to_owned(),
+        protocol: group.assignor_name,
+        members: group.members.into_iter().map(member).collect(),
+        epochs: Some(GroupEpochs {
+            group: group.group_epoch,
+            assignment: group.assignment_epoch,
+        }),
     })
 }
 

@@ -29,10 +29,11 @@ pub use configs::{
     describe_configs,
 };
 pub use faults::{accept_loss, describe_faults, faults_described, loss_accepted};
+pub(crate) use groups::consumer_group_described;
 pub use groups::{
-    DescribedGroup, GroupMember, LeavingMember, ListedGroup, MemberResults, coordinator_found,
-    delete_group, describe_group, find_coordinator, group_deleted, group_described, groups_listed,
-    list_groups, members_removed, remove_members,
+    DescribedGroup, GroupEpochs, GroupMember, LeavingMember, ListedGroup, MemberResults,
+    MemberTarget, coordinator_found, delete_group, describe_group, find_coordinator, group_deleted,
+    group_described, groups_listed, list_groups, members_removed, remove_members,
 };
 pub use leaders::{Election, OffsetQuery, elect_leaders, leaders_elected, list_offsets, offsets};
 pub use quorum::{

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, NodeId};
 use wire::Call;
 use wire::api::ApiKey;
+use wire::messages::consumer_group_describe;
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
@@ -37,10 +38,29 @@ impl Admin<'_> {
         Ok(groups)
     }
 
-    /// Describes a group that uses the classic protocol, including its members.
+    /// Describes a group of the classic or the consumer protocol, including its members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, Error> {
         let request = admin::describe_group(group);
-        self.call_coordinator(group, &request, i16::MAX, admin::group_described)
+        let classic = self.call_coordinator(group, &request, i16::MAX, admin::group_described);
+        // Each API treats a group of the other protocol as missing.
+        match &classic {
+            Err(Error::Refused { refusal, .. })
+                if refusal.known() == Some(ErrorCode::GroupIdNotFound) => {}
+            _ => return classic,
+        }
+        let request = consumer_group_describe::Request {
+            group_ids: vec![group.to_owned()],
+            ..Default::default()
+        };
+        match self.call_coordinator(group, &request, i16::MAX, admin::consumer_group_described) {
+            Err(Error::UnsupportedApi { .. }) => classic,
+            Err(Error::Refused { refusal, .. })
+                if refusal.known() == Some(ErrorCode::UnsupportedVersion) =>
+            {
+                classic
+            }
+            described => described,
+        }
     }
 
     /// Deletes an empty group and its offsets.

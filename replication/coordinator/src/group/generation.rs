@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use types::{TimestampMs, TopicName};
 
+use crate::consumer::ConsumerGroup;
 use crate::group::member::{Member, milliseconds};
 use crate::group::state::{Group, Phase};
 use crate::mutants::{self, Mutant};
@@ -16,7 +17,7 @@ use crate::response::Joined;
 use crate::text::{Blob, MemberId, Text};
 
 /// The only protocol type whose subscriptions the coordinator can parse.
-const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 
 /// A lower bound for the rebalance timeout. A rebalance that no member joins restarts its timer, so
 /// a timeout of zero would cause a busy loop.
@@ -26,7 +27,9 @@ impl Group {
     /// Builds the in-memory group from its persistent state.
     pub(crate) fn from_persistent(persistent: &PersistentGroup) -> Self {
         let mut group = Self::unused();
-        if let Some(metadata) = &persistent.metadata {
+        if let Some(state) = &persistent.consumer {
+            group.consumer = Some(Box::new(ConsumerGroup::new((**state).clone())));
+        } else if let Some(metadata) = &persistent.metadata {
             group.since = metadata.since;
             group.protocol_type.clone_from(&metadata.protocol_type);
             group.protocol.clone_from(&metadata.protocol);
@@ -158,6 +161,9 @@ impl Group {
     /// Returns whether any member subscribes to `topic`. A consumer group whose subscriptions are
     /// unknown counts as subscribed to every topic.
     pub(crate) fn is_subscribed_to(&self, topic: &TopicName) -> bool {
+        if let Some(consumer) = &self.consumer {
+            return consumer.state.is_subscribed_to(topic.as_str());
+        }
         match &self.topics {
             Some(topics) => topics.contains(topic.as_str()),
             None => self.uses_consumer_protocol(),

@@ -10,5 +10,6 @@ mod generation;
 mod member;
 mod state;
 
+pub(crate) use generation::CONSUMER;
 pub(crate) use member::{Member, milliseconds};
 pub(crate) use state::{Group, JoinWindow, Phase};

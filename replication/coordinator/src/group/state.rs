@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use types::TimestampMs;
 
+use crate::consumer::ConsumerGroup;
 use crate::error::GroupError;
 use crate::group::member::{self, Member, ProtocolCounts};
 use crate::mutants::{self, Mutant};
@@ -62,6 +63,8 @@ pub(crate) enum JoinWindow {
 /// 4. There are no members in [`Phase::Empty`].
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
+    /// Set if the group uses the consumer protocol. The other fields are then unused.
+    pub(crate) consumer: Option<Box<ConsumerGroup>>,
     pub(crate) phase: Phase,
     pub(crate) since: Option<TimestampMs>,
     pub(crate) protocol_type: Option<Text>,
@@ -86,6 +89,7 @@ impl Group {
     /// Creates a group that has never had a member.
     pub(super) fn unused() -> Self {
         Self {
+            consumer: None,
             phase: Phase::Empty,
             since: None,
             protocol_type: None,
@@ -138,6 +142,14 @@ impl Group {
         self.members.is_empty()
     }
 
+    /// Returns whether the group has members, whichever protocol it uses.
+    pub(crate) fn has_members(&self) -> bool {
+        match &self.consumer {
+            Some(consumer) => !consumer.state.members.is_empty(),
+            None => self.phase != Phase::Empty,
+        }
+    }
+
     pub(crate) fn is_leader(&self, id: &MemberId) -> bool {
         self.leader.as_ref() == Some(id)
     }
@@ -160,7 +172,8 @@ impl Group {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        self.metadata_bytes + self.assigned_bytes
+        let consumer = self.consumer.as_ref();
+        self.metadata_bytes + self.assigned_bytes + consumer.map_or(0, |it| it.state.size_bytes())
     }
 
     /// Validates the sender of a request, like Kafka's `ClassicGroup.validateMember`.

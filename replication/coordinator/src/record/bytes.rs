@@ -258,6 +258,30 @@ impl Writer {
         self.raw(text.as_bytes());
     }
 
+    pub(crate) fn nullable_compact_string(&mut self, text: Option<&str>) {
+        match text {
+            Some(text) => self.compact_string(text),
+            None => self.unsigned_varint(0),
+        }
+    }
+
+    /// Writes the length of a compact array. Panics at 2^32 elements, which no frame can hold.
+    pub(crate) fn compact_count(&mut self, count: usize) {
+        self.unsigned_varint(u32::try_from(count + 1).expect("a frame is smaller than 4 GiB"));
+    }
+
+    /// Ends a structure whose only tagged field has the tag 0.
+    pub(crate) fn tagged_field(&mut self, field: Option<Vec<u8>>) {
+        self.unsigned_varint(u32::from(field.is_some()));
+        if let Some(field) = field {
+            self.unsigned_varint(0);
+            self.unsigned_varint(
+                u32::try_from(field.len()).expect("a frame is smaller than 4 GiB"),
+            );
+            self.raw(&field);
+        }
+    }
+
     /// Panics at 2 GiB or more, which is larger than any frame.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());

@@ -8,14 +8,20 @@
 //! input, and every field is validated when it is converted to its type.
 
 mod bytes;
+mod consumer;
 mod group;
 mod offset;
 mod stored;
 
 pub use bytes::Malformed;
+pub(crate) use consumer::parsed;
+pub use consumer::{
+    ClassicMember, ConsumerRecord, CurrentAssignment, GroupEpoch, Matches, MemberState, Owned,
+    Partitions, Subscription, TargetEpoch,
+};
 pub use group::{GroupMetadata, MemberMetadata};
 pub use offset::CommittedOffset;
 pub(crate) use offset::{offset_weight, written_bytes};
 pub use stored::{DecodeError, Record, RecordBytes};
 
-pub(crate) use bytes::Reader;
+pub(crate) use bytes::{Reader, Writer};

@@ -3,6 +3,7 @@
 use types::{PartitionIndex, TopicName};
 
 use crate::record::bytes::{Malformed, Reader, Writer};
+use crate::record::consumer::{self, ConsumerRecord};
 use crate::record::group::GroupMetadata;
 use crate::record::offset::CommittedOffset;
 use crate::text::GroupId;
@@ -23,6 +24,11 @@ pub enum Record {
         group: GroupId,
         /// `None` is a tombstone.
         value: Option<GroupMetadata>,
+    },
+    /// A part of a group that uses the consumer protocol.
+    Consumer {
+        group: GroupId,
+        record: ConsumerRecord,
     },
 }
 
@@ -66,13 +72,15 @@ mod kind {
     pub(super) const GROUP: i16 = 2;
 }
 
-/// The latest value version of both record types.
+/// The latest value version of offsets and classic groups. The other types have only version 0.
 const VALUE_VERSION_NEWEST: i16 = 4;
 
 impl Record {
     pub fn group(&self) -> &GroupId {
         match self {
-            Self::Offset { group, .. } | Self::Group { group, .. } => group,
+            Self::Offset { group, .. }
+            | Self::Group { group, .. }
+            | Self::Consumer { group, .. } => group,
         }
     }
 
@@ -96,6 +104,7 @@ impl Record {
                 key.string(group.as_str());
                 value.as_ref().map(GroupMetadata::encode)
             }
+            Self::Consumer { group, record } => record.encode(group, &mut key),
         };
         let key = key.finish();
         RecordBytes { key, value }
@@ -128,6 +137,13 @@ impl Record {
                 group: group_id(&mut reader).map_err(damaged)?,
                 value: decode_value(kind, value, GroupMetadata::decode)?,
             },
+            _ if consumer::KINDS.contains(&kind) => {
+                let group = group_id(&mut reader).map_err(damaged)?;
+                let key = ConsumerRecord::decode_key(kind, &mut reader).map_err(damaged)?;
+                let record = decode_value(kind, value, |_, reader| key.with_value(reader))?;
+                let record = record.unwrap_or(key);
+                Self::Consumer { group, record }
+            }
             _ => return Ok(None),
         };
         reader.finish().map_err(damaged)?;
@@ -152,7 +168,7 @@ fn offset_key(reader: &mut Reader<'_>) -> Result<(GroupId, TopicName, PartitionI
 fn decode_value<T>(
     kind: i16,
     value: Option<&[u8]>,
-    decode: fn(i16, &mut Reader<'_>) -> Result<T, Malformed>,
+    decode: impl FnOnce(i16, &mut Reader<'_>) -> Result<T, Malformed>,
 ) -> Result<Option<T>, DecodeError> {
     let Some(bytes) = value else {
         return Ok(None);
@@ -163,7 +179,12 @@ fn decode_value<T>(
         version: -1,
         source,
     })?;
-    if !(0..=VALUE_VERSION_NEWEST).contains(&version) {
+    let newest = if kind <= kind::GROUP {
+        VALUE_VERSION_NEWEST
+    } else {
+        0
+    };
+    if !(0..=newest).contains(&version) {
         return Err(DecodeError::UnknownVersion { kind, version });
     }
     let decoded = decode(version, &mut reader);

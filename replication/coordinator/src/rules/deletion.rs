@@ -35,18 +35,19 @@ enum Retention {
 impl Scope<'_> {
     /// Handles DeleteGroups, which deletes an empty group and its offsets.
     pub(crate) fn delete_group(&mut self, request_id: RequestId) {
-        if self.group.phase != Phase::Empty {
+        if self.group.has_members() {
             let error = GroupError::GroupNotEmpty;
             return self.reply(request_id, Response::DeleteGroup(Err(error)));
         }
-        let (mut records, remaining) = self.tombstones(self.all_offsets());
+        let (mut records, remaining) =
+            self.tombstones(self.all_offsets().chain(self.pending_offsets()));
         if remaining == Remaining::Some {
             let task = Task::Request(request_id, Request::DeleteGroup(self.id.clone()));
             return self
                 .outbox
                 .write(records, LockScope::Group, Effect::Resume(task));
         }
-        records.push(self.group_tombstone());
+        records.extend(self.group_tombstones());
         self.outbox.write(records, LockScope::Group, Effect::None);
         self.outbox
             .reply_when_durable(request_id, Response::DeleteGroup(Ok(())));
@@ -56,7 +57,8 @@ impl Scope<'_> {
     /// unless a new topic has taken that name.
     pub(crate) fn delete_topic_offsets(&mut self, deleted: &TopicsDeleted) {
         let affected = deleted.affected(&self.persistent.offsets);
-        let gone = each_offset(affected).filter(|it| deleted.covers(it.topic, it.committed));
+        let gone = each_offset(affected).chain(self.pending_offsets());
+        let gone = gone.filter(|it| deleted.covers(it.topic, it.committed));
         let (mut records, remaining) = self.tombstones(gone);
         if !records.is_empty() {
             let effect = match remaining {
@@ -77,13 +79,14 @@ impl Scope<'_> {
             let expired = self.all_offsets().filter(|it| {
                 let in_use = self.group.is_subscribed_to(it.topic)
                     && !mutants::is_on(Mutant::ActiveOffsetsExpire);
-                !in_use && self.is_expired(it.committed, retention)
+                let is_pending = self.persistent.pending.contains(it.topic, it.partition);
+                !in_use && !is_pending && self.is_expired(it.committed, retention)
             });
             (records, remaining) = self.tombstones(expired);
         }
         let none_left = records.len() == self.persistent.offset_count();
-        if none_left && self.group.phase == Phase::Empty {
-            records.push(self.group_tombstone());
+        if none_left && !self.group.has_members() && self.persistent.pending.is_empty() {
+            records.extend(self.group_tombstones());
         }
         if !records.is_empty() {
             let effect = match remaining {
@@ -125,9 +128,21 @@ impl Scope<'_> {
         i128::from(now) - i128::from(since.0) >= i128::try_from(kept).unwrap_or(i128::MAX)
     }
 
-    fn group_tombstone(&self) -> Record {
+    fn group_tombstones(&self) -> Vec<Record> {
+        if self.persistent.consumer.is_some() {
+            return self.consumer_tombstones();
+        }
         let group = self.id.clone();
-        Record::Group { group, value: None }
+        vec![Record::Group { group, value: None }]
+    }
+
+    fn pending_offsets(&self) -> impl Iterator<Item = OffsetEntry<'_>> {
+        let latest = self.persistent.pending.latest();
+        latest.map(|((topic, partition), committed)| OffsetEntry {
+            topic,
+            partition: *partition,
+            committed,
+        })
     }
 
     /// Adds a group record if `records` deletes all offsets of a simple group. The group would
@@ -136,8 +151,8 @@ impl Scope<'_> {
         if mutants::is_on(Mutant::GroupWithoutRecord) {
             return;
         }
-        let is_simple = self.persistent.metadata.is_none();
-        if is_simple && records.len() == self.persistent.offset_count() {
+        let is_simple = self.persistent.metadata.is_none() && self.persistent.consumer.is_none();
+        if is_simple && records.len() >= self.persistent.offset_count() {
             records.push(Record::Group {
                 group: self.id.clone(),
                 value: Some(GroupMetadata::unused(self.now.wall)),

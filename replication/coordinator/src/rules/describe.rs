@@ -1,12 +1,10 @@
 //! DescribeGroups and ListGroups.
 
-use crate::group::Group;
+use crate::group::{CONSUMER, Group};
+use crate::persistent::PersistentState;
 use crate::request::List;
-use crate::response::{Described, DescribedMember, GroupState, Listed};
+use crate::response::{Described, DescribedMember, GroupState, GroupType, Listed};
 use crate::text::{Blob, GroupId};
-
-/// The type of every group of this coordinator.
-const CLASSIC: &str = "classic";
 
 /// Describes a group. As in Kafka, the protocol and member metadata are included only if the group
 /// is stable.
@@ -38,20 +36,32 @@ pub(crate) fn describe(group: &Group) -> Described {
 /// Lists the groups that match the filters.
 pub(crate) fn list<'a>(
     groups: impl Iterator<Item = (&'a GroupId, &'a Group)>,
+    persistent: &PersistentState,
     list: &List,
 ) -> Vec<Listed> {
     let is_among = |names: &[String], name: &str| {
         let mut names = names.iter();
         names.len() == 0 || names.any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
     };
-    if !is_among(&list.types, CLASSIC) {
-        return Vec::new();
-    }
-    let passing = groups.filter(|(_, group)| is_among(&list.states, group.state().name()));
-    let listed = passing.map(|(id, group)| Listed {
-        group: id.clone(),
-        protocol_type: group.protocol_type.clone().unwrap_or_default(),
-        state: group.state(),
+    let listed = groups.map(|(id, group)| {
+        let (group_type, state, protocol_type) =
+            match persistent.group(id).and_then(|it| it.consumer.as_ref()) {
+                Some(it) => (GroupType::Consumer, it.state(), CONSUMER.parse().ok()),
+                None => (
+                    GroupType::Classic,
+                    group.state(),
+                    group.protocol_type.clone(),
+                ),
+            };
+        Listed {
+            group: id.clone(),
+            protocol_type: protocol_type.unwrap_or_default(),
+            state,
+            group_type,
+        }
     });
-    listed.collect()
+    let passes = |it: &Listed| {
+        is_among(&list.types, it.group_type.name()) && is_among(&list.states, it.state.name())
+    };
+    listed.filter(passes).collect()
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::error::GroupError;
 use crate::group::{JoinWindow, Member, Phase, milliseconds};
-use crate::queues::LockScope;
-use crate::record::Record;
-use crate::request::{Join, KnownMember, RequestId, SkipAssignment};
+use crate::queues::{LockScope, Task};
+use crate::record::{GroupMetadata, Record};
+use crate::request::{Join, KnownMember, Request, RequestId, SkipAssignment};
 use crate::response::Response;
 use crate::rules::scope::{Effect, Replacement, Scope};
 use crate::text::{InstanceId, MemberId};
@@ -20,6 +20,15 @@ const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_mins(5);
 impl Scope<'_> {
     /// Handles JoinGroup. The response is usually delayed until the other members have joined.
     pub(crate) fn join(&mut self, request_id: RequestId, join: Box<Join>) {
+        if self.persistent.is_provisional() {
+            // Without a record of its own, an aborted transaction would remove the group.
+            let record = Record::Group {
+                group: self.id.clone(),
+                value: Some(GroupMetadata::unused(self.now.wall)),
+            };
+            let resume = Effect::Resume(Task::Request(request_id, Request::Join(join)));
+            return self.outbox.write(vec![record], LockScope::Group, resume);
+        }
         if !self.accepts_member(&join.member) {
             self.drop_member(&join.member, GroupError::GroupFull);
             return self.reject_join(request_id, MemberId::default(), GroupError::GroupFull);

@@ -7,6 +7,7 @@
 //! The checks run in the same order as in Kafka 4.3's `GroupMetadataManager.classicGroup*`,
 //! `ClassicGroup` and `OffsetMetadataManager`.
 
+pub(crate) mod consumer;
 mod deletion;
 mod describe;
 mod join;

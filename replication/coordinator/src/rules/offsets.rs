@@ -12,9 +12,10 @@ use crate::persistent::PersistentGroup;
 use crate::queues::LockScope;
 use crate::record::{CommittedOffset, Record, offset_weight, written_bytes};
 use crate::request::{
-    Claim, NewOffset, OffsetCommit, OffsetDelete, RequestId, Wanted, WantedTopic,
+    NewOffset, OffsetCommit, OffsetDelete, OffsetFetch, RequestId, Stability, Wanted, WantedTopic,
 };
 use crate::response::{FetchedTopic, Response};
+use crate::rules::consumer;
 use crate::rules::scope::{Capacity, Effect, Outbox, Scope};
 use crate::settings::Settings;
 use crate::text::Text;
@@ -23,7 +24,11 @@ impl Scope<'_> {
     /// Handles OffsetCommit from a member, or from any consumer if the group is empty. The response
     /// waits until the offsets are durable.
     pub(crate) fn commit(&mut self, request_id: RequestId, commit: &OffsetCommit) {
-        if let Err(error) = check_commit(self.group, &commit.claim) {
+        let checked = match &self.group.consumer {
+            Some(group) => consumer::check_commit(&group.state, commit),
+            None => check_commit(self.group, commit),
+        };
+        if let Err(error) = checked {
             return self.reply(request_id, Response::OffsetCommit(Err(error)));
         }
         if matches!(self.group.phase, Phase::Stable | Phase::Preparing(_)) {
@@ -52,7 +57,9 @@ impl Scope<'_> {
                 continue;
             }
             results.push(Ok(()));
-            if self.persistent.offset(topic, *partition).is_some() {
+            if self.persistent.offset(topic, *partition).is_some()
+                || self.persistent.pending.contains(topic, *partition)
+            {
                 deleted.insert((topic, *partition));
             }
         }
@@ -87,7 +94,8 @@ fn fits_a_batch(sizes: impl Iterator<Item = usize>) -> bool {
 }
 
 /// Follows Kafka's `ClassicGroup.validateOffsetCommit`.
-fn check_commit(group: &Group, claim: &Claim) -> Result<(), GroupError> {
+fn check_commit(group: &Group, commit: &OffsetCommit) -> Result<(), GroupError> {
+    let (claim, is_plain) = (&commit.claim, commit.producer.is_none());
     let is_empty = group.phase == Phase::Empty;
     if claim.generation < 0 && is_empty {
         // The sender is an administrator or a consumer that does not use group membership.
@@ -98,10 +106,10 @@ fn check_commit(group: &Group, claim: &Claim) -> Result<(), GroupError> {
             Err(GroupError::IllegalGeneration) if mutants::is_on(Mutant::OldGenerationCommits) => {}
             checked => checked?,
         }
-    } else if !is_empty {
+    } else if !is_empty && is_plain {
         return Err(GroupError::UnknownMember);
     }
-    if group.phase == Phase::Completing {
+    if group.phase == Phase::Completing && is_plain {
         // The member knows the generation, but does not have its assignment yet.
         return Err(GroupError::RebalanceInProgress);
     }
@@ -124,7 +132,7 @@ impl OffsetWriter<'_> {
         commit: &OffsetCommit,
         outbox: &mut Outbox,
     ) {
-        let weight = self.added_weight(persistent, &commit.offsets);
+        let weight = self.added_weight(persistent, commit);
         if weight > self.capacity.offsets {
             let error = GroupError::CoordinatorFull;
             return outbox.reply(request_id, Response::OffsetCommit(Err(error)));
@@ -159,6 +167,9 @@ impl OffsetWriter<'_> {
         }
         outbox.write(records, LockScope::Offsets, Effect::None);
         outbox.reserve(0, weight);
+        if let Some(write) = &mut outbox.write {
+            write.producer = commit.producer;
+        }
         if mutants::is_on(Mutant::AcknowledgeBeforeDurable) {
             return outbox.reply(request_id, response);
         }
@@ -166,14 +177,16 @@ impl OffsetWriter<'_> {
     }
 
     /// Returns the weight that these offsets add to the offsets that they overwrite.
-    fn added_weight(&self, persistent: &PersistentGroup, offsets: &[NewOffset]) -> usize {
+    fn added_weight(&self, persistent: &PersistentGroup, commit: &OffsetCommit) -> usize {
         let added = |new: &NewOffset| {
             let known = persistent.offset(&new.topic, new.partition);
+            // A pending offset is kept beside the one that it will overwrite.
+            let known = known.filter(|_| commit.producer.is_none());
             let known = known.map_or(0, CommittedOffset::weight);
             offset_weight(&new.metadata).saturating_sub(known)
         };
         let kept = |new: &&NewOffset| !self.is_too_long(&new.metadata);
-        offsets.iter().filter(kept).map(added).sum()
+        commit.offsets.iter().filter(kept).map(added).sum()
     }
 
     fn is_too_long(&self, metadata: &Text) -> bool {
@@ -203,7 +216,29 @@ impl OffsetWriter<'_> {
 }
 
 /// Returns the group's durable offsets. An unknown group has none.
-pub(crate) fn fetch(persistent: Option<&PersistentGroup>, wanted: &Wanted) -> Vec<FetchedTopic> {
+pub(crate) fn fetch(
+    persistent: Option<&PersistentGroup>,
+    fetch: &OffsetFetch,
+) -> Result<Vec<FetchedTopic>, GroupError> {
+    let state = persistent.and_then(|group| group.consumer.as_ref());
+    if let (Some(state), Some(claim)) = (state, &fetch.claim) {
+        consumer::check_fetch(state, claim)?;
+    }
+    let mut topics = fetch_wanted(persistent, &fetch.wanted);
+    if let Some(group) = persistent.filter(|_| fetch.stability == Stability::Required) {
+        for topic in &mut topics {
+            for (partition, committed) in &mut topic.partitions {
+                if group.pending.contains(&topic.topic, *partition) {
+                    topic.unstable.push(*partition);
+                    *committed = None;
+                }
+            }
+        }
+    }
+    Ok(topics)
+}
+
+fn fetch_wanted(persistent: Option<&PersistentGroup>, wanted: &Wanted) -> Vec<FetchedTopic> {
     match wanted {
         Wanted::All => {
             let topics = persistent.into_iter().flat_map(|group| &group.offsets);
@@ -213,6 +248,7 @@ pub(crate) fn fetch(persistent: Option<&PersistentGroup>, wanted: &Wanted) -> Ve
                     .iter()
                     .map(|(partition, committed)| (*partition, Some(committed.clone())))
                     .collect(),
+                unstable: Vec::new(),
             });
             fetched.collect()
         }
@@ -236,5 +272,6 @@ fn fetch_topic(persistent: Option<&PersistentGroup>, wanted: &WantedTopic) -> Fe
     FetchedTopic {
         topic: wanted.topic.clone(),
         partitions: partitions.collect(),
+        unstable: Vec::new(),
     }
 }

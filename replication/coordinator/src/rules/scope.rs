@@ -1,12 +1,15 @@
 //! The state that a rule can access, and the output that it produces.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use crate::catalog::Catalog;
 use crate::group::{Group, milliseconds};
+use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentGroup;
 use crate::queues::{LockScope, Task};
 use crate::record::Record;
-use crate::request::{Join, Request, RequestId};
+use crate::request::{Join, Producer, Request, RequestId};
 use crate::response::{Now, Response};
 use crate::settings::Settings;
 use crate::text::{Blob, GroupId, MemberId};
@@ -16,6 +19,7 @@ use crate::timers::{TimerKey, Timers};
 pub(crate) struct Scope<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
+    pub(crate) catalog: &'a dyn Catalog,
     pub(crate) capacity: Capacity,
     pub(crate) id: &'a GroupId,
     pub(crate) group: &'a mut Group,
@@ -44,12 +48,15 @@ pub(crate) struct Reservation {
 pub(crate) struct Outbox {
     pub(crate) replies: Vec<(RequestId, Response)>,
     pub(crate) write: Option<Write>,
+    /// The waits of members that have now received their partitions from others.
+    pub(crate) handovers: Vec<Duration>,
 }
 
 /// An append, and the work that depends on it.
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) records: Vec<Record>,
+    pub(crate) producer: Option<Producer>,
     pub(crate) lock_scope: LockScope,
     pub(crate) effect: Effect,
     /// The response to send once the records are durable.
@@ -67,6 +74,8 @@ pub(crate) enum Effect {
     Stabilise(BTreeMap<MemberId, Blob>),
     /// Complete the replacement of a static member.
     Replace(Box<Replacement>),
+    /// Send the responses of a change to a group of the consumer protocol.
+    Respond(Vec<(RequestId, Response)>),
 }
 
 /// A restarted static member that is about to replace its previous instance.
@@ -98,6 +107,7 @@ impl Outbox {
         assert!(!records.is_empty() && self.write.is_none());
         self.write = Some(Write {
             records,
+            producer: None,
             lock_scope,
             effect,
             reply: None,
@@ -117,7 +127,15 @@ impl Outbox {
 impl Scope<'_> {
     /// Dispatches a request to its rule.
     pub(crate) fn request(&mut self, request_id: RequestId, request: Request) {
+        let is_consumer = self.group.consumer.is_some();
         match request {
+            Request::Join(join) if is_consumer => self.join_consumer_group(request_id, join),
+            Request::Sync(sync) if is_consumer => self.sync_consumer_group(request_id, &sync),
+            Request::Heartbeat(it) if is_consumer => {
+                self.heartbeat_consumer_group(request_id, &it.claim);
+            }
+            Request::Leave(leave) if is_consumer => self.leave_consumer_group(request_id, &leave),
+            Request::ConsumerHeartbeat(beat) => self.heartbeat_to_classic(request_id, beat),
             Request::Join(join) => self.join(request_id, join),
             Request::Sync(sync) => self.sync(request_id, sync),
             Request::Heartbeat(heartbeat) => {
@@ -130,6 +148,7 @@ impl Scope<'_> {
             Request::DeleteGroup(_) => self.delete_group(request_id),
             Request::OffsetFetch(_)
             | Request::Describe(_)
+            | Request::ConsumerDescribe(_)
             | Request::List(_)
             | Request::TopicsDeleted(_) => unreachable!("these requests do not modify a group"),
         }
@@ -138,10 +157,33 @@ impl Scope<'_> {
     /// Dispatches an expired timer to its rule.
     pub(crate) fn timer(&mut self, key: &TimerKey) {
         match key {
+            _ if self.group.consumer.is_some() => self.consumer_timer(key),
+            // These were queued before the group was converted.
+            TimerKey::Rebalance(..) | TimerKey::Refresh(_) => {}
             TimerKey::Join(_) => self.on_join_timeout(),
             TimerKey::Sync(_) => self.on_sync_timeout(),
             TimerKey::Session(_, member) => self.on_session_timeout(member),
-            TimerKey::Retention => unreachable!("the retention timer has no group"),
+            TimerKey::Retention | TimerKey::Fetch(..) => {
+                unreachable!("these timers do not modify a group")
+            }
+        }
+    }
+
+    /// Starts the timers of a group that was built from its persistent state.
+    pub(crate) fn activate(&mut self) {
+        if self.group.consumer.is_some() {
+            return self.activate_consumer_group();
+        }
+        for member in self.group.member_ids() {
+            if !mutants::is_on(Mutant::SessionsForgottenAtLoad) {
+                self.arm_session(&member);
+            }
+        }
+        // The members of a group that was converted from the consumer protocol have no leader yet.
+        let metadata = self.persistent.metadata.as_ref();
+        let is_converted = metadata.is_some_and(|it| it.leader.is_none() && !it.members.is_empty());
+        if is_converted || self.group.len() > self.settings.group_max_size {
+            self.prepare_rebalance();
         }
     }
 
@@ -169,7 +211,7 @@ impl Scope<'_> {
     }
 
     /// Restarts the member's session timer with a specific timeout.
-    pub(crate) fn arm_session_for(&mut self, member: &MemberId, timeout: std::time::Duration) {
+    pub(crate) fn arm_session_for(&mut self, member: &MemberId, timeout: Duration) {
         let deadline = self.now.monotonic.after(timeout);
         self.timers.set(self.session(member), deadline);
     }

@@ -6,6 +6,7 @@ use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
 use crate::request::{Join, MissingGroup, OffsetCommit, Request, RequestId};
 use crate::response::{Now, Response};
+use crate::rules::consumer::new_group;
 use crate::rules::offsets::OffsetWriter;
 use crate::rules::scope::{Capacity, Effect, Outbox};
 use crate::settings::Settings;
@@ -24,6 +25,19 @@ impl UnknownGroup<'_> {
         let response = match request {
             Request::Join(join) => return self.join(request_id, join),
             Request::OffsetCommit(commit) => return self.commit(request_id, &commit),
+            Request::ConsumerHeartbeat(beat) if beat.epoch != 0 => {
+                Response::ConsumerHeartbeat(Err(GroupError::GroupNotFound))
+            }
+            Request::ConsumerHeartbeat(_) if self.capacity.groups == 0 => {
+                Response::ConsumerHeartbeat(Err(GroupError::CoordinatorFull))
+            }
+            Request::ConsumerHeartbeat(beat) => {
+                let records = new_group(&beat.group, 1);
+                let task = Task::Request(request_id, Request::ConsumerHeartbeat(beat));
+                self.outbox
+                    .write(records, LockScope::Group, Effect::Resume(task));
+                return self.outbox.reserve(1, 0);
+            }
             Request::Leave(leave) => {
                 let unknown = |_| Err(GroupError::UnknownMember);
                 Response::Leave(Ok(leave.members.iter().map(unknown).collect()))
@@ -33,6 +47,7 @@ impl UnknownGroup<'_> {
             Request::OffsetDelete(_) => Response::OffsetDelete(Err(GroupError::GroupNotFound)),
             Request::DeleteGroup(_) => Response::DeleteGroup(Err(GroupError::GroupNotFound)),
             Request::Describe(_)
+            | Request::ConsumerDescribe(_)
             | Request::List(_)
             | Request::OffsetFetch(_)
             | Request::TopicsDeleted(_) => {

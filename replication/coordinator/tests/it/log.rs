@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coordinator::{Action, Coordinator, Now, Record, RecordBytes, Settings};
+use coordinator::{Action, Catalog, Coordinator, Now, Record, RecordBytes, Settings};
 
 #[derive(Default)]
 pub(crate) struct Log {
@@ -55,7 +55,7 @@ impl Log {
 }
 
 /// Activates all groups after replay.
-pub(crate) fn finish_load(coordinator: &mut Coordinator, now: Now) -> Vec<Action> {
+pub(crate) fn finish_load(coordinator: &mut Coordinator<impl Catalog>, now: Now) -> Vec<Action> {
     let actions = std::iter::from_fn(|| coordinator.load_next(now));
     actions.flatten().collect()
 }

@@ -6,6 +6,9 @@
     reason = "tests and their helpers fail by panicking"
 )]
 
+mod assignors;
+mod consumer;
+mod consumer_simulation;
 mod deletion;
 mod describe;
 mod durability;
@@ -13,6 +16,7 @@ mod join;
 mod log;
 mod membership;
 mod offsets;
+mod pending;
 mod records;
 mod scale;
 mod simulation;

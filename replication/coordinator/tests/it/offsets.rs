@@ -56,6 +56,7 @@ fn all_offsets_of_a_group_are_read_at_once() {
     }
     let all = |name: &str| {
         Request::OffsetFetch(OffsetFetch {
+            claim: None,
             group: name.parse().unwrap(),
             wanted: Wanted::All,
             stability: Stability::Optional,
@@ -88,6 +89,7 @@ fn an_offset_of_another_topic_of_the_same_name_does_not_count() {
         (TopicId([6; 16]), false),
     ] {
         let request = Request::OffsetFetch(OffsetFetch {
+            claim: None,
             group: group(),
             wanted: Wanted::Topics(vec![WantedTopic {
                 topic: topic("t"),

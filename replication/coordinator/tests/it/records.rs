@@ -191,12 +191,42 @@ fn groups_of_every_other_version_are_read() {
     }
 }
 
+/// Kafka wrote these files, and riverrun must write the same bytes.
+#[test]
+fn records_of_the_consumer_protocol_match_kafkas() {
+    for name in [
+        "epoch",
+        "member",
+        "classic_member",
+        "target_epoch",
+        "target",
+        "current",
+        "pattern",
+    ] {
+        let name = format!("consumer_{name}");
+        let bytes = golden_record(&name, Some(&name));
+        assert_eq!(decode(&bytes).unwrap().unwrap().encode(), bytes, "{name}");
+        let value = bytes.value.as_deref().unwrap();
+        for length in 0..value.len() {
+            assert!(
+                Record::decode(Some(&bytes.key), Some(&value[..length])).is_err(),
+                "{name} {length}"
+            );
+        }
+        for bit in 0..value.len() * 8 {
+            let mut flipped = value.to_vec();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            if let Ok(Some(record)) = Record::decode(Some(&bytes.key), Some(&flipped)) {
+                assert_eq!(decode(&record.encode()), Ok(Some(record)), "{name} {bit}");
+            }
+        }
+        let tombstone = golden_record(&name, None);
+        assert_eq!(decode(&tombstone).unwrap().unwrap().encode(), tombstone);
+    }
+}
+
 #[test]
 fn unknown_record_types_are_skipped() {
-    assert_eq!(
-        decode(&golden_record("other_kind", Some("other_kind"))),
-        Ok(None)
-    );
     let key = [0x7f, 0xff, 1, 2, 3];
     assert_eq!(Record::decode(Some(&key), None), Ok(None));
 }

@@ -64,7 +64,9 @@ impl Harness {
     fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Append { append_id, records } => {
+                Action::Append {
+                    append_id, records, ..
+                } => {
                     self.appends.push_back((append_id, records));
                 }
                 Action::Reply {
@@ -435,6 +437,7 @@ pub(crate) fn commit(claim: Claim, name: &str, index: i32, offset: i64) -> Offse
     OffsetCommit {
         group: group(),
         claim,
+        producer: None,
         missing_group: MissingGroup::NotFound,
         retention_ms: None,
         offsets: vec![NewOffset {
@@ -450,6 +453,7 @@ pub(crate) fn commit(claim: Claim, name: &str, index: i32, offset: i64) -> Offse
 
 pub(crate) fn fetch(name: &str, index: i32, stability: Stability) -> Request {
     Request::OffsetFetch(OffsetFetch {
+        claim: None,
         group: group(),
         wanted: Wanted::Topics(vec![WantedTopic {
             topic: topic(name),

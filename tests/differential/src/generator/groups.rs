@@ -13,7 +13,7 @@ impl Generator {
     /// Adds a random group request, or a sequence of related requests.
     pub(super) fn group_step(&mut self) {
         let index = self.rng.below(self.groups.len());
-        match self.rng.below(16) {
+        match self.rng.below(17) {
             0..=4 => self.membership_step(index),
             5..=7 => self.heartbeat_step(index),
             8 if self.groups[index].members.len() == MEMBERS_MAX => self.join_full(index),
@@ -23,6 +23,7 @@ impl Generator {
             11 | 12 => self.describe_groups(),
             13 => self.list_groups(),
             14 => self.find_coordinator(),
+            15 => self.consumer_group_step(),
             _ => self.delete_groups(),
         }
     }

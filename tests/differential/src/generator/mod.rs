@@ -6,6 +6,7 @@
 
 mod administration;
 mod configs;
+mod consumers;
 mod fetches;
 mod groups;
 mod membership;

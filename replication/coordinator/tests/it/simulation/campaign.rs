@@ -40,8 +40,14 @@ mod mutants {
     fn assert_caught(mutant: Mutant) {
         // The mutant is thread-local, so other tests are unaffected.
         choose(Some(mutant));
-        let caught =
-            (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| SimRun::new(seed).run()).is_err());
+        let caught = (0..SEEDS_MAX).find(|&seed| {
+            panic::catch_unwind(|| {
+                SimRun::new(seed).run();
+                crate::consumer_simulation::run(seed);
+                crate::pending::run(seed);
+            })
+            .is_err()
+        });
         choose(None);
         assert!(caught.is_some(), "{mutant:?} was not caught");
     }

@@ -237,7 +237,7 @@ impl Invariants {
                     .filter(here)
                     .for_each(|commit| commit.expired = true);
             }
-            Record::Group { .. } | Record::Offset { .. } => {}
+            Record::Group { .. } | Record::Offset { .. } | Record::Consumer { .. } => {}
         }
     }
 }

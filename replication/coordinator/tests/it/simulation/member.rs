@@ -181,6 +181,7 @@ impl Member {
         let indexes = self.assignment.iter();
         let partitions = indexes.map(|&index| partition(i32::from(index))).collect();
         Request::OffsetFetch(OffsetFetch {
+            claim: None,
             group: self.group_id(),
             wanted: Wanted::Topics(vec![WantedTopic {
                 topic: topic("t"),
@@ -210,6 +211,7 @@ impl Member {
         Request::OffsetCommit(OffsetCommit {
             group: self.group_id(),
             claim,
+            producer: None,
             missing_group: MissingGroup::NotFound,
             retention_ms: None,
             offsets: vec![offset],

@@ -349,7 +349,9 @@ impl SimRun {
     fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Append { append_id, records } => self.append(append_id, records),
+                Action::Append {
+                    append_id, records, ..
+                } => self.append(append_id, records),
                 Action::Reply {
                     request_id,
                     response,

@@ -1,0 +1,122 @@
+//! The configs of groups that use the consumer protocol. Each overrides a node key for one group.
+
+use std::time::Duration;
+
+use controller::ConfigRefusal;
+use controller::image::Configs;
+use coordinator::{Assignor, ConsumerSettings, MigrationPolicy, Timing};
+
+use super::describe::{ConfigEntry, ConfigSynonym};
+use super::key::{ConfigType, Key};
+use super::layers::ConfigSource;
+use super::node::{self, NodeConfig};
+
+const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+
+pub(super) const NAMES: [&str; 3] = [ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+
+/// Returns the node key that holds the default of a group config.
+pub(super) fn find(name: &str) -> Option<&'static Key> {
+    node::find(&format!("group.{name}")).filter(|_| NAMES.contains(&name))
+}
+
+pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
+    let names = node.consumer_assignors.iter();
+    ConsumerSettings {
+        timing: Timing {
+            session_timeout: node.consumer_session,
+            heartbeat_interval: node.consumer_heartbeat,
+            assignment_interval: node.consumer_assignment_interval,
+        },
+        group_max_size: node.consumer_group_size_max,
+        assignors: names.filter_map(|name| Assignor::named(name)).collect(),
+        migration: match node.consumer_migration {
+            "bidirectional" => MigrationPolicy::Bidirectional,
+            "upgrade" => MigrationPolicy::Upgrade,
+            "downgrade" => MigrationPolicy::Downgrade,
+            _ => MigrationPolicy::Disabled,
+        },
+    }
+}
+
+/// Applies a group's configs to the node's defaults.
+pub(crate) fn group_timing(configs: &Configs, defaults: Timing) -> Timing {
+    let get = |name: &str| configs.get(name)?.parse().ok().map(Duration::from_millis);
+    Timing {
+        session_timeout: get(SESSION_TIMEOUT).unwrap_or(defaults.session_timeout),
+        heartbeat_interval: get(HEARTBEAT_INTERVAL).unwrap_or(defaults.heartbeat_interval),
+        assignment_interval: get(ASSIGNMENT_INTERVAL).unwrap_or(defaults.assignment_interval),
+    }
+}
+
+/// Checks that a group's configs are within the node's bounds, and that heartbeats come more often
+/// than sessions expire.
+pub(super) fn check(
+    node: &NodeConfig,
+    configs: &Configs,
+) -> Result<(), (&'static str, ConfigRefusal)> {
+    let timing = group_timing(configs, consumer_settings(node).timing);
+    let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+    let (session, heartbeat) = (ms(timing.session_timeout), ms(timing.heartbeat_interval));
+    for (name, value, min, max) in [
+        (
+            SESSION_TIMEOUT,
+            session,
+            node.consumer_session_min,
+            node.consumer_session_max,
+        ),
+        (
+            HEARTBEAT_INTERVAL,
+            heartbeat,
+            node.consumer_heartbeat_min,
+            node.consumer_heartbeat_max,
+        ),
+    ] {
+        let (min, max) = (ms(min), ms(max));
+        if configs.get(name).is_some() && !(min..=max).contains(&value) {
+            return Err((name, ConfigRefusal::OutOfRange { value, min, max }));
+        }
+    }
+    if heartbeat >= session {
+        let (value, min, max) = (heartbeat, 1, session - 1);
+        return Err((
+            HEARTBEAT_INTERVAL,
+            ConfigRefusal::OutOfRange { value, min, max },
+        ));
+    }
+    Ok(())
+}
+
+/// Describes the configs of a group, which does not have to exist.
+pub(crate) fn describe_group(node: &NodeConfig, configs: Option<&Configs>) -> Vec<ConfigEntry> {
+    let entry = |name: &'static str| {
+        let key = find(name)?;
+        let own = configs.and_then(|configs| configs.get(name));
+        let layers = [
+            (name, own.map(AsRef::as_ref), ConfigSource::Group),
+            (key.name, node.given(key.name), ConfigSource::File),
+            (key.name, key.default, ConfigSource::Default),
+        ];
+        let synonyms = layers.into_iter().filter_map(|(name, value, source)| {
+            let value = value?.to_owned();
+            Some(ConfigSynonym {
+                name: name.into(),
+                value,
+                source,
+            })
+        });
+        let synonyms: Vec<_> = synonyms.collect();
+        Some(ConfigEntry {
+            name: name.into(),
+            value: Some(synonyms.first()?.value.clone()),
+            source: synonyms.first()?.source,
+            kind: ConfigType::Int,
+            read_only: false,
+            synonyms,
+            documentation: key.doc,
+        })
+    };
+    NAMES.into_iter().filter_map(entry).collect()
+}

@@ -1,0 +1,147 @@
+//! ConsumerGroupDescribe (69). It treats a classic group as missing, which tells tools to use
+//! DescribeGroups.
+
+use std::rc::Rc;
+
+use controller::Image;
+use coordinator::{
+    DescribedConsumer, DescribedConsumerGroup, GroupError, Request as GroupRequest,
+    Response as GroupResponse,
+};
+use server::{Reply, Request};
+use types::{ErrorCode, TopicPartition};
+use wire::messages::consumer_group_describe::{
+    Assignment, Group, MEMBER_CLASSIC, MEMBER_CONSUMER, Member, Request as Body, Response,
+    TopicPartitions,
+};
+
+use super::consumer_heartbeat::by_topic;
+use super::coordinators::Coordinators;
+use super::error::code;
+use super::routing::{PendingResponse, allowed_group, submit};
+use crate::api::{
+    Access, HandlerResult, RequestContext, decode, limit_repeats, on, op, outcome, respond_later,
+};
+
+/// Handles ConsumerGroupDescribe.
+pub(crate) async fn consumer_group_describe(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let body: Body = decode(request)?;
+    let version = request.version;
+    let mut submitted = Vec::new();
+    for id in limit_repeats(body.group_ids, String::clone) {
+        let pending = match allowed_group(context, op::Describe, &id) {
+            Ok(_) if id.is_empty() => Ok(PendingResponse::Rejected(GroupError::InvalidGroupId)),
+            Ok(group) => {
+                let describe = GroupRequest::ConsumerDescribe((*group).clone());
+                Ok(submit(context.shard, coordinators, &group, describe).await)
+            }
+            Err(code) => Err(code),
+        };
+        submitted.push((id, pending));
+    }
+    let (shard, access) = (Rc::clone(context.shard), context.access.clone());
+    Ok(Reply::later(async move {
+        let mut groups = Vec::with_capacity(submitted.len());
+        for (group_id, pending) in submitted {
+            let mut group = match pending {
+                Err(code) => failed(code.code()),
+                Ok(pending) => match pending.response().await {
+                    Ok(GroupResponse::ConsumerDescribe(Ok(it))) => {
+                        described(&access, &shard.image(), &it)
+                    }
+                    Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
+                        error_message: (error == GroupError::GroupNotFound).then(|| {
+                            format!("there is no group {group_id} that uses the consumer protocol")
+                        }),
+                        ..failed(code(error))
+                    },
+                    Ok(_) => failed(ErrorCode::UnknownServerError.code()),
+                },
+            };
+            if body.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = access.operations(on::Group(&group_id));
+            }
+            groups.push(Group { group_id, ..group });
+        }
+        let codes = outcome(groups.iter().map(|group| group.error_code));
+        let response = Response {
+            groups,
+            ..Default::default()
+        };
+        respond_later(&response, version, codes)
+    }))
+}
+
+fn failed(error_code: i16) -> Group {
+    Group {
+        error_code,
+        ..Default::default()
+    }
+}
+
+/// Fails if the client may not describe one of the assigned topics.
+fn described(access: &Access, image: &Image, group: &DescribedConsumerGroup) -> Group {
+    let members: Vec<Member> = group.members.iter().map(|it| member(image, it)).collect();
+    let assignments = members
+        .iter()
+        .flat_map(|it| [&it.assignment, &it.target_assignment]);
+    for topic in assignments.flat_map(|it| &it.topic_partitions) {
+        if let Err(code) = access.authorize(op::Describe, on::Topic(&topic.topic_name)) {
+            return failed(code.code());
+        }
+    }
+    Group {
+        group_state: group.state.name().to_owned(),
+        group_epoch: group.epoch,
+        assignment_epoch: group.assignment_epoch,
+        assignor_name: group.assignor.name().to_owned(),
+        members,
+        ..Default::default()
+    }
+}
+
+fn member(image: &Image, member: &DescribedConsumer) -> Member {
+    let subscription = &member.subscription;
+    let pattern = subscription.pattern.as_ref().map(ToString::to_string);
+    Member {
+        member_id: member.member.to_string(),
+        instance_id: subscription.instance.as_ref().map(ToString::to_string),
+        rack_id: subscription.rack.as_ref().map(ToString::to_string),
+        member_epoch: member.current.epoch,
+        client_id: subscription.client_id.to_string(),
+        client_host: subscription.client_host.to_string(),
+        subscribed_topic_names: subscription
+            .topics
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        subscribed_topic_regex: Some(pattern.unwrap_or_default()),
+        assignment: assignment(image, member.current.assigned.keys()),
+        target_assignment: assignment(image, member.target.iter()),
+        member_type: match subscription.classic {
+            Some(_) => MEMBER_CLASSIC,
+            None => MEMBER_CONSUMER,
+        },
+    }
+}
+
+/// Omits topics that have been deleted.
+fn assignment<'a>(
+    image: &Image,
+    partitions: impl Iterator<Item = &'a TopicPartition>,
+) -> Assignment {
+    let named = |(topic_id, partitions)| {
+        Some(TopicPartitions {
+            topic_id,
+            topic_name: image.topic(topic_id)?.name.to_string(),
+            partitions,
+        })
+    };
+    Assignment {
+        topic_partitions: by_topic(partitions).into_iter().filter_map(named).collect(),
+    }
+}

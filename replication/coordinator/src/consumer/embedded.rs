@@ -1,0 +1,99 @@
+//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup.
+
+use std::collections::BTreeSet;
+
+use types::{PartitionIndex, TopicPartition};
+
+use crate::catalog::Catalog;
+use crate::record::{Malformed, Owned, Partitions, Reader, Writer, parsed};
+use crate::request::Protocol;
+use crate::text::{Blob, Text};
+
+/// The latest version of both structures.
+const VERSION_MAX: i16 = 3;
+
+pub(crate) struct Subscribed {
+    pub(crate) topics: BTreeSet<Text>,
+    pub(crate) owned: Partitions,
+    pub(crate) rack: Option<Text>,
+}
+
+/// Reads the subscription of a member's preferred protocol.
+pub(crate) fn subscription(
+    protocols: &[Protocol],
+    catalog: &dyn Catalog,
+) -> Result<Subscribed, Malformed> {
+    let first = protocols.first().ok_or(Malformed { what: "protocols" })?;
+    let reader = &mut Reader::new(&first.metadata);
+    let version = reader.i16()?;
+    let count = reader.array_length()?;
+    let topics = (0..count).map(|_| parsed(reader.string()?));
+    let mut subscribed = Subscribed {
+        topics: topics.collect::<Result<_, _>>()?,
+        owned: Partitions::new(),
+        rack: None,
+    };
+    reader.nullable_bytes()?;
+    if version >= 1 {
+        subscribed.owned = partitions(reader, catalog)?;
+    }
+    if version >= 3 {
+        let _generation = reader.i32()?;
+        let rack = reader.nullable_string()?.filter(|it| !it.is_empty());
+        subscribed.rack = rack.map(parsed).transpose()?;
+    }
+    Ok(subscribed)
+}
+
+/// Reads an assignment. Fails if it has user data, which only a client's own assignor can produce.
+pub(crate) fn assignment(bytes: &[u8], catalog: &dyn Catalog) -> Result<Partitions, Malformed> {
+    if bytes.is_empty() {
+        return Ok(Partitions::new());
+    }
+    let reader = &mut Reader::new(bytes);
+    reader.i16()?;
+    let assigned = partitions(reader, catalog)?;
+    match reader.nullable_bytes()? {
+        None | Some([]) => Ok(assigned),
+        Some(_) => Err(Malformed { what: "user data" }),
+    }
+}
+
+/// Reads a list of partitions, and drops those that do not exist.
+fn partitions(reader: &mut Reader<'_>, catalog: &dyn Catalog) -> Result<Partitions, Malformed> {
+    let mut partitions = Partitions::new();
+    for _ in 0..reader.array_length()? {
+        let shape = catalog.topic(reader.string()?);
+        for _ in 0..reader.array_length()? {
+            if let (Some(partition), Some(shape)) = (PartitionIndex::new(reader.i32()?), shape)
+                && partition.index() < shape.partition_count
+            {
+                let topic = shape.id;
+                partitions.insert(TopicPartition { topic, partition });
+            }
+        }
+    }
+    Ok(partitions)
+}
+
+/// Encodes an assignment in the version of the member's subscription.
+pub(crate) fn encode(assigned: &Owned, protocols: &[Protocol], catalog: &dyn Catalog) -> Blob {
+    let version = (protocols.first()).and_then(|it| Reader::new(&it.metadata).i16().ok());
+    let partitions: Vec<&TopicPartition> = assigned.keys().collect();
+    let topics = partitions.chunk_by(|left, right| left.topic == right.topic);
+    let named = topics.filter_map(|topic| Some((catalog.topic_name(topic[0].topic)?, topic)));
+    let named: Vec<_> = named.collect();
+    let mut writer = Writer::default();
+    writer.i16(version.unwrap_or(0).clamp(0, VERSION_MAX));
+    writer.count(named.len());
+    for (name, partitions) in named {
+        writer.string(name.as_str());
+        writer.count(partitions.len());
+        for partition in partitions {
+            writer.i32(partition.partition.get());
+        }
+    }
+    // The user data is null.
+    writer.i32(-1);
+    writer.finish().into()
+}

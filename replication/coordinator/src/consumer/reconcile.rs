@@ -1,0 +1,62 @@
+//! Moves a member towards its target assignment without giving any partition two owners.
+
+use crate::consumer::state::ConsumerState;
+use crate::mutants::{self, Mutant};
+use crate::record::{CurrentAssignment, MemberState, Owned, Partitions};
+use crate::text::MemberId;
+
+/// The epoch of a static member that has left and whose partitions wait for its successor.
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// Returns a member's next assignment, or `None` if it stays the same. `reported` is what the
+/// member says it owns, and confirms nothing if it is `None`.
+pub(crate) fn reconcile(
+    state: &ConsumerState,
+    id: &MemberId,
+    reported: Option<&Partitions>,
+) -> Option<CurrentAssignment> {
+    let current = state.current(id);
+    let epoch = state.assignment_epoch();
+    let holds_any = |partitions: &Owned| match reported {
+        Some(reported) => partitions.keys().any(|it| reported.contains(it)),
+        None => !partitions.is_empty() && !mutants::is_on(Mutant::NullConfirmsRevocation),
+    };
+    let is_done = current.state == MemberState::Stable && current.epoch == epoch;
+    if is_done || holds_any(&current.revoking) {
+        return None;
+    }
+    let target = state.targets.get(id).cloned().unwrap_or_default();
+    let entries = current.assigned.iter().map(|(&it, &at)| (it, at));
+    let (mut assigned, revoking): (Owned, Owned) = entries.partition(|it| target.contains(&it.0));
+    let mut next = CurrentAssignment {
+        epoch: current.epoch,
+        previous_epoch: current.previous_epoch,
+        ..CurrentAssignment::default()
+    };
+    if holds_any(&revoking) {
+        next.state = MemberState::Unrevoked;
+        next.revoking = revoking;
+    } else {
+        for partition in target.iter() {
+            if assigned.contains_key(partition) {
+                continue;
+            }
+            // A partition can return to the member that has just revoked it.
+            let has_returned = current.revoking.contains_key(partition);
+            if has_returned && mutants::is_on(Mutant::ReturningPartitionLost) {
+                continue;
+            }
+            let is_free = has_returned || !state.is_owned(partition);
+            if is_free || mutants::is_on(Mutant::AssignedBeforeRevoked) {
+                assigned.insert(*partition, epoch);
+            } else {
+                next.state = MemberState::Unreleased;
+            }
+        }
+        if epoch != current.epoch {
+            (next.epoch, next.previous_epoch) = (epoch, current.epoch);
+        }
+    }
+    next.assigned = assigned;
+    (next != *current).then_some(next)
+}

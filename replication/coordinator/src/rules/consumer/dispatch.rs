@@ -1,0 +1,135 @@
+//! The entry points of the rules for groups that use the consumer protocol.
+
+use std::time::Duration;
+
+use crate::catalog::CatalogChange;
+use crate::consumer::ConsumerGroup;
+use crate::error::GroupError;
+use crate::mutants::{self, Mutant};
+use crate::queues::{LockScope, Task};
+use crate::record::{GroupMetadata, Record};
+use crate::request::{Claim, ConsumerHeartbeat, Join, Leave, Request, RequestId, Sync};
+use crate::response::Response;
+use crate::rules::scope::{Effect, Scope};
+use crate::timers::TimerKey;
+
+/// The delay before a group checks its topics again after a write has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Scope<'_> {
+    /// Handles the heartbeat that converts a classic group. It resumes once that is durable.
+    pub(crate) fn heartbeat_to_classic(&mut self, id: RequestId, beat: Box<ConsumerHeartbeat>) {
+        let upgraded = match beat.epoch {
+            0 => self.upgrade(),
+            _ => Err(GroupError::GroupNotFound),
+        };
+        match upgraded {
+            Ok(records) => {
+                let resume = Effect::Resume(Task::Request(id, Request::ConsumerHeartbeat(beat)));
+                self.outbox.write(records, LockScope::Group, resume);
+            }
+            Err(error) => self.reply(id, Response::ConsumerHeartbeat(Err(error))),
+        }
+    }
+
+    pub(crate) fn consumer_heartbeats(&mut self, beats: Vec<(RequestId, Box<ConsumerHeartbeat>)>) {
+        self.draft(|draft| draft.heartbeats(beats));
+    }
+
+    /// Renews the sender's session, and returns the response if the heartbeat changes nothing.
+    pub(crate) fn unchanged_heartbeat(&mut self, beat: &ConsumerHeartbeat) -> Option<Response> {
+        let mut response = None;
+        self.draft(|draft| response = draft.respond_if_unchanged(beat));
+        response
+    }
+
+    pub(crate) fn join_consumer_group(&mut self, request_id: RequestId, join: Box<Join>) {
+        if self.group.has_members() {
+            return self.draft(|draft| {
+                let joined = draft.classic_join(&join);
+                draft.reply(request_id, Response::Join(joined));
+            });
+        }
+        if !join.member.is_empty() {
+            let response = Response::join_error(join.member, GroupError::UnknownMember);
+            return self.reply(request_id, response);
+        }
+        // An empty group takes the protocol of whoever joins.
+        let mut records = self.consumer_tombstones();
+        records.push(Record::Group {
+            group: self.id.clone(),
+            value: Some(GroupMetadata::unused(self.now.wall)),
+        });
+        let resume = Effect::Resume(Task::Request(request_id, Request::Join(join)));
+        self.outbox.write(records, LockScope::Group, resume);
+    }
+
+    pub(crate) fn sync_consumer_group(&mut self, request_id: RequestId, sync: &Sync) {
+        self.draft(|draft| {
+            let synced = draft.classic_sync(sync);
+            draft.reply(request_id, Response::Sync(synced));
+        });
+    }
+
+    pub(crate) fn heartbeat_consumer_group(&mut self, request_id: RequestId, claim: &Claim) {
+        self.draft(|draft| {
+            let alive = draft.classic_heartbeat(claim);
+            draft.reply(request_id, Response::Heartbeat(alive));
+        });
+    }
+
+    pub(crate) fn leave_consumer_group(&mut self, request_id: RequestId, leave: &Leave) {
+        self.draft(|draft| {
+            let members = leave.members.iter();
+            let left = members.map(|it| draft.classic_leave(it)).collect();
+            draft.reply(request_id, Response::Leave(Ok(left)));
+            if draft.has_new_input && !draft.downgrade() {
+                draft.update_target();
+            }
+        });
+    }
+
+    pub(crate) fn consumer_timer(&mut self, key: &TimerKey) {
+        let (TimerKey::Session(_, member) | TimerKey::Rebalance(_, member)) = key else {
+            return self.refresh(&CatalogChange::Everything);
+        };
+        self.draft(|draft| {
+            if draft.member(member, None).is_ok() {
+                draft.remove(member);
+                if !draft.downgrade() {
+                    draft.update_target();
+                }
+            }
+        });
+    }
+
+    /// Brings the target assignment up to date with the topics.
+    pub(crate) fn refresh(&mut self, change: &CatalogChange) {
+        self.draft(|draft| {
+            draft.resolve_patterns(change);
+            draft.update_target();
+        });
+    }
+
+    /// Starts the timers of a group that was loaded or converted.
+    pub(crate) fn activate_consumer_group(&mut self) {
+        self.draft(|draft| {
+            draft.arm_all();
+            // Topics may have changed while the group had no coordinator.
+            if !mutants::is_on(Mutant::TopicChangeMissedAtLoad) {
+                draft.refresh_after(Duration::ZERO);
+            }
+        });
+    }
+
+    /// Undoes the changes of a write that has failed.
+    pub(crate) fn reset_consumer_group(&mut self) {
+        if let Some(state) = &self.persistent.consumer {
+            self.group.consumer = Some(Box::new(ConsumerGroup::new((**state).clone())));
+            self.draft(|draft| {
+                draft.arm_all();
+                draft.refresh_after(RETRY_INTERVAL);
+            });
+        }
+    }
+}

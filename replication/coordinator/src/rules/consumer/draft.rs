@@ -1,0 +1,217 @@
+//! One change of a group, from the first record to the write, and the timers of members.
+
+use std::sync::Arc;
+
+use crate::consumer::{ConsumerGroup, reconcile};
+use crate::error::GroupError;
+use crate::group::milliseconds;
+use crate::mutants::{self, Mutant};
+use crate::queues::LockScope;
+use crate::record::{ConsumerRecord, MemberState, Partitions, Record, Subscription};
+use crate::request::RequestId;
+use crate::response::Response;
+use crate::rules::scope::{Effect, Scope};
+use crate::settings::Timing;
+use crate::text::{InstanceId, MemberId};
+use crate::timers::TimerKey;
+
+/// The maximum number of different patterns in a group.
+const PATTERNS_MAX: usize = 100;
+
+/// The size limit of one member's subscription, so that its record fits in a batch.
+const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Draft<'d, 'a> {
+    pub(super) scope: &'d mut Scope<'a>,
+    pub(super) group: &'d mut ConsumerGroup,
+    pub(super) records: Vec<Record>,
+    replies: Vec<(RequestId, Response)>,
+    /// Whether the members or their subscriptions have changed, which raises the group epoch.
+    pub(super) has_new_input: bool,
+    size_before: usize,
+}
+
+impl Scope<'_> {
+    /// Runs a rule on a group of the consumer protocol, and writes its records. Does nothing for a
+    /// classic group.
+    pub(super) fn draft(&mut self, rule: impl FnOnce(&mut Draft<'_, '_>)) {
+        let Some(mut group) = self.group.consumer.take() else {
+            return;
+        };
+        let mut draft = Draft {
+            size_before: group.state.size_bytes(),
+            scope: self,
+            group: &mut group,
+            records: Vec::new(),
+            replies: Vec::new(),
+            has_new_input: false,
+        };
+        rule(&mut draft);
+        let (records, mut replies) = (draft.records, draft.replies);
+        self.group.consumer = Some(group);
+        if records.is_empty() || mutants::is_on(Mutant::HeartbeatBeforeDurable) {
+            self.outbox.replies.append(&mut replies);
+        }
+        if !records.is_empty() {
+            let effect = Effect::Respond(replies);
+            self.outbox.write(records, LockScope::Group, effect);
+        }
+    }
+}
+
+impl Draft<'_, '_> {
+    pub(super) fn push(&mut self, record: ConsumerRecord) {
+        self.group.state.apply(&record);
+        let group = self.scope.id.clone();
+        self.records.push(Record::Consumer { group, record });
+    }
+
+    /// Responds once the records of this draft are durable.
+    pub(super) fn reply(&mut self, request_id: RequestId, response: Response) {
+        self.replies.push((request_id, response));
+    }
+
+    pub(super) fn timing(&self) -> Timing {
+        let defaults = self.scope.settings.consumer.timing;
+        self.scope.catalog.timing(self.scope.id, defaults)
+    }
+
+    /// Finds the sender of a request.
+    pub(super) fn member(
+        &self,
+        id: &MemberId,
+        instance: Option<&InstanceId>,
+    ) -> Result<Arc<Subscription>, GroupError> {
+        let state = &self.group.state;
+        match instance.map(|instance| state.member_named(instance)) {
+            Some(None) => Err(GroupError::UnknownMember),
+            Some(Some(owner)) if owner != id => Err(GroupError::FencedInstance),
+            _ => (state.members.get(id).cloned()).ok_or(GroupError::UnknownMember),
+        }
+    }
+
+    /// Stores a member's subscription. If `known` is another member, `id` takes over its
+    /// partitions. Changes nothing if that exceeds a limit.
+    pub(super) fn subscribe(
+        &mut self,
+        id: &MemberId,
+        known: Option<&MemberId>,
+        new: Subscription,
+    ) -> Result<(), GroupError> {
+        let old = known.and_then(|known| self.group.state.members.get(known).cloned());
+        self.check_limits(old.as_deref(), &new)?;
+        self.has_new_input |= old.as_ref().is_none_or(|old| {
+            (&old.topics, &old.pattern, &old.assignor) != (&new.topics, &new.pattern, &new.assignor)
+        });
+        if let Some(known) = known.filter(|known| *known != id) {
+            let target = self.group.state.targets.get(known).cloned();
+            let mut current = (*self.group.state.current(known)).clone();
+            (current.epoch, current.previous_epoch) = (0, 0);
+            self.delete(known);
+            self.push(ConsumerRecord::Member(id.clone(), Some(Arc::new(new))));
+            self.push(ConsumerRecord::Target(id.clone(), target));
+            self.push(ConsumerRecord::Current(id.clone(), Some(Arc::new(current))));
+        } else if old.as_deref() != Some(&new) {
+            self.push(ConsumerRecord::Member(id.clone(), Some(Arc::new(new))));
+        }
+        Ok(())
+    }
+
+    fn check_limits(
+        &self,
+        old: Option<&Subscription>,
+        new: &Subscription,
+    ) -> Result<(), GroupError> {
+        let state = &self.group.state;
+        let is_full = state.members.len() >= self.scope.settings.consumer.group_max_size;
+        let is_new_pattern = |it: &_| !state.patterns.contains_key(it);
+        let adds_pattern = new.pattern.as_ref().is_some_and(is_new_pattern);
+        let pattern_count = state.patterns.len().max(self.group.subscribers.len());
+        if (is_full && old.is_none())
+            || (adds_pattern && pattern_count >= PATTERNS_MAX)
+            || new.size_bytes() > SUBSCRIPTION_BYTES_MAX
+        {
+            return Err(GroupError::GroupFull);
+        }
+        let added = (new.size_bytes()).saturating_sub(old.map_or(0, Subscription::size_bytes));
+        let drafted = state.size_bytes().saturating_sub(self.size_before);
+        if added > self.scope.capacity.members_bytes.saturating_sub(drafted) {
+            return Err(GroupError::CoordinatorFull);
+        }
+        Ok(())
+    }
+
+    /// Removes a member and frees its partitions.
+    pub(super) fn remove(&mut self, id: &MemberId) {
+        self.delete(id);
+        self.has_new_input = true;
+    }
+
+    fn delete(&mut self, id: &MemberId) {
+        self.push(ConsumerRecord::Current(id.clone(), None));
+        self.push(ConsumerRecord::Target(id.clone(), None));
+        self.push(ConsumerRecord::Member(id.clone(), None));
+        self.group.waiting_since.remove(id);
+        self.group.unsynced.remove(id);
+        self.scope.cancel_session(id);
+        self.cancel_rebalance(id);
+    }
+
+    /// Moves a member towards its target. Returns whether its assignment has changed in any way.
+    pub(super) fn advance(&mut self, id: &MemberId, reported: Option<&Partitions>) -> bool {
+        let Some(next) = reconcile(&self.group.state, id, reported) else {
+            return false;
+        };
+        let now = self.scope.now.monotonic;
+        if next.state == MemberState::Unreleased {
+            self.group.waiting_since.entry(id.clone()).or_insert(now);
+        } else if let Some(since) = self.group.waiting_since.remove(id) {
+            self.scope.outbox.handovers.push(now.since(since));
+        }
+        self.cancel_rebalance(id);
+        if next.state == MemberState::Unrevoked {
+            self.arm_rebalance(id);
+        }
+        self.push(ConsumerRecord::Current(id.clone(), Some(Arc::new(next))));
+        true
+    }
+
+    pub(super) fn arm_session(&mut self, id: &MemberId) {
+        if let Some(member) = self.group.state.members.get(id) {
+            let timeout = match &member.classic {
+                Some(classic) => milliseconds(classic.session_timeout_ms),
+                None => self.timing().session_timeout,
+            };
+            self.scope.arm_session_for(id, timeout);
+        }
+    }
+
+    /// Starts the time in which a member must revoke, join or sync, unless it is already running.
+    pub(super) fn arm_rebalance(&mut self, id: &MemberId) {
+        let key = TimerKey::Rebalance(self.scope.id.clone(), id.clone());
+        if let Some(member) = self.group.state.members.get(id)
+            && !self.scope.timers.is_set(&key)
+        {
+            let timeout = milliseconds(member.rebalance_timeout_ms);
+            let deadline = self.scope.now.monotonic.after(timeout);
+            self.scope.timers.set(key, deadline);
+        }
+    }
+
+    pub(super) fn cancel_rebalance(&mut self, id: &MemberId) {
+        let key = TimerKey::Rebalance(self.scope.id.clone(), id.clone());
+        self.scope.timers.cancel(&key);
+    }
+
+    /// Starts the timers of all members anew.
+    pub(super) fn arm_all(&mut self) {
+        self.scope.timers.cancel_group(self.scope.id);
+        let ids: Vec<MemberId> = self.group.state.members.keys().cloned().collect();
+        for id in &ids {
+            self.arm_session(id);
+            if !self.group.state.current(id).revoking.is_empty() {
+                self.arm_rebalance(id);
+            }
+        }
+    }
+}

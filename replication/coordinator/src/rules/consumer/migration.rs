@@ -1,0 +1,172 @@
+//! Converts a group between the classic and the consumer protocol. Each conversion is one batch.
+
+use std::sync::Arc;
+
+use types::TimestampMs;
+use types::limits::INTERNAL_BATCH_SIZE_MAX;
+
+use crate::consumer::{ConsumerState, embedded};
+use crate::error::GroupError;
+use crate::group::CONSUMER;
+use crate::mutants::{self, Mutant};
+use crate::record::{
+    ClassicMember, ConsumerRecord, CurrentAssignment, GroupEpoch, GroupMetadata, MemberMetadata,
+    Partitions, Record, Subscription, TargetEpoch,
+};
+use crate::rules::consumer::draft::Draft;
+use crate::rules::scope::Scope;
+use crate::text::{GroupId, Text};
+
+/// Returns the records that create a group. Epochs start at 1, because 0 means joining.
+pub(crate) fn new_group(group: &GroupId, epoch: i32) -> Vec<Record> {
+    let (epoch, topics_hash, computed_at) = (epoch.max(1), 0, TimestampMs(0));
+    let records = [
+        ConsumerRecord::Epoch(Some(GroupEpoch { epoch, topics_hash })),
+        ConsumerRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at })),
+    ];
+    records.into_iter().map(|it| of_group(group, it)).collect()
+}
+
+fn of_group(group: &GroupId, record: ConsumerRecord) -> Record {
+    let group = group.clone();
+    Record::Consumer { group, record }
+}
+
+impl Scope<'_> {
+    /// Returns the records that convert this classic group. Members keep their partitions.
+    pub(super) fn upgrade(&self) -> Result<Vec<Record>, GroupError> {
+        let group = self.id.clone();
+        let mut records = vec![Record::Group { group, value: None }];
+        if self.group.is_empty() {
+            records.extend(new_group(self.id, 1));
+            return Ok(records);
+        }
+        let settings = &self.settings.consumer;
+        if !settings.migration.allows_upgrade()
+            || !self.group.uses_consumer_protocol()
+            || self.group.len() > settings.group_max_size
+        {
+            return Err(GroupError::CannotUpgrade);
+        }
+        let mut members = Vec::new();
+        let mut taken = Partitions::new();
+        for (id, member) in self.group.members() {
+            let subscribed = embedded::subscription(&member.protocols, self.catalog);
+            let assigned = embedded::assignment(&member.assignment, self.catalog);
+            let (Ok(subscribed), Ok(mut assigned)) = (subscribed, assigned) else {
+                return Err(GroupError::CannotUpgrade);
+            };
+            assigned.retain(|it| taken.insert(*it));
+            members.push((id, member, subscribed, assigned));
+        }
+        let epoch = self.group.generation;
+        records.extend(new_group(self.id, epoch));
+        for (id, member, subscribed, mut assigned) in members {
+            // During a rebalance, a cooperative member owns more than its last assignment says.
+            assigned.extend(subscribed.owned.iter().filter(|it| taken.insert(**it)));
+            let current = CurrentAssignment {
+                epoch,
+                previous_epoch: epoch,
+                assigned: assigned.iter().map(|it| (*it, epoch)).collect(),
+                ..CurrentAssignment::default()
+            };
+            let subscription = Subscription {
+                instance: member.instance.clone(),
+                rack: subscribed.rack,
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                topics: subscribed.topics,
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                classic: Some(ClassicMember {
+                    session_timeout_ms: member.session_timeout_ms,
+                    protocols: member.protocols.clone(),
+                }),
+                ..Subscription::default()
+            };
+            let converted = [
+                ConsumerRecord::Member(id.clone(), Some(Arc::new(subscription))),
+                ConsumerRecord::Target(id.clone(), Some(Arc::new(assigned))),
+                ConsumerRecord::Current(id.clone(), Some(Arc::new(current))),
+            ];
+            records.extend(converted.map(|it| of_group(self.id, it)));
+        }
+        Ok(records)
+    }
+
+    /// Returns a tombstone for each key that the log has for a group of the consumer protocol.
+    pub(crate) fn consumer_tombstones(&self) -> Vec<Record> {
+        let state = self.persistent.consumer.as_deref();
+        let mut records = state.map(ConsumerState::records).unwrap_or_default();
+        if mutants::is_on(Mutant::ConversionForgetsTombstone) {
+            records.retain(|it| !matches!(it, ConsumerRecord::Target(..)));
+        }
+        let tombstones = records.into_iter().rev();
+        (tombstones.map(|it| of_group(self.id, it.into_tombstone()))).collect()
+    }
+}
+
+impl Draft<'_, '_> {
+    /// Replaces the draft with a conversion to the classic protocol if only classic members remain.
+    ///
+    /// This waits until they all have the group's epoch. A member with another generation could not
+    /// commit the offsets of its partitions, and their records would be processed twice.
+    pub(super) fn downgrade(&mut self) -> bool {
+        let Some(metadata) = self.as_classic() else {
+            return false;
+        };
+        let mut records = self.scope.consumer_tombstones();
+        records.push(Record::Group {
+            group: self.scope.id.clone(),
+            value: Some(metadata),
+        });
+        let encoded = records.iter().map(Record::encode);
+        let sizes = encoded.map(|it| 32 + it.key.len() + it.value.map_or(0, |it| it.len()));
+        if sizes.sum::<usize>() > INTERNAL_BATCH_SIZE_MAX.as_usize() {
+            return false;
+        }
+        self.records = records;
+        true
+    }
+
+    fn as_classic(&self) -> Option<GroupMetadata> {
+        let (state, settings) = (&self.group.state, self.scope.settings);
+        if !settings.consumer.migration.allows_downgrade()
+            || state.members.len() > settings.group_max_size
+            || !self.group.unsynced.is_empty()
+            || state.members.values().any(|it| it.classic.is_none())
+        {
+            return None;
+        }
+        let first = state.members.values().next()?.classic.as_ref()?;
+        let mut names = first.protocols.iter().map(|it| &it.name);
+        let protocol = names.find(|name| self.is_common_protocol(name))?;
+        let mut members = Vec::with_capacity(state.members.len());
+        for (id, member) in &state.members {
+            let (classic, current) = (member.classic.as_ref()?, state.current(id));
+            if current.epoch != state.group_epoch() {
+                return None;
+            }
+            let protocols = &classic.protocols;
+            let elected = protocols.iter().find(|it| it.name == *protocol)?;
+            members.push(MemberMetadata {
+                member: id.clone(),
+                instance: member.instance.clone(),
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                session_timeout_ms: classic.session_timeout_ms,
+                subscription: elected.metadata.clone(),
+                assignment: embedded::encode(&current.assigned, protocols, self.scope.catalog),
+            });
+        }
+        Some(GroupMetadata {
+            protocol_type: CONSUMER.parse::<Text>().ok(),
+            generation: state.group_epoch(),
+            protocol: Some(protocol.clone()),
+            // A group without a leader rebalances when it is activated, also after a failover.
+            leader: None,
+            since: Some(self.scope.now.wall),
+            members,
+        })
+    }
+}

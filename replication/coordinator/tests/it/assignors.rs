@@ -1,0 +1,107 @@
+//! Properties of the assignors, checked on random groups.
+
+use std::collections::BTreeSet;
+
+use coordinator::record::Partitions;
+use coordinator::{Assignor, Candidate, TopicShape};
+use rng::Rng;
+use types::TopicId;
+
+fn topic(number: u8, partition_count: usize) -> TopicShape {
+    let id = TopicId([number; 16]);
+    TopicShape {
+        id,
+        partition_count,
+    }
+}
+
+fn assign(
+    assignor: Assignor,
+    topics: &[BTreeSet<TopicShape>],
+    previous: &[Partitions],
+) -> Vec<Partitions> {
+    let candidate = |(index, topics): (usize, &BTreeSet<TopicShape>)| Candidate {
+        topics: topics.clone(),
+        previous: previous.get(index),
+    };
+    let assigned = assignor.assign(&topics.iter().enumerate().map(candidate).collect::<Vec<_>>());
+    let subscribed: BTreeSet<_> = topics.iter().flatten().collect();
+    let count: usize = subscribed.iter().map(|it| it.partition_count).sum();
+    assert_eq!(assigned.iter().flatten().count(), count);
+    assert_eq!(
+        assigned.iter().flatten().collect::<BTreeSet<_>>().len(),
+        count
+    );
+    for (partitions, topics) in assigned.iter().zip(topics) {
+        for it in partitions {
+            let has = |topic: &TopicShape| {
+                topic.id == it.topic && it.partition.index() < topic.partition_count
+            };
+            assert!(topics.iter().any(has));
+        }
+    }
+    assigned
+}
+
+#[test]
+fn uniform_balances_equal_subscriptions_with_the_fewest_moves() {
+    for seed in 0..100 {
+        let mut rng = Rng::new(seed);
+        let topics = BTreeSet::from([topic(1, 1 + rng.below(20)), topic(2, 1 + rng.below(20))]);
+        let total: usize = topics.iter().map(|it| it.partition_count).sum();
+        let mut previous = Vec::new();
+        for _ in 0..5 {
+            let count = 1 + rng.below(9);
+            let assigned = assign(Assignor::Uniform, &vec![topics.clone(); count], &previous);
+            let (share, extra) = (total / count, total % count);
+            assert!(
+                assigned
+                    .iter()
+                    .all(|it| (share..=share + 1).contains(&it.len()))
+            );
+            let sizes = || previous.iter().take(count).map(Partitions::len);
+            let keepable = sizes().map(|it| it.min(share)).sum::<usize>()
+                + sizes().filter(|it| *it > share).count().min(extra);
+            let kept = assigned
+                .iter()
+                .zip(&previous)
+                .map(|(new, old)| new.intersection(old).count());
+            assert_eq!(kept.sum::<usize>(), keepable, "seed {seed}");
+            previous = assigned;
+        }
+    }
+}
+
+#[test]
+fn uniform_leaves_no_partition_that_a_less_loaded_subscriber_could_take() {
+    for seed in 0..100 {
+        let mut rng = Rng::new(seed);
+        let all: Vec<_> = (1..5)
+            .map(|number| topic(number, 1 + rng.below(12)))
+            .collect();
+        let mut previous = Vec::new();
+        for _ in 0..3 {
+            let mut subscribe = |_| all.iter().copied().filter(|_| rng.percent(50)).collect();
+            let topics: Vec<BTreeSet<_>> = (0..6).map(&mut subscribe).collect();
+            assign(Assignor::Range, &topics, &previous);
+            previous = assign(Assignor::Uniform, &topics, &previous);
+            for giver in &previous {
+                for (taker, topics) in previous.iter().zip(&topics) {
+                    let can_take = giver
+                        .iter()
+                        .any(|it| topics.iter().any(|topic| topic.id == it.topic));
+                    assert!(!can_take || giver.len() < taker.len() + 2, "seed {seed}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn range_gives_a_member_the_same_indexes_of_topics_of_equal_size() {
+    let topics = BTreeSet::from([topic(1, 5), topic(2, 5)]);
+    let assigned = assign(Assignor::Range, &vec![topics; 3], &[]);
+    let indexes = |it: &Partitions| it.iter().map(|it| it.partition.get()).collect();
+    let indexes: Vec<Vec<i32>> = assigned.iter().map(indexes).collect();
+    assert_eq!(indexes, [vec![0, 1, 0, 1], vec![2, 3, 2, 3], vec![4, 4]]);
+}

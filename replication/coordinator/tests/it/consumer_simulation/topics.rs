@@ -1,0 +1,89 @@
+//! The simulated cluster's topics, and the classic consumers' encoding of partitions.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coordinator::record::Partitions;
+use coordinator::{Catalog, TopicShape};
+use types::{TopicId, TopicName, TopicPartition};
+
+use crate::support::{partition, topic};
+
+pub(super) const NAMES: [&str; 3] = ["a1", "a2", "b"];
+
+#[derive(Clone, Default)]
+pub(super) struct Topics(pub(super) Rc<RefCell<BTreeMap<&'static str, TopicShape>>>);
+
+impl Catalog for Topics {
+    fn topic(&self, name: &str) -> Option<TopicShape> {
+        self.0.borrow().get(name).copied()
+    }
+
+    fn topic_name(&self, id: TopicId) -> Option<TopicName> {
+        let topics = self.0.borrow();
+        topics
+            .iter()
+            .find(|(_, it)| it.id == id)
+            .map(|(name, _)| topic(name))
+    }
+
+    fn topic_names(&self) -> Vec<TopicName> {
+        self.0.borrow().keys().map(|name| topic(name)).collect()
+    }
+}
+
+impl Topics {
+    pub(super) fn partitions(&self, name: &str) -> Vec<TopicPartition> {
+        let Some(shape) = self.topic(name) else {
+            return Vec::new();
+        };
+        let indexes = (0..).take(shape.partition_count).map(partition);
+        indexes
+            .map(|partition| TopicPartition {
+                topic: shape.id,
+                partition,
+            })
+            .collect()
+    }
+
+    /// Appends a list of partitions, with one entry for each.
+    pub(super) fn encode(&self, partitions: &Partitions, bytes: &mut Vec<u8>) {
+        let named = partitions
+            .iter()
+            .filter_map(|it| Some((self.topic_name(it.topic)?, it)));
+        bytes.extend(u32::try_from(named.clone().count()).unwrap().to_be_bytes());
+        for (name, it) in named {
+            bytes.extend(u16::try_from(name.as_str().len()).unwrap().to_be_bytes());
+            bytes.extend(name.as_str().bytes());
+            bytes.extend(
+                [1, it.partition.get()]
+                    .into_iter()
+                    .flat_map(i32::to_be_bytes),
+            );
+        }
+    }
+
+    pub(super) fn decode(&self, bytes: &mut &[u8]) -> Partitions {
+        let mut partitions = Partitions::new();
+        for _ in 0..number(bytes, 4) {
+            let all = self.partitions(string(bytes));
+            for _ in 0..number(bytes, 4) {
+                partitions.extend(all.get(number(bytes, 4)));
+            }
+        }
+        partitions
+    }
+}
+
+pub(super) fn number(bytes: &mut &[u8], size: usize) -> usize {
+    let digits = bytes.split_off(..size).unwrap_or_default();
+    digits
+        .iter()
+        .fold(0, |number, digit| number << 8 | usize::from(*digit))
+}
+
+pub(super) fn string<'a>(bytes: &mut &'a [u8]) -> &'a str {
+    let length = number(bytes, 2);
+    std::str::from_utf8(bytes.split_off(..length).unwrap()).unwrap()
+}

@@ -1,0 +1,344 @@
+//! Runs the coordinator, its log, the clients and the faults.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::{
+    Action, AppendFailure, AppendId, Catalog, CatalogChange, Coordinator, DescribedConsumerGroup,
+    GroupError, Now, RecordBytes, Request, RequestId, Response, Settings, TopicShape,
+};
+use rng::Rng;
+use types::{Monotonic, TimestampMs, TopicId};
+
+use super::checks;
+use super::client::{Client, HEARTBEAT_MS, Kind, SESSION_MS};
+use super::topics::{NAMES, Topics};
+use crate::log::{Log, finish_load};
+use crate::support::{commit, group, instance, topic};
+
+const TICK_MS: u64 = 50;
+const FAULTY_TICKS: usize = 500;
+/// Enough for a dead member's session, a stuck member's rebalance timeout, and some heartbeats.
+const HEALING_TICKS: usize = 400;
+
+struct World {
+    rng: Rng,
+    ms: u64,
+    settings: Settings,
+    topics: Topics,
+    coordinator: Coordinator<Topics>,
+    log: Log,
+    appends: VecDeque<(AppendId, Vec<RecordBytes>)>,
+    clients: [Option<Client>; 4],
+    unanswered: BTreeSet<RequestId>,
+    request_count: u64,
+    is_faulty: bool,
+    /// The number of times that the group has changed its protocol.
+    conversions: usize,
+    was_consumer: bool,
+}
+
+/// Runs one seed, and returns the number of conversions between the protocols.
+pub(crate) fn run(seed: u64) -> usize {
+    let mut world = World::new(seed);
+    for _ in 0..FAULTY_TICKS {
+        world.inject_fault();
+        world.tick();
+    }
+    world.is_faulty = false;
+    world.heal();
+    // The topics change while the group has no coordinator.
+    world.change_topic();
+    world.replace_coordinator();
+    world.heal();
+    world.conversions
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut settings = Settings {
+            group_initial_rebalance_delay: Duration::ZERO,
+            ..Settings::default()
+        };
+        settings.consumer.timing.heartbeat_interval = Duration::from_millis(HEARTBEAT_MS);
+        settings.consumer.timing.session_timeout =
+            Duration::from_millis(SESSION_MS.unsigned_abs().into());
+        let topics = Topics::default();
+        let mut world = Self {
+            rng: Rng::new(seed),
+            ms: 0,
+            coordinator: Coordinator::new(settings.clone()).with_catalog(topics.clone()),
+            settings,
+            topics,
+            log: Log::default(),
+            appends: VecDeque::new(),
+            clients: Default::default(),
+            unanswered: BTreeSet::new(),
+            request_count: 0,
+            is_faulty: true,
+            conversions: 0,
+            was_consumer: false,
+        };
+        for _ in 0..5 {
+            world.change_topic();
+        }
+        world.replace_coordinator();
+        world
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            monotonic: Monotonic::from_start(Duration::from_millis(self.ms)),
+            wall: TimestampMs(1_700_000_000_000 + self.ms.cast_signed()),
+        }
+    }
+
+    fn heal(&mut self) {
+        for _ in 0..HEALING_TICKS {
+            self.tick();
+        }
+        let clients: Vec<_> = self.clients.iter().flatten().collect();
+        checks::everything_is_read(&clients, &self.topics);
+        let is_downgraded = !clients.is_empty() && clients.iter().all(|it| it.is_classic());
+        assert!(!is_downgraded || !self.was_consumer, "{clients:#?}");
+        assert!(
+            self.unanswered.len() <= clients.len(),
+            "a request got no response"
+        );
+    }
+
+    fn tick(&mut self) {
+        self.ms += TICK_MS;
+        let actions = self.coordinator.expire(self.now());
+        self.execute(actions);
+        for index in 0..self.clients.len() {
+            if let Some(client) = &mut self.clients[index]
+                && client.in_flight.is_none()
+                && client.next_at <= self.ms
+            {
+                let request = client.request(&mut self.rng, &self.topics);
+                client.in_flight = Some(RequestId(self.request_count + 1));
+                self.send(request);
+            }
+        }
+        while self.rng.percent(70)
+            && let Some((append_id, records)) = self.appends.pop_front()
+        {
+            let actions = if self.is_faulty && self.rng.percent(3) {
+                self.coordinator
+                    .failed(self.now(), append_id, AppendFailure::Unavailable)
+            } else {
+                for record in records {
+                    self.log.push(record);
+                }
+                self.coordinator.committed(self.now(), append_id)
+            };
+            self.execute(actions);
+        }
+    }
+
+    fn send(&mut self, request: Request) {
+        self.request_count += 1;
+        let id = RequestId(self.request_count);
+        self.unanswered.insert(id);
+        let actions = self.coordinator.request(self.now(), id, request);
+        self.execute(actions);
+    }
+
+    fn describe(&mut self) -> Option<DescribedConsumerGroup> {
+        let request = Request::ConsumerDescribe(group());
+        match self
+            .coordinator
+            .request(self.now(), RequestId(0), request)
+            .pop()
+        {
+            Some(Action::Reply {
+                response: Response::ConsumerDescribe(it),
+                ..
+            }) => it.ok(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn execute(&mut self, actions: Vec<Action>) {
+        if actions.is_empty() {
+            return;
+        }
+        let described = self.describe();
+        for action in actions {
+            match action {
+                Action::Append {
+                    append_id, records, ..
+                } => self.appends.push_back((append_id, records)),
+                Action::Reply {
+                    request_id,
+                    response,
+                } => {
+                    assert!(self.unanswered.remove(&request_id), "a second response");
+                    self.deliver(request_id, response, described.as_ref());
+                }
+            }
+        }
+        described.iter().for_each(checks::state_is_consistent);
+        let clients: Vec<_> = self.clients.iter().flatten().collect();
+        checks::readers_are_exclusive(&clients, described.as_ref());
+        let stored = self.coordinator.persistent().group(&group());
+        assert!(stored.is_none_or(|it| it.metadata.is_none() || it.consumer.is_none()));
+        self.conversions += usize::from(self.was_consumer != described.is_some());
+        self.was_consumer = described.is_some();
+    }
+
+    fn deliver(
+        &mut self,
+        id: RequestId,
+        response: Response,
+        group: Option<&DescribedConsumerGroup>,
+    ) {
+        let mut clients = self.clients.iter_mut().flatten();
+        let Some(client) = clients.find(|it| it.in_flight == Some(id)) else {
+            return;
+        };
+        client.in_flight = None;
+        if let Response::ConsumerHeartbeat(Ok(update)) = &response {
+            checks::update_is_durable(update, group.unwrap());
+        }
+        if self.is_faulty && self.rng.percent(8) {
+            client.fail(GroupError::NotAvailable);
+        } else {
+            client.next_at = self.ms + client.receive(response, &self.topics);
+        }
+    }
+
+    fn inject_fault(&mut self) {
+        let index = self.rng.below(self.clients.len());
+        match self.rng.below(200) {
+            0..=5 => self.restart_client(index),
+            6..=8 => {
+                if let Some(client) = &mut self.clients[index] {
+                    client.subscribe(&mut self.rng);
+                }
+            }
+            9 | 10 => {
+                let change = self.change_topic();
+                let actions = self.coordinator.catalog_changed(self.now(), &change);
+                self.execute(actions);
+            }
+            11 => self.replace_coordinator(),
+            12 | 13 => {
+                let end = self.rng.below(self.log.len() + 1);
+                self.log.compact(end, end);
+            }
+            14..=30 => self.commit_lost_partition(index),
+            _ => {}
+        }
+    }
+
+    /// Stops a client, with or without leaving the group, and usually starts another.
+    fn restart_client(&mut self, index: usize) {
+        if let Some(client) = self.clients[index].take().filter(|_| self.rng.percent(90)) {
+            self.send(client.leave());
+        }
+        // Phases in which only classic clients start lead to conversions in both directions.
+        let kinds: &[Kind] = match self.ms / 9_000 % 2 {
+            0 => &[Kind::Eager, Kind::Cooperative],
+            _ => &[
+                Kind::Consumer,
+                Kind::Consumer,
+                Kind::Stuck,
+                Kind::Cooperative,
+            ],
+        };
+        let kind = self.rng.choose(kinds);
+        let instance = (index == 0).then(|| instance("static"));
+        self.clients[index] =
+            (self.rng.percent(85)).then(|| Client::new(&mut self.rng, kind, instance));
+    }
+
+    fn change_topic(&mut self) -> CatalogChange {
+        let name = self.rng.choose(&NAMES);
+        let has_classic = self.clients.iter().flatten().any(Client::is_classic);
+        let mut topics = self.topics.0.borrow_mut();
+        // Classic members know topics only by name, and cannot tell that one was replaced.
+        if self.rng.percent(25) && !has_classic && self.was_consumer {
+            topics.remove(name);
+        } else {
+            let new = TopicShape {
+                id: TopicId(self.rng.bytes()),
+                partition_count: 0,
+            };
+            topics.entry(name).or_insert(new).partition_count += 1 + self.rng.below(2);
+        }
+        self.clients.iter_mut().flatten().for_each(Client::rejoin);
+        CatalogChange::Topics(Arc::new([topic(name)].into()))
+    }
+
+    fn replace_coordinator(&mut self) {
+        let replayed = self.log.load(&self.settings);
+        assert_eq!(replayed.persistent(), self.coordinator.persistent());
+        let actions = self.coordinator.resign();
+        self.execute(actions);
+        assert!(self.unanswered.is_empty());
+        // Some of the appends in flight have reached the log.
+        let durable = self.rng.below(self.appends.len() + 1);
+        for record in self.appends.drain(..).take(durable).flat_map(|it| it.1) {
+            self.log.push(record);
+        }
+        self.coordinator = self
+            .log
+            .load(&self.settings)
+            .with_catalog(self.topics.clone());
+        let now = self.now();
+        let actions = finish_load(&mut self.coordinator, now);
+        self.execute(actions);
+        // A classic leader whose assignments were lost notices that topics have changed.
+        self.clients.iter_mut().flatten().for_each(Client::rejoin);
+    }
+
+    /// A former owner must not commit with the epoch at which it owned a partition.
+    fn commit_lost_partition(&mut self, index: usize) {
+        let Some(client) = &self.clients[index] else {
+            return;
+        };
+        if let Some((lost, epoch)) = self.rng.pick(&client.lost)
+            && let Some(name) = self.topics.topic_name(lost.topic)
+            && epoch < client.epoch
+            && !self.coordinator.is_writing()
+        {
+            let mut commit = commit(client.claim(), name.as_str(), lost.partition.get(), 1);
+            (commit.claim.generation, commit.offsets[0].topic_id) = (epoch, lost.topic);
+            let id = client.id.clone();
+            let members = self.describe().map(|it| it.members).unwrap_or_default();
+            let mut currents = members
+                .iter()
+                .filter(|it| it.member == id)
+                .map(|it| &it.current);
+            let has_kept = currents.any(|it| {
+                it.assigned
+                    .get(&lost)
+                    .or_else(|| it.revoking.get(&lost))
+                    .is_some_and(|since| *since <= epoch)
+            });
+            self.send(Request::OffsetCommit(commit));
+            assert!(
+                has_kept || self.appends.is_empty(),
+                "a former owner has committed"
+            );
+        }
+    }
+}
+
+#[test]
+fn no_run_violates_an_invariant() {
+    let count = if std::env::var_os("RIVERRUN_FULL").is_some() {
+        2_000
+    } else {
+        60
+    };
+    let mut conversions = 0;
+    for seed in 0..count {
+        let result = std::panic::catch_unwind(|| run(seed));
+        conversions += result.unwrap_or_else(|_| panic!("seed {seed}"));
+    }
+    assert!(conversions > 60, "only {conversions} conversions");
+}
