@@ -10,7 +10,8 @@ use server::Request;
 use types::{ErrorCode, NodeId};
 use wire::messages::describe_configs::{
     ConfigResult, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
-    RESOURCE_TOPIC, Request as Body, Resource, ResourceResult, Response, Synonym,
+    RESOURCE_TOPIC, Request as Body, Resource, ResourceResult, Response, SOURCE_DEFAULT, Synonym,
+    TYPE_STRING,
 };
 use wire::messages::incremental_alter_configs::{
     OPERATION_APPEND, OPERATION_DELETE, OPERATION_SET, OPERATION_SUBTRACT,
@@ -35,6 +36,10 @@ use crate::shard::Shard;
 
 /// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
 const LIST_ALL_TYPES_VERSION: i16 = 1;
+
+/// A read-only broker config that states the release, for which Kafka's protocol has no field. It is
+/// returned only by name, so that tools that copy a broker's configs do not meet it.
+const VERSION_KEY: &str = "riverrun.version";
 
 /// Handles DescribeConfigs.
 pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
@@ -81,6 +86,16 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         .filter(wanted)
         .map(|entry| config(entry, body))
         .collect();
+    if kind == RESOURCE_BROKER && keys.into_iter().flatten().any(|key| key == VERSION_KEY) {
+        result.configs.push(ConfigResult {
+            name: VERSION_KEY.to_owned(),
+            value: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            read_only: true,
+            config_source: SOURCE_DEFAULT,
+            config_type: TYPE_STRING,
+            ..Default::default()
+        });
+    }
     result
 }
 
