@@ -29,6 +29,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The size of the read buffer. Larger frames bypass it.
 const READ_SIZE: usize = 64 << 10;
 
+/// The first bytes of a TLS alert, which as a frame length would exceed the limit.
+const TLS_ALERT: [u8; 2] = [21, 3];
+
 /// The two halves of a connection, and the API versions that the broker supports.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -207,6 +210,11 @@ impl ResponseReader {
     fn frame<T>(&mut self, read: impl FnOnce(&Bytes) -> Result<T, Error>) -> Result<T, Error> {
         let mut length = [0; frame::LENGTH_SIZE];
         self.reader.read_exact(&mut length)?;
+        if length.starts_with(&TLS_ALERT) {
+            return Err(Error::Usage(
+                "the broker expects TLS: set security.protocol in --command-config",
+            ));
+        }
         let length = i32::from_be_bytes(length);
         let size_max = FRAME_SIZE_MAX.as_usize();
         let size = usize::try_from(length)

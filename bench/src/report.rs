@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::fs;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -17,12 +18,19 @@ use crate::units::{as_f64, mib};
 use crate::usage::Usage;
 
 pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Result<(), Error> {
-    if json {
-        println!("{}", serde_json::to_string(result)?);
+    let text = if json {
+        serde_json::to_string(result)?
     } else {
-        println!("{result}");
+        result.to_string()
+    };
+    match writeln!(io::stdout(), "{text}") {
+        // A reader such as `head` has seen enough, and the result files must still be written.
+        Err(source) if source.kind() != io::ErrorKind::BrokenPipe => Err(Error::System {
+            action: "cannot print the result".to_owned(),
+            source,
+        }),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// The machine that a result was measured on.

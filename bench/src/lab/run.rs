@@ -91,7 +91,12 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
     });
     let mut plans = Vec::new();
     for path in &options.workloads {
-        let workload = workload::load(path)?;
+        let mut workload = workload::load(path)?;
+        // Published workloads share names too.
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        if options.workloads.len() > 1 && workload.name != stem {
+            workload.name = format!("{stem} ({})", workload.name);
+        }
         for (driver, name) in &drivers {
             for cluster in std::iter::once(&options.load).chain(&peer) {
                 plans.push((

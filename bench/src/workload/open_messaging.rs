@@ -8,7 +8,7 @@ use client::properties::Properties;
 use types::ByteCount;
 
 use super::client_properties::{apply_consumer, apply_producer};
-use super::model::{Rate, Workload};
+use super::model::{Consumer, Rate, Workload};
 use super::yaml::{self, Entry, ParseError};
 use crate::error::Error;
 use crate::units::Size;
@@ -201,9 +201,9 @@ impl Driver {
             .iter()
             .map(|(name, value)| (name.to_owned(), value.trim().to_owned()));
         workload.topic_config.extend(configs);
-        workload.consumer = super::Consumer {
+        workload.consumer = Consumer {
             fetch_max: FETCH_MAX,
-            ..super::Consumer::default()
+            ..Consumer::default()
         };
         let applied = apply_producer(workload, &self.producer)
             .and_then(|()| apply_consumer(workload, &self.consumer));
