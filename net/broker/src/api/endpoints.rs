@@ -79,8 +79,9 @@ pub(crate) fn address(
     session: &Session,
     (node, broker): (NodeId, &Broker),
 ) -> Address {
-    let listener = &shard.config.listen[session.endpoint().index].name;
-    let own = broker.endpoints.iter().find(|it| it.listener == *listener);
+    // A dedicated controller has no listener, but executes forwarded requests.
+    let listener = shard.config.listen.get(session.endpoint().index);
+    let own = listener.and_then(|own| broker.endpoints.iter().find(|it| it.listener == own.name));
     // During a rolling rename of listeners, other brokers may use different names.
     let any = || broker.endpoints.first().filter(|_| node != shard.node());
     match own.or_else(any) {

@@ -19,7 +19,7 @@ use wire::messages::{
 };
 use wire::{Call, Message as _};
 
-use super::driver::CONTROLLER_WAIT;
+use super::driver::{CONTROLLER_WAIT, ControllerDriver};
 use super::error::ControlError;
 use super::lifecycle::BrokerLifecycle;
 use crate::api::{Caller, HandlerResult, RequestContext, error_text, outcome, respond};
@@ -60,6 +60,9 @@ pub(crate) async fn forward(
 ) -> Option<HandlerResult> {
     let shard = context.shard;
     if !is_controller_remote(shard) || awaits_upgrade(shard, request.key) {
+        return None;
+    }
+    if request.key == ApiKey::DescribeQuorum && has_lost_quorum(shard).await {
         return None;
     }
     let (body, deadline) = prepare(&shard.config, request)?;
@@ -118,6 +121,16 @@ fn awaits_upgrade(shard: &Shard, key: ApiKey) -> bool {
 
 fn is_controller_remote(shard: &Shard) -> bool {
     shard.is_clustered() && shard.controller_node.get() != Some(shard.node())
+}
+
+/// Returns whether the controller has been missing for longer than a request would wait for it.
+/// Operators then need this node's own view at once.
+async fn has_lost_quorum(shard: &Shard) -> bool {
+    let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {
+        let controller = shard.try_service::<ControllerDriver>();
+        controller.is_some_and(|it| it.quorum().staleness() > CONTROLLER_WAIT)
+    });
+    pending.await.await == Ok(true)
 }
 
 async fn send(shard: &Shard, forward: Forward, deadline: Monotonic) -> Option<Bytes> {

@@ -48,6 +48,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
         json!({
             "group": group.id,
             "state": group.state,
+            "type": group.group_type,
             "protocol_type": group.protocol_type,
             "topics": topics,
             "lag": offsets.map(lag),

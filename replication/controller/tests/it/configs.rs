@@ -70,6 +70,8 @@ fn append_and_subtract_start_from_the_default_list() {
         (subtract("delete"), "compact"),
         (subtract("compact,delete"), ""),
         (append("delete"), "delete"),
+        // The empty item reaches the schema, and the broker's schema rejects it.
+        (append(""), "delete,"),
     ];
     for (operation, want) in steps {
         harness

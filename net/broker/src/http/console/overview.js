@@ -243,7 +243,11 @@ function summary() {
         live: last,
         problems: current(cluster)?.health.problems ?? [],
         nodes: current(nodes) ?? [],
-        groups: current(groups) ?? [],
+        // The ages of all incidents count from the last response of this node.
+        groups: (current(groups) ?? []).map((it) => ({
+          ...it,
+          lag_seconds: it.lag_seconds && it.lag_seconds + (heardAt - groups.at) / 1000,
+        })),
         broker: own && `${own.host}:${own.port}`,
       })
     : [];
@@ -380,6 +384,6 @@ export const overview = {
     for (const source of Object.values(sources)) Object.assign(source, { data: undefined, error: null });
     poll(view, sources.cluster, (signal) => getJson("cluster", signal), [5000, 10_000]);
     poll(view, sources.nodes, loadNodes, [NODES_INTERVAL, NODES_INTERVAL]);
-    poll(view, sources.groups, loadGroups, [10_000, 60_000]);
+    poll(view, sources.groups, loadGroups, [10_000, 20_000]);
   },
 };
