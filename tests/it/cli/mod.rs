@@ -1,6 +1,7 @@
 //! Tests of the client commands: `topic`, `produce`, `consume`, `config`, `cluster`, `group` and
 //! `quota`.
 
+mod acls;
 mod clusters;
 mod configs;
 mod exit;
