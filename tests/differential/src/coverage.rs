@@ -47,8 +47,7 @@ impl Coverage {
     }
 }
 
-/// The APIs that scripts do not send. Those of SASL belong to the setup of a connection, and those of
-/// transactions are declared but not advertised.
+/// The APIs that scripts do not send. Those of SASL belong to the setup of a connection.
 const UNSCRIPTED: &[ApiKey] = &[ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// Returns the APIs of which the scripts must cover every version.

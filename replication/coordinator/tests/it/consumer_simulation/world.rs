@@ -269,8 +269,16 @@ impl World {
             };
             topics.entry(name).or_insert(new).partition_count += 1 + self.rng.below(2);
         }
-        self.clients.iter_mut().flatten().for_each(Client::rejoin);
+        drop(topics);
+        self.notice_topics();
         CatalogChange::Topics(Arc::new([topic(name)].into()))
+    }
+
+    /// In a classic group, the members watch the topics. Otherwise only the coordinator does.
+    fn notice_topics(&mut self) {
+        if !self.was_consumer {
+            self.clients.iter_mut().flatten().for_each(Client::rejoin);
+        }
     }
 
     fn replace_coordinator(&mut self) {
@@ -291,8 +299,7 @@ impl World {
         let now = self.now();
         let actions = finish_load(&mut self.coordinator, now);
         self.execute(actions);
-        // A classic leader whose assignments were lost notices that topics have changed.
-        self.clients.iter_mut().flatten().for_each(Client::rejoin);
+        self.notice_topics();
     }
 
     /// A former owner must not commit with the epoch at which it owned a partition.
