@@ -99,7 +99,7 @@ pub(crate) async fn alter_user_scram_credentials(
     request: &Request,
 ) -> HandlerResult {
     let body: alter::Request = decode(request)?;
-    let mut users = changes(&body);
+    let mut users = changes(&context.shard.image(), &body);
     match context.authorize(op::Alter, on::Cluster) {
         Ok(_) => apply(context, request, &mut users).await,
         Err(code) => {
@@ -157,10 +157,6 @@ async fn commit(
     changes: Vec<CredentialChange>,
 ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
     let shard = context.shard;
-    let absent = || {
-        let reason = "Attempt to delete a user credential that does not exist";
-        (ErrorCode::ResourceNotFound, reason.to_owned())
-    };
     if changes.iter().any(|it| it.credential.is_some()) {
         let raised = require_level(shard, LEVEL_SECURITY).await;
         raised.map_err(|error| (LevelError::CODE, error_text(&error)))?;
@@ -183,7 +179,7 @@ async fn commit(
 }
 
 /// Validates each change in isolation. A user's first error counts.
-fn changes(body: &alter::Request) -> Changes<'_> {
+fn changes<'a>(image: &Image, body: &'a alter::Request) -> Changes<'a> {
     let deletions = body.deletions.iter().map(|it| {
         let change = hash_of(&it.name, it.mechanism).map(|hash| change(&it.name, hash, None));
         (it.name.as_str(), change)
@@ -192,10 +188,17 @@ fn changes(body: &alter::Request) -> Changes<'_> {
     let mut users = Changes::new();
     for (user, change) in deletions.chain(upsertions) {
         let entry = users.entry(user).and_modify(|first| {
-            if first.is_ok() {
-                let reason = "A user credential cannot be altered twice in the same request";
-                *first = Err((ErrorCode::DuplicateResource, reason.to_owned()));
-            }
+            let Ok(earlier) = &*first else {
+                return;
+            };
+            let is_absent =
+                earlier.credential.is_none() && image.credential(user, earlier.mechanism).is_none();
+            let reason = "A user credential cannot be altered twice in the same request";
+            *first = Err(if is_absent {
+                absent()
+            } else {
+                (ErrorCode::DuplicateResource, reason.to_owned())
+            });
         });
         entry.or_insert(change);
     }
@@ -222,6 +225,11 @@ fn hash_of(user: &str, mechanism: i8) -> Result<Hash, Refusal> {
     }
     let unknown = "Unknown SCRAM mechanism";
     Hash::from_code(mechanism).ok_or_else(|| (ErrorCode::UnsupportedSaslMechanism, unknown.into()))
+}
+
+fn absent() -> Refusal {
+    let reason = "Attempt to delete a user credential that does not exist";
+    (ErrorCode::ResourceNotFound, reason.to_owned())
 }
 
 fn unacceptable(reason: &str) -> Refusal {
