@@ -149,11 +149,6 @@ allowed! {
     ApiVersions "supported_features" Shared "riverrun does not support all of Kafka's features";
     ApiVersions "supported_features.min_version" Instead(Number(7), Number(30)) "riverrun does not support older metadata versions";
     ApiVersions "finalized_features" Shared "riverrun does not support all of Kafka's features";
-    AlterUserScramCredentials "results.error_code" Instead(Number(0), Number(33)) "no SASL: riverrun refuses to store a password";
-    AlterUserScramCredentials "results.error_code" Instead(Number(0), Number(91)) "no SASL: no user has a password";
-    AlterUserScramCredentials "results.error_code" Instead(Number(92), Number(91)) "no SASL: no user has a password";
-    DescribeUserScramCredentials "results.error_code" Instead(Number(0), Number(91)) "no SASL: no user has a password";
-    DescribeUserScramCredentials "results.credential_infos" Instead(Elements, NoElements) "no SASL: no user has a password";
     ListTransactions "error_code" Instead(Number(128), Number(0)) "no transactions: the pattern is not evaluated";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
