@@ -104,3 +104,17 @@ pub async fn paced_handshake(
     writer.set_cipher(shared);
     Ok(())
 }
+
+/// Returns a deterministic stand-in for TLS in the simulator, and `None` on a real shard. The peer
+/// sees `key` as this side's credential.
+pub fn simulated_cipher(key: [u8; 32]) -> Option<Box<dyn Cipher>> {
+    match crate::backend::current() {
+        #[cfg(feature = "uring")]
+        crate::backend::Kind::Uring => {
+            let _ = key;
+            None
+        }
+        #[cfg(feature = "sim")]
+        crate::backend::Kind::Sim => Some(Box::new(crate::sim::SimulatedCipher::new(key))),
+    }
+}

@@ -74,7 +74,7 @@ mod uring;
 pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;
-pub use cipher::{Cipher, Records, simulated_cipher};
+pub use cipher::{Cipher, Records};
 pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
@@ -90,7 +90,7 @@ pub use dir::{
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};
 pub use group::TaskGroup;
-pub use handshake::{Pacer, handshake, paced_handshake};
+pub use handshake::{Pacer, handshake, paced_handshake, simulated_cipher};
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};

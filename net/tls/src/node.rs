@@ -12,7 +12,9 @@ use ring::signature::Ed25519KeyPair;
 use runtime::Cipher;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -43,7 +45,11 @@ impl NodeKey {
     }
 
     fn try_generate() -> Result<Self, rustls::Error> {
-        let provider = provider();
+        // rustls would prefer P-384, which takes many times as long.
+        let provider = Arc::new(CryptoProvider {
+            kx_groups: vec![rustls::crypto::ring::kx_group::X25519],
+            ..CryptoProvider::clone(&provider())
+        });
         let pkcs8 = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
         let pkcs8 = pkcs8.map_err(|_| rustls::Error::FailedToGetRandomBytes)?;
         let private = PrivateKeyDer::Pkcs8(pkcs8.as_ref().to_vec().into());
