@@ -6,8 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{PartitionIndex, TopicId, TopicPartition};
 
-use crate::catalog::TopicShape;
 use crate::record::Partitions;
+
+/// What an assignor needs to know about a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TopicShape {
+    pub id: TopicId,
+    pub partition_count: usize,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assignor {

@@ -6,14 +6,9 @@ use std::sync::Arc;
 
 use types::{Principal, TopicId, TopicName};
 
+use crate::assignor::TopicShape;
 use crate::settings::Timing;
 use crate::text::GroupId;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TopicShape {
-    pub id: TopicId,
-    pub partition_count: usize,
-}
 
 /// The client on whose behalf a pattern is resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]

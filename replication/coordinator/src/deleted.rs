@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use types::{PartitionIndex, TopicId, TopicName};
 
-use crate::persistent::Offsets;
-use crate::record::CommittedOffset;
+use crate::record::{CommittedOffset, Offsets};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDeleted {

@@ -61,15 +61,16 @@ mod snapshot;
 mod text;
 mod timers;
 
-pub use assignor::{Assignor, Candidate};
-pub use catalog::{Catalog, CatalogChange, Subscriber, TopicShape};
+pub use assignor::{Assignor, Candidate, TopicShape};
+pub use catalog::{Catalog, CatalogChange, Subscriber};
 pub use consumer::ConsumerState;
 pub use coordinator::Coordinator;
 pub use deleted::{TopicDeleted, TopicsDeleted};
 pub use error::{AppendFailure, GroupError};
 pub use pattern::{InvalidPattern, Pattern};
 pub use pending::PendingOffsets;
-pub use persistent::{Offsets, PersistentGroup, PersistentState};
+pub use persistent::{PersistentGroup, PersistentState};
+pub use record::Offsets;
 pub use record::{Record, RecordBytes};
 pub use request::{
     Claim, ConsumerHeartbeat, Heartbeat, Join, KnownMember, Leave, LeavingMember, List,

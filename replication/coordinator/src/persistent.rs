@@ -11,11 +11,8 @@ use types::{PartitionIndex, ProducerId, TopicName, TransactionResult};
 use crate::consumer::ConsumerState;
 use crate::mutants::{self, Mutant};
 use crate::pending::PendingOffsets;
-use crate::record::{CommittedOffset, GroupMetadata, Record};
+use crate::record::{CommittedOffset, GroupMetadata, Offsets, Record};
 use crate::text::GroupId;
-
-/// The committed offsets of one group.
-pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>>;
 
 /// The persistent state of one group.
 ///

@@ -7,6 +7,7 @@
 
 mod address;
 mod advice;
+mod authentication;
 mod broker_keys;
 mod describe;
 mod document;
@@ -28,7 +29,6 @@ mod paths;
 mod quantity;
 #[cfg(test)]
 mod reference_doc;
-mod sasl;
 mod schema;
 mod security;
 mod server_properties;
@@ -40,10 +40,10 @@ mod topic_keys;
 mod typed;
 mod voters;
 
-use ::sasl::properties;
+use sasl::properties;
 
-pub(crate) use self::sasl::{KeyLocation, SaslConfig};
 pub use address::{Address, AddressUse, InvalidAddress};
+pub(crate) use authentication::{KeyLocation, SaslConfig};
 pub(crate) use broker_keys::leader_rate;
 pub(crate) use describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,

@@ -189,7 +189,7 @@ node_keys! {
     /// system. The directory or its parent must be a mount point other than `/`.
     data_mount_required: bool = "data.mount.required", Kind::Boolean, None, Some("false");
     /// The number of shards. Each shard is a thread that uses one core. If not set, there is one
-    /// shard for each core available to the process.
+    /// shard for each core available to the process. A higher number is accepted with a warning.
     cores: Option<u16> = "cores", Kind::Integer { min: 1, max: SHARD_COUNT_MAX }, None, None;
     /// Whether each shard is pinned to a core. If not set, shards are pinned only if they cover
     /// every core that the process can run on, so not if `cores` or a CPU quota leaves cores

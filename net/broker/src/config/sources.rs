@@ -66,7 +66,6 @@ impl NodeConfig {
             }
         };
         for (variable, value) in environment {
-            let value = file::unquoted(value.trim());
             apply_variable(&variable_name(variable), value, &mut given, &mut ignored)?;
         }
         file::settings(&mut given, settings)?;
@@ -118,9 +117,11 @@ fn apply_variable(
     let is_of_service = name
         .split('.')
         .any(|word| ["service", "port"].contains(&word));
+    // Quotes and spaces may be part of a password.
+    let (verbatim, value) = (value, file::unquoted(value.trim()));
     if is_security_name(&name) && !is_of_service && fallback.is_none() {
         if !value.trim().is_empty() {
-            given.security.set(Location::Environment, &name, value);
+            given.security.set(Location::Environment, &name, verbatim);
         }
     } else if let Some(key) = node::find(&name) {
         let is_overridden = fallback.is_some() && given.contains_key(key.name);

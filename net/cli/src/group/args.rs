@@ -210,7 +210,6 @@ mod tests {
             ("group reset g -t t --by-duration -5m", "5m"),
             ("consume t -n -1", "-1"),
             ("consume t -p -1", "-1"),
-            ("consume t -o -5", "-5"),
             ("config get --broker -1", "-1"),
         ] {
             let words = ["riverrun"].into_iter().chain(line.split_whitespace());

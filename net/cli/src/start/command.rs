@@ -164,15 +164,7 @@ fn run_node(
     if config.data_mount_required {
         mounts::check(&config.data_dirs)?;
     }
-    let (first, others) = config.first_data_dir();
-    std::fs::create_dir_all(first).map_err(|source| CreateDirFailed {
-        path: first.to_path_buf(),
-        source,
-    })?;
-    check_machine(first)?;
-    for path in others {
-        warn_if_unusable(path);
-    }
+    prepare_directories(&config)?;
     let launch = launch_options(&config)?;
     warn_if_cores_are_shared(&launch)?;
     let log = logging.0.clone();
@@ -317,6 +309,20 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
         io_memory: config.io_memory,
         tcp_congestion: config.tcp_congestion.clone(),
     })
+}
+
+/// Creates the first data directory, and checks the machine and the other directories.
+fn prepare_directories(config: &NodeConfig) -> Result<(), Failure> {
+    let (first, others) = config.first_data_dir();
+    std::fs::create_dir_all(first).map_err(|source| CreateDirFailed {
+        path: first.to_path_buf(),
+        source,
+    })?;
+    check_machine(first)?;
+    for path in others {
+        warn_if_unusable(path);
+    }
+    Ok(())
 }
 
 fn warn_if_cores_are_shared(launch: &LaunchOptions) -> Result<(), Failure> {

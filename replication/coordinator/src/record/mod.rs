@@ -20,7 +20,7 @@ pub use consumer::{
     Partitions, Subscription, TargetEpoch,
 };
 pub use group::{GroupMetadata, MemberMetadata};
-pub use offset::CommittedOffset;
+pub use offset::{CommittedOffset, Offsets};
 pub(crate) use offset::{offset_weight, written_bytes};
 pub use stored::{DecodeError, Record, RecordBytes};
 

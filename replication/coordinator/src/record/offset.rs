@@ -1,9 +1,14 @@
 //! The value of an offset commit record.
 
-use types::{LeaderEpoch, TimestampMs, TopicId, TopicName};
+use std::collections::BTreeMap;
+
+use types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicName};
 
 use crate::record::bytes::{Malformed, Reader, Writer};
 use crate::text::{GroupId, Text};
+
+/// The committed offsets of one group.
+pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>>;
 
 /// A group's committed offset for one partition.
 ///

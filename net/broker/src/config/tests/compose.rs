@@ -57,14 +57,20 @@ fn a_broker_gets_a_port_for_other_nodes_beside_its_inter_broker_listener() {
 
 #[test]
 fn files_and_variables_mean_the_same_however_they_were_saved() {
-    let want = file(BROKER);
+    // Security settings also record where and how they were written.
+    let meaning = |config: Result<NodeConfig, String>| {
+        let config = config.unwrap();
+        let given: Vec<_> = config.all_given().collect();
+        format!("{given:?} {:?}", config.security.listeners())
+    };
+    let want = meaning(file(BROKER));
     for text in [
         format!("\u{feff}{}", BROKER.replace('\n', "\r\n")),
         BROKER.replace('\n', " \r").replace(',', ", \\\n\t"),
         lines(|name, value| format!("\t{}\t=\t\"{value}\"\n", name.to_uppercase())),
         lines(|name, value| format!("\u{feff}{name}: {}\n", value.to_lowercase())),
     ] {
-        assert_eq!(file(&text), want, "{text:?}");
+        assert_eq!(meaning(file(&text)), want, "{text:?}");
     }
     let upper = |name: &str| name.to_uppercase().replace('.', "_");
     for variables in [
@@ -74,7 +80,7 @@ fn files_and_variables_mean_the_same_however_they_were_saved() {
     ] {
         let others = "KAFKA_PORT=tcp://10.0.0.1:9092\nRIVERRUN_FALLBACK_LISTEN=0.0.0.0:1\n";
         assert_eq!(
-            load(ConfigText::None, &format!("{others}{variables}")),
+            meaning(load(ConfigText::None, &format!("{others}{variables}"))),
             want,
             "{variables:?}"
         );
