@@ -77,7 +77,9 @@ def check_cluster(page, data):
         old = {"value": "v", "timestamp": int(time.time() - 3600) * 1000}
         run("produce orders -f json", [json.dumps(old)] * 1200)
         run("group reset billing --topic orders --to-earliest --execute")
-        shows(page, "Group billing lags by 1,200 records", re.compile(r"6\d min ago"), "no running", "group lag billing")
+        shows(
+            page, "Group billing lags by 1,200 records", re.compile(r"6\d min ago"), "no running", "group lag billing"
+        )
         screenshot(page, "lag")
         run("group delete billing")
         expect(page.get_by_text("All is well")).to_be_visible()

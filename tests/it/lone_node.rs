@@ -508,7 +508,7 @@ fn invalid_values_get_different_errors_for_brokers_and_topics() {
 }
 
 #[test]
-fn other_resource_types_have_only_fixed_configs() {
+fn other_resource_types_describe_their_defaults() {
     let (_scratch, broker) = broker("lone-resources");
     let describe = |resource_type, name: &str| {
         let resource = describe_configs::Resource {
@@ -525,8 +525,12 @@ fn other_resource_types_have_only_fixed_configs() {
         let configs = configs.map(|config| (config.name, config.value.unwrap_or_default()));
         (result.error_code, configs.collect::<Vec<_>>())
     };
+    assert_eq!(describe(RESOURCE_CLIENT_METRICS, "any"), (0, vec![]));
+    let (code, defaults) = describe(RESOURCE_GROUP, "any");
+    let timeout = ("consumer.session.timeout.ms".to_owned(), "45000".to_owned());
+    assert_eq!((code, defaults.len()), (0, 3));
+    assert!(defaults.contains(&timeout), "{defaults:?}");
     for kind in [RESOURCE_GROUP, RESOURCE_CLIENT_METRICS] {
-        assert_eq!(describe(kind, "any"), (0, vec![]), "{kind}");
         assert_ne!(describe(kind, "").0, 0, "{kind}");
     }
     let level = ("root".to_owned(), "INFO".to_owned());
