@@ -21,7 +21,8 @@ export function svg(name, attributes, ...children) {
 }
 
 export const UNKNOWN = "–";
-export const count = (value) => (value === null || value === undefined ? UNKNOWN : Math.round(value).toLocaleString("en"));
+export const count = (value) =>
+  value === null || value === undefined ? UNKNOWN : Math.round(value).toLocaleString("en");
 
 function scaled(value, base, units, digits = 3) {
   if (value === null || value === undefined || Number.isNaN(value)) return UNKNOWN;
@@ -62,7 +63,8 @@ export async function getJson(path, signal, timeout = 30_000) {
   throw new Error(reason || `the node responded with status ${response.status}`);
 }
 
-export const query = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value !== "")).toString();
+export const query = (values) =>
+  new URLSearchParams(Object.entries(values).filter(([, value]) => value !== "")).toString();
 
 export function table(columns, rows, options = {}) {
   const head = columns.map((column) => el("th", { class: column.kind, scope: "col" }, column.name));

@@ -309,7 +309,8 @@ function draw() {
   const alert = (...text) => el("div", { class: "banner bad", role: "alert" }, ...text);
   const hint = el("a", { href: "#/" }, "See the overview.");
   if (view.error && view.data === null) parts = [alert(`${view.error}. `, hint)];
-  else if (view.error) parts = [alert(`This data is from ${ago(view.updated)}: ${view.error}. `, hint), view.page.draw(view)];
+  else if (view.error)
+    parts = [alert(`This data is from ${ago(view.updated)}: ${view.error}. `, hint), view.page.draw(view)];
   else if (view.data === null && !view.page.live) parts = [el("p", { class: "quiet" }, "Loading…")];
   else parts = view.page.draw(view);
   content.replaceChildren(...parts.flat(4).filter((part) => part !== null && part !== undefined));

@@ -10,7 +10,8 @@ const quoted = (word) => (/^\w[\w.:/-]*$|^\/[\w./-]*$/.test(word) ? word : `'${w
 /** A group lags if its oldest unread record is this old, or a tenth as old with many records behind it. */
 const LAG_SECONDS = 300;
 const LAG_RECORDS = 1000;
-const isLagging = (it) => it.lag_seconds >= LAG_SECONDS || (it.lag_seconds >= LAG_SECONDS / 10 && it.lag >= LAG_RECORDS);
+const isLagging = (it) =>
+  it.lag_seconds >= LAG_SECONDS || (it.lag_seconds >= LAG_SECONDS / 10 && it.lag >= LAG_RECORDS);
 
 const restart = (where) => [
   [`See why it stopped, on ${where}`, "journalctl -u riverrun -n 50"],
@@ -154,7 +155,10 @@ export function incidents({ live, problems, nodes, groups, broker }) {
       seconds: it.lag_seconds,
       risk: `${isIdle ? "It has no running consumer." : "Its consumers do not keep up."} Retention may delete records before the group has read them.`,
       steps: [
-        [isIdle ? "Start its consumers, and watch the lag" : "Find the slow partitions", run(`group lag ${quoted(it.group)}`)],
+        [
+          isIdle ? "Start its consumers, and watch the lag" : "Find the slow partitions",
+          run(`group lag ${quoted(it.group)}`),
+        ],
         ...(isIdle ? [["If it is no longer used", run(`group delete ${quoted(it.group)}`)]] : []),
       ],
     });

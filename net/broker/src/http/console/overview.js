@@ -191,7 +191,9 @@ function chart(title, format, { history, interval }, lines) {
     el(
       "div",
       { class: "legend" },
-      lines.map((line) => el("span", {}, el("i", { class: line.color }), `${line.name} ${line.note ?? format(now?.[line.key])}`)),
+      lines.map((line) =>
+        el("span", {}, el("i", { class: line.color }), `${line.name} ${line.note ?? format(now?.[line.key])}`),
+      ),
     ),
     svg(
       "svg",

@@ -90,9 +90,20 @@ async function scan(view, search) {
 function progress(view, search) {
   const found = `${count(search.records.length)} found in ${count(search.scanned)} records`;
   const button = (name, onclick) => el("button", { class: "plain", id: "scan", onclick }, name);
-  if (search.stop) return el("p", {}, `Searching: ${found}. `, button("Cancel", () => search.stop?.abort()));
+  if (search.stop)
+    return el(
+      "p",
+      {},
+      `Searching: ${found}. `,
+      button("Cancel", () => search.stop?.abort()),
+    );
   if (search.cursor === null) return el("p", {}, `${found}. The search reached the end.`);
-  return el("p", {}, `${found} so far. `, button("Continue", () => scan(view, search)));
+  return el(
+    "p",
+    {},
+    `${found} so far. `,
+    button("Continue", () => scan(view, search)),
+  );
 }
 
 /** Formats a header's name or value. Bytes that are not text are shown in hexadecimal. */
@@ -158,7 +169,12 @@ export function records(view) {
       wanted[name] = event.target.value;
     };
     const onkeydown = (event) => event.key === "Enter" && load();
-    return el("label", {}, label, el("input", { id: name, value: wanted[name], placeholder, size, oninput, onkeydown }));
+    return el(
+      "label",
+      {},
+      label,
+      el("input", { id: name, value: wanted[name], placeholder, size, oninput, onkeydown }),
+    );
   };
   return [
     el("h2", {}, newest ? "Newest records" : "Records"),
