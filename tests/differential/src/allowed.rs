@@ -6,7 +6,7 @@ use std::fmt::{self, Write};
 
 use wire::api::ApiKey;
 
-use self::Value::{Elements, NoElements, Number};
+use self::Value::Number;
 use crate::tree::Tree;
 
 /// A relaxation of the comparison for one field.
@@ -41,8 +41,6 @@ pub(crate) enum Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Number(i64),
-    NoElements,
-    Elements,
 }
 
 /// One row of the table. A row without an API key applies to every field of that name.
@@ -230,8 +228,6 @@ impl Value {
     fn is(self, value: &Tree) -> bool {
         match (self, value) {
             (Self::Number(number), Tree::Int(value)) => *value == number,
-            (Self::NoElements, Tree::List(elements)) => elements.is_empty(),
-            (Self::Elements, Tree::List(elements)) => !elements.is_empty(),
             _ => false,
         }
     }
@@ -241,8 +237,6 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => number.fmt(f),
-            Self::NoElements => f.write_str("none"),
-            Self::Elements => f.write_str("some"),
         }
     }
 }
