@@ -94,7 +94,6 @@ fn one<T: Default>() -> Vec<T> {
 
 fn record_rules() -> Vec<Rule> {
     let describe = &[(TOPIC, DESCRIBE)];
-    let id = Some(ID.2.to_owned());
     vec![
         rule(9, &[(TOPIC, WRITE)], produce_request(TOPIC.2, b"x")),
         rule(12, &[(TOPIC, READ)], fetch_request(TOPIC.2, 1)),
@@ -136,6 +135,12 @@ fn record_rules() -> Vec<Rule> {
                 }]
             }),
         ),
+    ]
+}
+
+fn producer_rules() -> Vec<Rule> {
+    let id = Some(ID.2.to_owned());
+    vec![
         rule(
             0,
             &[(TOPIC, READ)],
@@ -248,6 +253,12 @@ fn group_rules() -> Vec<Rule> {
         rule(3, read, msg!(sync_group::Request { group_id: group() })),
         rule(3, read, msg!(heartbeat::Request { group_id: group() })),
         rule(2, read, msg!(leave_group::Request { group_id: group() })),
+    ]
+}
+
+fn offset_and_group_admin_rules() -> Vec<Rule> {
+    let describe = &[(GROUP, DESCRIBE)];
+    vec![
         rule(
             8,
             &[(GROUP, READ), (TOPIC, READ)],
@@ -371,8 +382,10 @@ fn rules() -> Vec<Rule> {
     let last = vec![rule(5, &[(TOPIC, DELETE)], deletion)];
     [
         record_rules(),
+        producer_rules(),
         topic_rules(),
         group_rules(),
+        offset_and_group_admin_rules(),
         cluster_rules(),
         last,
     ]

@@ -5,20 +5,23 @@ use std::process::Command;
 use crate::authorization::{AUTHORIZER, SUPER_USER};
 use crate::support::{Broker, Scratch};
 
+/// Runs `riverrun acl`, and returns its exit code and output.
+fn acl(broker: &Broker, args: &str) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+    command
+        .arg("acl")
+        .args(args.split(' '))
+        .args(["-b", &broker.bootstrap()]);
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
 #[test]
 fn the_acl_command_adds_explains_lists_and_removes() {
     let scratch = Scratch::new("acl-command");
     let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", SUPER_USER]);
-    let run = |args: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        command
-            .arg("acl")
-            .args(args.split(' '))
-            .args(["-b", &broker.bootstrap()]);
-        let output = command.output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.code().unwrap(), text)
-    };
+    let run = |args: &str| acl(&broker, args);
     let deny = "--principal * --operation read --topic orders.secret --deny --host 10.0.0.1";
     let test = "test --principal alice --operation";
     for (args, code, want) in [
