@@ -291,6 +291,17 @@ impl Touched {
     }
 }
 
+/// Returns the topic that a record will create, delete or give more partitions.
+fn reshaped_topic(image: &Image, record: &Record) -> Option<types::TopicName> {
+    let id = match record {
+        Record::TopicCreated(created) => return Some(created.name.clone()),
+        Record::TopicDeleted { topic } => *topic,
+        Record::PartitionsAdded(added) => added.topic,
+        _ => return None,
+    };
+    Some(image.topic(id)?.name.clone())
+}
+
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod tests {
@@ -398,15 +409,4 @@ mod tests {
         });
         simulation.join(&node);
     }
-}
-
-/// Returns the topic that a record will create, delete or give more partitions.
-fn reshaped_topic(image: &Image, record: &Record) -> Option<types::TopicName> {
-    let id = match record {
-        Record::TopicCreated(created) => return Some(created.name.clone()),
-        Record::TopicDeleted { topic } => *topic,
-        Record::PartitionsAdded(added) => added.topic,
-        _ => return None,
-    };
-    Some(image.topic(id)?.name.clone())
 }
