@@ -263,14 +263,14 @@ mod tests {
     #[test]
     fn an_instead_rule_allows_only_its_own_pair() {
         let differ = |left: i16, right: i16| {
-            let side = |error: i16| body! { results: vec![body! { error_code: error }] };
+            let side = |error: i16| body! { error_code: error };
             let mut found = Vec::new();
-            let key = ApiKey::AlterUserScramCredentials;
+            let key = ApiKey::ListTransactions;
             diff(key, "", &side(left), &side(right), &mut found);
             !found.is_empty()
         };
-        assert!(!differ(0, 33) && !differ(58, 58));
-        assert!(differ(33, 0) && differ(0, 58) && differ(58, 33));
+        assert!(!differ(128, 0) && !differ(58, 58));
+        assert!(differ(0, 128) && differ(128, 58) && differ(58, 0));
     }
 
     #[test]
