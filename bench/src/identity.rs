@@ -1,4 +1,4 @@
-//! What a reader needs to repeat a run: the broker and its version, the date and the command.
+//! Identifies a run by the broker and its version, the date and the command.
 
 use std::fmt;
 use std::fs;

@@ -97,7 +97,7 @@ pub(crate) struct Outage {
     pub(crate) leader_changes: u64,
 }
 
-/// What the main thread gathers during a run.
+/// The totals that the main thread collects during a run.
 struct Totals {
     acked: Counts,
     end_to_end: Counts,

@@ -53,7 +53,7 @@ impl Sequenced {
     };
 }
 
-/// What distinguishes one batch from another.
+/// The fields that differ between batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Contents {
     /// At least one, and at most the template's number of records.

@@ -61,7 +61,7 @@ pub const ENCRYPTED_VERSION: i16 = 1;
 /// The flag with which a greeting asks for records to be encrypted.
 const ENCRYPT_RECORDS: u8 = 1;
 
-/// What a node requires of its connections.
+/// A node's encryption requirements for its connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Whether versions before [`ENCRYPTED_VERSION`] are refused.

@@ -8,7 +8,7 @@ use types::{PartitionIndex, TopicId, TopicPartition};
 
 use crate::record::Partitions;
 
-/// What an assignor needs to know about a topic.
+/// A topic's ID and partition count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicShape {
     pub id: TopicId,

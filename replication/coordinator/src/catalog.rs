@@ -1,4 +1,4 @@
-//! What the coordinator needs to know about the cluster's metadata.
+//! The coordinator's view of the cluster's metadata.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

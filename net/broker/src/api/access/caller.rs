@@ -14,7 +14,7 @@ use super::op::Op;
 use crate::config::NodeConfig;
 use crate::mutants::{self, Mutant};
 
-/// What the settings of the node that a client is connected to say about that client.
+/// A client's status according to the settings of the node that it is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// The client is a super user, or the node has no authorizer.
