@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use thiserror::Error;
-use types::TimestampMs;
+use types::{ProducerEpoch, ProducerId, TimestampMs};
 use zerocopy::IntoBytes;
 use zerocopy::byteorder::big_endian::{I16, I32, I64, U16, U32};
 
@@ -151,6 +151,18 @@ impl BatchBuilder {
         batch.extend_from_slice(&[0; BATCH_HEADER_SIZE]);
         compress(self.compression, &self.body, &mut batch).map_err(BuildError::Compression)?;
         seal(batch, self.header())
+    }
+
+    /// Encodes the records as an uncompressed control batch, which has no sequence number.
+    pub(crate) fn build_control(&self, producer: ProducerId, epoch: ProducerEpoch) -> Bytes {
+        let header = BatchHeader {
+            attributes: U16::new(Attributes::TRANSACTIONAL | Attributes::CONTROL),
+            producer_id: I64::new(producer.0),
+            producer_epoch: I16::new(epoch.0),
+            ..self.header()
+        };
+        let batch = [&[0; BATCH_HEADER_SIZE][..], &self.body].concat();
+        seal(batch, header).expect("`push` checked the size")
     }
 
     /// Builds the header, leaving the length and CRC for [`seal`] to fill in.

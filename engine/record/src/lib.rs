@@ -23,6 +23,7 @@
 //! | read records | [`decompress`], then [`Records`] |
 //! | read only offsets and timestamps | [`visit_times`] |
 //! | build a batch, or change its codec | [`BatchBuilder`], [`recompress`] |
+//! | build or read a transaction marker | [`marker_batch`], [`read_marker`] |
 //! | remove records from a stored batch | [`retain`], [`without_records`] |
 //!
 //! Every field is validated before it is used as an index or an allocation size, so untrusted input
@@ -40,6 +41,7 @@ mod grammar;
 mod header;
 mod invalid;
 mod iter;
+mod marker;
 mod recompress;
 mod retain;
 mod rules;
@@ -60,6 +62,7 @@ pub use error::{ChecksumMismatch, Damaged, Malformed, RecordFault};
 pub use header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, LENGTH_END, TimestampType};
 pub use invalid::{Invalid, RECORD_ERRORS_MAX, RecordError, RecordErrors, Rejection};
 pub use iter::{Header, Headers, Record, Records};
+pub use marker::{marker_batch, read_marker};
 pub use recompress::{RecompressError, recompress};
 pub use retain::{RetainError, Retained, empty_batch, retain, without_records};
 pub use rules::{Keys, Rules, TimestampWindow};

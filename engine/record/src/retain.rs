@@ -55,10 +55,10 @@ struct Selection {
 
 /// Keeps the records of a stored batch for which `keep` returns `true`.
 ///
-/// If tombstones remain and the batch has no delete horizon yet, `horizon` becomes its delete
-/// horizon. That lengthens the timestamp deltas, so it is skipped if the batch would exceed
-/// `size_max` or decompress to more than [`DECOMPRESSED_SIZE_MAX`]. A batch that is too large even
-/// without the horizon is left unchanged.
+/// If tombstones or a transaction marker remain and the batch has no delete horizon yet, `horizon`
+/// becomes its delete horizon. That lengthens the timestamp deltas, so it is skipped if the batch
+/// would exceed `size_max` or decompress to more than [`DECOMPRESSED_SIZE_MAX`]. A batch that is
+/// too large even without the horizon is left unchanged.
 ///
 /// The body is decompressed, and is recompressed with the same codec if anything changes.
 pub fn retain(
@@ -168,7 +168,7 @@ fn select(
         selection.keep.push(keep);
         if keep {
             selection.count += 1;
-            selection.has_tombstones |= record.value.is_none();
+            selection.has_tombstones |= record.value.is_none() || header.attributes().is_control();
             selection.earliest = selection.earliest.min(record.timestamp);
             selection.latest = selection.latest.max(record.timestamp);
         }

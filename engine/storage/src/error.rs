@@ -182,6 +182,12 @@ pub enum AppendError {
         /// The producer's newest epoch.
         current: ProducerEpoch,
     },
+    /// The batch is not transactional, but its producer has an open transaction.
+    #[error("producer {producer} has an open transaction, so its batches must be transactional")]
+    TransactionOpen { producer: ProducerId },
+    /// The batch would open a transaction, and the log has reached its limit.
+    #[error("the partition has too many open transactions")]
+    TooManyTransactions,
 }
 
 /// The reason why a leader's batches were not copied. The log is unchanged.

@@ -28,7 +28,9 @@ const KIND_TOMBSTONES: u8 = 9;
 
 /// At least one batch is from an idempotent producer.
 const FLAG_PRODUCERS: u8 = 1;
-/// There is an offset gap before at least one batch. Bits 1 and 2 are reserved for transactions.
+/// The log has had a transactional batch or a marker, in this frame or before it.
+const FLAG_TRANSACTIONS: u8 = 1 << 1;
+/// There is an offset gap before at least one batch.
 const FLAG_GAPS: u8 = 1 << 3;
 /// Set on a compact frame whose file has no gaps. Without it, a compact frame implies gaps.
 const FLAG_GAPLESS: u8 = 1 << 4;
@@ -47,7 +49,7 @@ struct RawFrame {
     next: I64,
     /// -1 if the log is not replicated.
     high_watermark: I64,
-    /// Reserved for transactions, and always zero.
+    /// Reserved, and always zero.
     last_stable: I64,
     length: U32,
     truncations: U32,
@@ -71,6 +73,8 @@ pub(crate) struct Extent {
     pub(crate) epoch: LeaderEpoch,
     /// Whether any batch is from an idempotent producer.
     pub(crate) has_producers: bool,
+    /// Whether any batch, or an earlier one, is transactional.
+    pub(crate) has_transactions: bool,
     /// Whether there is an offset gap before any batch.
     pub(crate) has_gaps: bool,
     /// The replicated high watermark, capped at `next`.
@@ -178,7 +182,8 @@ impl RawFrame {
             0
         };
         let gaps = if extent.has_gaps { FLAG_GAPS } else { 0 };
-        self.flags = producers | gaps;
+        let transactions = u8::from(extent.has_transactions) * FLAG_TRANSACTIONS;
+        self.flags = producers | transactions | gaps;
         self.segment = extent.segment.get().into();
         self.position = extent.position.into();
         self.length = extent.size.into();
@@ -197,6 +202,7 @@ impl RawFrame {
             next: Offset::new(self.next.get())?,
             epoch: LeaderEpoch::new(self.epoch.get())?,
             has_producers: self.flags & FLAG_PRODUCERS != 0,
+            has_transactions: self.flags & FLAG_TRANSACTIONS != 0,
             has_gaps: self.flags & FLAG_GAPS != 0,
             replicated_watermark: Offset::new(self.high_watermark.get()),
         };
@@ -408,6 +414,7 @@ mod tests {
             next: Offset::new(15).unwrap(),
             epoch: LeaderEpoch::new(3).unwrap(),
             has_producers: true,
+            has_transactions: false,
             has_gaps: true,
             replicated_watermark: Offset::new(11),
         }

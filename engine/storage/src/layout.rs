@@ -83,6 +83,11 @@ pub(crate) fn index_name(segment: Offset) -> String {
     format!("{:020}.index", segment.get())
 }
 
+/// Returns the name of the file with a segment's aborted transactions.
+pub(crate) fn aborted_name(segment: Offset) -> String {
+    format!("{:020}.aborted", segment.get())
+}
+
 /// Returns the temporary name of a compacted file that will replace a segment. Numbers are never
 /// reused.
 pub(crate) fn compacted_name(segment: Offset, number: u64) -> String {
@@ -96,10 +101,11 @@ pub(crate) fn is_compacted_name(name: &str) -> bool {
 
 const COMPACTED_SUFFIX: &str = ".compacted";
 
-/// Parses the base offset from the name of a segment file or index file.
+/// Parses the base offset from the name of a segment file or of a file derived from it.
 pub(crate) fn any_segment_of(name: &str) -> Option<Offset> {
     let index = name
         .strip_suffix(".index")
+        .or_else(|| name.strip_suffix(".aborted"))
         .map(|base| format!("{base}.log"));
     segment_of(index.as_deref().unwrap_or(name))
 }

@@ -23,6 +23,7 @@ use crate::segment::{
 };
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
+use crate::transactions::{Event, Transactions};
 
 /// The largest snapshot file that is read.
 const SNAPSHOT_SIZE_MAX: ByteCount = ByteCount::mib(32);
@@ -38,6 +39,10 @@ struct LoadResult {
     closed: Vec<(Offset, u64)>,
     epochs: Epochs,
     producers: Producers,
+    /// `None` if the log has never had a transaction.
+    transactions: Option<Transactions>,
+    /// The log's end in the journal.
+    end: LogEnd,
     /// The entries in the last segment's index file.
     flushed: Vec<Entry>,
     /// The index entries that follow those in the file.
@@ -84,6 +89,8 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             }
         };
         install(shared, core, &end, result);
+        let moved = core.state.borrow().progress();
+        core.publish(moved);
         shared.recount_producers(core);
         report_holes(shared, core);
         // Write the new index entries, so that the next load does not repeat the scan.
@@ -139,6 +146,8 @@ async fn read_state(
         closed,
         epochs: Epochs::default(),
         producers: Producers::default(),
+        transactions: end.has_transactions.then(Transactions::default),
+        end: *end,
         index: entries
             .last()
             .map_or_else(IndexTail::default, IndexTail::after),
@@ -161,6 +170,11 @@ async fn read_state(
         result.known = snapshot.next;
         result.epochs = snapshot.epochs;
         result.producers = snapshot.producers;
+        if let Some(transactions) = &mut result.transactions {
+            *transactions = snapshot.transactions;
+            let open = transactions.open().map(|open| open.producer);
+            result.producers.pin_only(open);
+        }
         result.snapshot = Some((snapshot.sequence, snapshot.segment));
     }
     scan_closed(shared, core, end, from, &mut result).await?;
@@ -230,6 +244,7 @@ async fn newest_snapshot(
                 && snapshot.segment >= end.first_segment
                 && (snapshot.segment, snapshot.position) <= (end.segment, end.position)
                 && snapshot.next <= end.next
+                && !may_miss_marker(snapshot, end)
         };
         let Some(found) = Snapshot::from_bytes(&bytes).filter(is_valid) else {
             continue;
@@ -242,6 +257,14 @@ async fn newest_snapshot(
         }
     }
     Ok(newest)
+}
+
+/// Returns whether compaction may have removed the marker of a transaction that is open in the
+/// snapshot. A scan from there would leave the transaction open.
+fn may_miss_marker(snapshot: &Snapshot, end: &LogEnd) -> bool {
+    snapshot.segment < end.segment
+        && snapshot.next < end.tombstones_removed
+        && snapshot.transactions.open().next().is_some()
 }
 
 /// Reads the entries of the last segment's index that are below the log's end.
@@ -412,13 +435,19 @@ impl LoadResult {
             if passed.map_err(|error| error.in_segment(segment))?.is_none() {
                 scanner.skip_to(known);
             }
-            self.holes.push(Hole {
+            let hole = Hole {
                 segment,
                 position,
                 first,
                 next: scanner.next_offset(),
                 found_at: runtime::now(),
-            });
+            };
+            if let Some(transactions) = self.transactions.as_mut()
+                && hole.next > self.known
+            {
+                transactions.skip(&hole);
+            }
+            self.holes.push(hole);
         }
     }
 
@@ -427,6 +456,13 @@ impl LoadResult {
             return;
         }
         self.epochs.record(found.epoch, found.first);
+        if let Some((transactions, event)) = self.transactions.as_mut().zip(found.event) {
+            let high_watermark = self.end.high_watermark();
+            transactions.record(event, found.first, found.max_timestamp, high_watermark);
+            transactions.forget_aborted_below(self.end.segment);
+            let is_open = matches!(event, Event::Data(..));
+            self.producers.set_pinned(event.producer(), is_open);
+        }
         let Some(producer) = found.producer.filter(|_| has_producers) else {
             return;
         };
@@ -466,6 +502,9 @@ fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
     if end.has_producers {
         // Idempotent appends were rejected until now, so there is nothing to merge.
         state.producers = result.producers;
+    }
+    if let Some(transactions) = result.transactions {
+        state.set_transactions(transactions);
     }
     if let Some(index) = state.indexes.get_mut(&end.segment) {
         index.prepend(ByteCount::from(result.flushed.len()).0, result.index);

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use runtime::{Permit, Semaphore, Sender, Watch};
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
-use crate::config::LogConfig;
+use crate::config::{Durability, LogConfig};
 use crate::displaced::Displaced;
 use crate::epochs::Epochs;
-use crate::error::Offline;
+use crate::error::{AppendError, Offline};
 use crate::fault::{Fault, Missing};
 use crate::frame::Entry;
 use crate::holes::{Hole, Holes};
@@ -26,6 +26,7 @@ use crate::producers::Producers;
 use crate::ranges::Ranges;
 use crate::snapshot::Snapshot;
 use crate::tail::{Content, Tail, TailBatch, TailSize};
+use crate::transactions::{Summaries, Transactions};
 
 /// One log, shared by all tasks of its shard.
 #[derive(Debug)]
@@ -286,10 +287,14 @@ pub(crate) struct LogState {
     pub(crate) repairs: u64,
     /// See [`crate::Log::keep_tombstones_from`].
     pub(crate) tombstones_kept_from: Option<Offset>,
-    /// A replaced segment whose index file still describes the old file.
+    /// A replaced segment whose `.index` and `.aborted` files still describe the old file.
     pub(crate) stale_index: Option<Offset>,
     pub(crate) producers: Producers,
     pub(crate) displaced: Displaced,
+    pub(crate) transactions: Transactions,
+    pub(crate) summaries: Summaries,
+    /// The end of the last transactional batch or marker of this run.
+    pub(crate) transactional_end: Offset,
     /// Index entries not yet in their files, by segment.
     pub(crate) indexes: BTreeMap<Offset, IndexTail>,
     /// The ranges of each segment that this run has validated or written.
@@ -463,6 +468,9 @@ impl LogState {
             stale_index: None,
             producers: Producers::default(),
             displaced: Displaced::default(),
+            transactions: Transactions::default(),
+            summaries: Summaries::default(),
+            transactional_end: Offset::ZERO,
             indexes: BTreeMap::from([(end.segment, IndexTail::default())]),
             verified: BTreeMap::new(),
             cursors: VecDeque::new(),
@@ -494,11 +502,82 @@ impl LogState {
         self.replicated_watermark.unwrap_or(self.acknowledged)
     }
 
+    /// Returns the last stable offset, or the log start offset while it is unknown.
+    #[inline]
+    pub(crate) fn last_stable(&self) -> Offset {
+        if !self.has_transactions() {
+            self.high_watermark()
+        } else if self.lacks_transactions() {
+            self.durable_start
+        } else {
+            let stable = self.transactions.last_stable(self.high_watermark());
+            stable.max(self.durable_start)
+        }
+    }
+
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.opened.has_transactions || self.transactions.first().is_some()
+    }
+
+    /// Returns whether the log has transactions that are not loaded yet.
+    pub(crate) fn lacks_transactions(&self) -> bool {
+        self.opened.has_transactions && self.load_state != LoadState::Loaded
+    }
+
+    /// Installs the transaction state for the log end offset.
+    pub(crate) fn set_transactions(&mut self, mut transactions: Transactions) {
+        transactions.forget_aborted_below(self.active.at.segment);
+        self.producers.pin_only(transactions.open().map(|it| it.producer));
+        self.transactions = transactions;
+    }
+
+    /// Returns whether the transaction state depends on damaged batches.
+    pub(crate) fn has_doubts(&self) -> bool {
+        let ends = self.transactions.doubts().iter().map(|doubt| doubt.until);
+        let mut ends = ends.chain(self.summaries.damaged_until);
+        ends.any(|until| until > self.start)
+    }
+
+    /// Returns whether the unsynced batches may only be acknowledged after a sync. Transactions
+    /// always wait for one, or a power failure could lose part of a committed transaction.
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.config.durability == Durability::Group
+            || (self.transactional_end > self.durable
+                && !mutants::is_on(Mutant::TransactionNotSynced))
+    }
+
+    /// Returns the number of producers that count against the store's limit.
+    pub(crate) fn evictable_producers(&self) -> usize {
+        self.producers.evictable().max(self.transactions.evictable())
+    }
+
+    /// Evicts the least recently active producer's batches or last marker, whichever the log has
+    /// more of.
+    pub(crate) fn evict_producer(&mut self) {
+        if self.producers.evictable() >= self.transactions.evictable() {
+            self.producers.evict_oldest();
+        } else {
+            self.transactions.evict_oldest();
+        }
+    }
+
+    /// Fails if the producer state is not loaded, or is incomplete until a repair.
+    pub(crate) fn check_producers_known(&self) -> Result<(), AppendError> {
+        if self.needs_load() {
+            Err(AppendError::Busy)
+        } else if self.lacks_producers() {
+            Err(AppendError::Repairing)
+        } else {
+            Ok(())
+        }
+    }
+
     pub(crate) fn progress(&self) -> Progress {
         Progress {
             durable: self.durable,
             acknowledged: self.acknowledged,
             high_watermark: self.high_watermark(),
+            last_stable: self.last_stable(),
             offline: None,
         }
     }
@@ -611,6 +690,7 @@ impl LogState {
             durable: self.durable,
             acknowledged: self.acknowledged,
             high_watermark: self.high_watermark(),
+            last_stable: self.last_stable(),
             end: self.end,
         }
     }

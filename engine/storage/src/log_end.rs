@@ -33,6 +33,8 @@ pub struct LogEnd {
     pub(crate) truncations: u32,
     /// Whether an idempotent producer has ever written to the log.
     pub(crate) has_producers: bool,
+    /// Whether the log has ever had a transactional batch or a marker.
+    pub(crate) has_transactions: bool,
     /// Whether the log may have offset gaps, because it or its leader was compacted.
     pub(crate) has_gaps: bool,
     /// Compaction has removed tombstones below this offset, so a follower must have all records up
@@ -56,6 +58,7 @@ impl LogEnd {
             epoch_start: Offset::ZERO,
             truncations: 0,
             has_producers: false,
+            has_transactions: false,
             has_gaps: false,
             tombstones_removed: Offset::ZERO,
             replicated_watermark: None,
@@ -181,6 +184,7 @@ impl LogEnd {
             (self.epoch, self.epoch_start) = (extent.epoch, extent.first);
         }
         self.has_producers |= extent.has_producers;
+        self.has_transactions |= extent.has_transactions;
         self.has_gaps |= extent.has_gaps;
         self.replicated_watermark = extent.replicated_watermark;
     }

@@ -44,5 +44,17 @@ types::mutants! {
         TruncationForgetsProducers,
         /// A segment that is missing between two others goes unnoticed.
         MissingSegmentSkipped,
+        /// The last stable offset advances when a marker is appended, before it is committed.
+        StableBeforeMarkerCommitted,
+        /// A producer with an open transaction is evicted like any other.
+        OpenProducerEvicted,
+        /// A segment without an `.aborted` file is taken to have no aborted transactions.
+        MissingSummaryIsEmpty,
+        /// A transaction stays ended although a truncation has removed its marker.
+        TruncatedMarkerStillEnds,
+        /// Aborted records supersede earlier records of their key.
+        AbortedKeyMapped,
+        /// With `durability=os`, transactional batches and markers are acknowledged before a sync.
+        TransactionNotSynced,
     }
 }

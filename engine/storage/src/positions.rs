@@ -10,7 +10,7 @@ use crate::error::Offline;
 /// 1. `synced <= written <= durable <= end`, each at the end of a batch or the beginning of the
 ///    log.
 /// 2. `start <= durable`, and `durable <= acknowledged <= end`.
-/// 3. `start <= high_watermark <= end`.
+/// 3. `start <= last_stable <= high_watermark <= end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Positions {
     /// The durable log start offset. It may be inside a batch.
@@ -25,6 +25,8 @@ pub struct Positions {
     pub acknowledged: Offset,
     /// Records below this offset are visible to consumers.
     pub high_watermark: Offset,
+    /// The last stable offset. Every transaction with a record below it has a committed marker.
+    pub last_stable: Offset,
     /// The log end offset.
     pub end: Offset,
 }
@@ -47,6 +49,8 @@ pub struct Progress {
     pub acknowledged: Offset,
     /// Records below this offset are visible to consumers.
     pub high_watermark: Offset,
+    /// The last stable offset. Every transaction with a record below it has a committed marker.
+    pub last_stable: Offset,
     /// Set when the log goes offline, and never cleared.
     pub offline: Option<Offline>,
 }
@@ -69,6 +73,8 @@ pub enum FirstSequence {
     /// Only zero is accepted, because the caller knows that the producer's first batch is still to
     /// come.
     Zero,
+    /// The batch is from a coordinator, so its sequence is never checked. Its epoch still is.
+    Unchecked,
 }
 
 /// The result of an append.

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use record::Producer;
 use types::limits::PRODUCER_BATCHES_MAX;
-use types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::error::AppendError;
+use crate::mutants::{self, Mutant};
 use crate::positions::FirstSequence;
 
 /// The maximum number of producers per log. Beyond it, the least recently active ones are evicted.
@@ -61,10 +62,14 @@ pub(crate) struct ProducerState {
 pub struct ActiveProducer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
-    /// The sequence of its last record.
-    pub last_sequence: Sequence,
+    /// The sequence of its last record, or `None` if it has none in this epoch.
+    pub last_sequence: Option<Sequence>,
     /// The timestamp of its last batch.
     pub last_timestamp: TimestampMs,
+    /// The coordinator epoch of its latest marker.
+    pub coordinator_epoch: Option<LeaderEpoch>,
+    /// The first offset of its open transaction.
+    pub transaction_start: Option<Offset>,
 }
 
 /// The result of checking a batch's sequence.
@@ -83,12 +88,14 @@ pub(crate) enum SequenceCheck {
 ///
 /// Invariants:
 /// 1. Each producer appears once in `by_last_offset`, with the end of its last batch.
-/// 2. There are at most [`LOG_PRODUCERS_MAX`] producers.
+/// 2. There are at most [`LOG_PRODUCERS_MAX`] producers, unless more than that are pinned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     states: BTreeMap<ProducerId, ProducerState>,
     /// The eviction order, least recently active first.
     by_last_offset: BTreeSet<(Offset, ProducerId)>,
+    /// The producers with an open transaction, which are never evicted.
+    pinned: BTreeSet<ProducerId>,
 }
 
 impl Producers {
@@ -103,7 +110,7 @@ impl Producers {
     ) -> Result<SequenceCheck, AppendError> {
         let Some(state) = self.states.get(&producer.id) else {
             return match first {
-                FirstSequence::Any => Ok(SequenceCheck::New),
+                FirstSequence::Any | FirstSequence::Unchecked => Ok(SequenceCheck::New),
                 FirstSequence::Zero => expect_sequence(producer, Sequence::ZERO),
             };
         };
@@ -113,6 +120,9 @@ impl Producers {
                 got: producer.epoch,
                 current: state.epoch,
             });
+        }
+        if first == FirstSequence::Unchecked {
+            return Ok(SequenceCheck::New);
         }
         let want = if producer.epoch > state.epoch {
             Sequence::ZERO
@@ -142,7 +152,7 @@ impl Producers {
             self.by_last_offset.insert((state.end(), producer.id));
             return;
         }
-        while self.count() >= LOG_PRODUCERS_MAX {
+        while self.count() >= LOG_PRODUCERS_MAX && self.evictable() > 0 {
             self.evict_oldest();
         }
         let mut state = ProducerState {
@@ -170,7 +180,7 @@ impl Producers {
             }
             self.restore(id, state);
         }
-        while self.count() > LOG_PRODUCERS_MAX {
+        while self.count() > LOG_PRODUCERS_MAX && self.evictable() > 0 {
             self.evict_oldest();
         }
     }
@@ -183,11 +193,36 @@ impl Producers {
         assert_eq!(self.by_last_offset.len(), self.states.len()); // invariant 1
     }
 
-    /// Evicts the least recently active producer.
+    /// Evicts the least recently active producer that is not pinned.
     pub(crate) fn evict_oldest(&mut self) {
-        if let Some((_, id)) = self.by_last_offset.pop_first() {
-            self.states.remove(&id);
+        if let Some(id) = self.oldest() {
+            self.remove(id);
         }
+    }
+
+    /// Protects a producer from eviction, or ends the protection.
+    pub(crate) fn set_pinned(&mut self, id: ProducerId, is_pinned: bool) {
+        if is_pinned && !mutants::is_on(Mutant::OpenProducerEvicted) {
+            self.pinned.insert(id);
+        } else {
+            self.pinned.remove(&id);
+        }
+    }
+
+    /// Protects exactly these producers from eviction.
+    pub(crate) fn pin_only(&mut self, ids: impl Iterator<Item = ProducerId>) {
+        self.pinned.clear();
+        ids.for_each(|id| self.set_pinned(id, true));
+    }
+
+    /// Returns a lower bound for the number of producers that can be evicted.
+    pub(crate) fn evictable(&self) -> usize {
+        self.count().saturating_sub(self.pinned.len())
+    }
+
+    fn oldest(&self) -> Option<ProducerId> {
+        let mut ids = self.by_last_offset.iter().map(|&(_, id)| id);
+        ids.find(|id| !self.pinned.contains(id))
     }
 
     /// Evicts producers that were last seen before `oldest`, in eviction order, and stops at the
@@ -248,16 +283,17 @@ impl Producers {
             Some(ActiveProducer {
                 id,
                 epoch: state.epoch,
-                last_sequence: last.last_sequence,
+                last_sequence: Some(last.last_sequence),
                 last_timestamp: last.timestamp,
+                coordinator_epoch: None,
+                transaction_start: None,
             })
         };
         self.iter().filter_map(active).collect()
     }
 
     fn oldest_last_seen(&self) -> Option<TimestampMs> {
-        let (_, id) = self.by_last_offset.first()?;
-        self.states.get(id).map(|state| state.seen)
+        self.states.get(&self.oldest()?).map(|state| state.seen)
     }
 
     fn remove(&mut self, id: ProducerId) -> Option<ProducerState> {

@@ -424,14 +424,14 @@ impl Shared {
             return;
         }
         let counts = &mut *self.producer_counts.borrow_mut();
-        let count = core.state.borrow().producers.count();
+        let count = core.state.borrow().evictable_producers();
         counts.set(core.id.incarnation, count);
         while counts.total() > self.options.producers_max {
             let largest = counts.largest().and_then(|log| logs.get(&log));
             let largest = largest.expect("every counted log exists");
-            let producers = &mut largest.state.borrow_mut().producers;
-            producers.evict_oldest();
-            counts.set(largest.id.incarnation, producers.count());
+            let state = &mut *largest.state.borrow_mut();
+            state.evict_producer();
+            counts.set(largest.id.incarnation, state.evictable_producers());
         }
     }
 

@@ -16,8 +16,11 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::epochs::Epochs;
 use crate::producers::{ProducerBatch, ProducerState, Producers};
+use crate::transactions::{StoredTransactions, Transactions};
 
-pub(crate) const SNAPSHOT_VERSION: u32 = 1;
+/// The version for a log that has never had a transaction, which earlier releases can read.
+const VERSION_PLAIN: u32 = 1;
+const VERSION_TRANSACTIONS: u32 = 2;
 
 const MAGIC: [u8; 8] = *b"rrsnap\n\0";
 const HEADER_SIZE: usize = size_of::<RawHeader>();
@@ -41,6 +44,12 @@ struct Body {
     next: i64,
     epochs: Vec<EpochBody>,
     producers: Vec<ProducerBody>,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct BodyWithTransactions {
+    body: Body,
+    transactions: StoredTransactions,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -84,6 +93,7 @@ pub(crate) struct Snapshot {
     pub(crate) epochs: Epochs,
     /// The producers of all batches below `next`.
     pub(crate) producers: Producers,
+    pub(crate) transactions: Transactions,
 }
 
 /// Returns the file name for a snapshot. Two names are used alternately.
@@ -98,11 +108,17 @@ pub(crate) fn file_name(sequence: u64) -> &'static str {
 impl Snapshot {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = self.body();
-        let archive = rkyv::to_bytes::<rancor::Error>(&body)
-            .expect("an archive of plain numbers in memory cannot fail");
+        let (version, archive) = match StoredTransactions::of(&self.transactions) {
+            None => (VERSION_PLAIN, rkyv::to_bytes::<rancor::Error>(&body)),
+            Some(transactions) => {
+                let both = BodyWithTransactions { body, transactions };
+                (VERSION_TRANSACTIONS, rkyv::to_bytes::<rancor::Error>(&both))
+            }
+        };
+        let archive = archive.expect("an archive of plain numbers in memory cannot fail");
         let mut raw = RawHeader::new_zeroed();
         raw.magic = MAGIC;
-        raw.version = SNAPSHOT_VERSION.into();
+        raw.version = version.into();
         raw.length = u32::try_from(archive.len())
             .expect("the producers of a log are bounded")
             .into();
@@ -115,14 +131,23 @@ impl Snapshot {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (raw, rest) = RawHeader::read_from_prefix(bytes).ok()?;
         let archive = rest.get(..usize::try_from(raw.length.get()).ok()?)?;
-        let is_ours = raw.magic == MAGIC && raw.version.get() == SNAPSHOT_VERSION;
-        if !is_ours || raw.crc.get() != crc_of(&raw, archive) {
+        if raw.magic != MAGIC || raw.crc.get() != crc_of(&raw, archive) {
             return None;
         }
         let mut aligned = AlignedVec::<16>::with_capacity(archive.len());
         aligned.extend_from_slice(archive);
-        let body = rkyv::from_bytes::<Body, rancor::Error>(&aligned).ok()?;
-        Self::from_body(raw.sequence.get(), &body)
+        let (body, transactions) = match raw.version.get() {
+            VERSION_PLAIN => {
+                let body = rkyv::from_bytes::<Body, rancor::Error>(&aligned).ok()?;
+                (body, Transactions::default())
+            }
+            VERSION_TRANSACTIONS => {
+                let both = rkyv::from_bytes::<BodyWithTransactions, rancor::Error>(&aligned).ok()?;
+                (both.body, both.transactions.restore()?)
+            }
+            _ => return None,
+        };
+        Self::from_body(raw.sequence.get(), &body, transactions)
     }
 
     fn body(&self) -> Body {
@@ -153,7 +178,7 @@ impl Snapshot {
         }
     }
 
-    fn from_body(sequence: u64, body: &Body) -> Option<Self> {
+    fn from_body(sequence: u64, body: &Body, transactions: Transactions) -> Option<Self> {
         let mut epochs = Epochs::default();
         for entry in &body.epochs {
             epochs.record(LeaderEpoch::new(entry.epoch)?, Offset::new(entry.start)?);
@@ -176,6 +201,7 @@ impl Snapshot {
             next: Offset::new(body.next)?,
             epochs,
             producers,
+            transactions,
         })
     }
 }
@@ -229,7 +255,38 @@ mod tests {
             next: Offset::new(10).unwrap(),
             epochs,
             producers,
+            transactions: Transactions::default(),
         }
+    }
+
+    fn with_transactions() -> Snapshot {
+        use types::{EpochOffset, Marker, TransactionResult};
+
+        use crate::transactions::Event;
+
+        let data = |id| Event::Data(ProducerId(id), ProducerEpoch(1));
+        let abort = Event::Marker(Marker {
+            producer: ProducerId(5),
+            epoch: ProducerEpoch(1),
+            result: TransactionResult::Abort,
+            decision: Some(EpochOffset {
+                epoch: LeaderEpoch::ZERO.next(),
+                offset: Offset::ZERO.advance(77),
+            }),
+        });
+        let mut snapshot = snapshot();
+        for (event, at) in [data(5), abort, data(6), data(5), abort].into_iter().zip(1..) {
+            let (offset, high_watermark) = (Offset::ZERO.advance(at), Offset::ZERO.advance(3));
+            let transactions = &mut snapshot.transactions;
+            transactions.record(event, offset, TimestampMs(9), high_watermark);
+        }
+        snapshot
+    }
+
+    #[test]
+    fn the_golden_snapshot_with_transactions_is_read() {
+        let bytes = crate::golden::golden("snapshot_v2.bin", &with_transactions().to_bytes());
+        assert_eq!(Snapshot::from_bytes(&bytes), Some(with_transactions()));
     }
 
     #[test]
@@ -249,7 +306,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_truncation_is_rejected() {
-        let mut bytes = snapshot().to_bytes();
+        let mut bytes = with_transactions().to_bytes();
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(Snapshot::from_bytes(&bytes), None, "bit {bit}");

@@ -21,8 +21,9 @@ use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::layout::{compacted_name, index_name};
 use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
-use crate::segment::{swap_in, write_index};
+use crate::segment::{flush_summaries, swap_in, write_index};
 use crate::shared::Shared;
+use crate::transactions::Summary;
 
 /// The result of compacting a group of consecutive segments.
 pub(super) struct Compacted {
@@ -32,6 +33,8 @@ pub(super) struct Compacted {
     /// The new file's length in bytes.
     pub(super) length: u64,
     pub(super) index: Vec<IndexEntry>,
+    /// The new file's aborted transactions, if they are known.
+    pub(super) summary: Option<Rc<Summary>>,
     /// Tombstones below this offset may have been removed.
     pub(super) tombstones: Offset,
     /// Whether the new file may have offset gaps.
@@ -150,6 +153,7 @@ impl Compacted {
         let rename = async || swap_in(&directory, self.first(), self.next(), self.number).await;
         shared.retry_while_full(core, "compaction", rename).await?;
         self.write_new_index(shared, core).await?;
+        flush_summaries(shared, core).await?;
         core.state.borrow_mut().has_unapplied_change = false;
         guard.is_finished = true;
         shared.notify_unblocked();
@@ -172,6 +176,10 @@ impl Compacted {
             shared.indexes.remove(incarnation, segment.base);
         }
         state.closed.insert(first, self.length);
+        state.summaries.retain(|base| base < first || next <= base);
+        if let Some(summary) = &self.summary {
+            state.summaries.add_unwritten(Rc::clone(summary));
+        }
         let at = SegmentPosition {
             segment: first,
             position: 0,

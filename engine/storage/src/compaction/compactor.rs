@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::LogRateLimiter;
@@ -14,13 +15,14 @@ use super::pass::{Outcome, Pass, Stopped};
 use super::plan::{Plan, Segment};
 use super::rules::Rules;
 use super::throttle::Throttle;
+use super::transactions::AbortedBatches;
 use crate::config::Compaction;
 use crate::error::{Error, Offline, ReadError};
 use crate::log::Log;
 use crate::log_core::LogCore;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
-use crate::segment::{first_timestamp, index_at};
+use crate::segment::{edition, first_timestamp, index_at};
 use crate::store::ShardStore;
 
 /// Resource limits for compaction on one shard.
@@ -310,6 +312,7 @@ impl Compactor {
             truncations,
             repairs,
         };
+        let aborted = aborted_in(log, &plan.segments).await?;
         let horizon = TimestampMs(now.0.saturating_add(millis(rules.delete_retention)));
         let secret = [runtime::random_u64(), runtime::random_u64()];
         let for_followers = core.state.borrow().tombstones_kept_from;
@@ -321,6 +324,8 @@ impl Compactor {
             now,
             horizon,
             anchors: anchors(core),
+            aborted: Arc::new(aborted),
+            unfinished: BTreeSet::new(),
         };
         let outcome = pass.run(&plan.segments, plan.clean, rules).await;
         self.store
@@ -357,11 +362,32 @@ impl Compactor {
     }
 }
 
-/// Lists the closed segments that can be compacted. They end at the high watermark, because a
-/// record that may still be truncated must not supersede another.
+/// Lists the closed segments that can be compacted. They end at the last stable offset, because a
+/// record that may still be truncated or aborted must not supersede another.
 pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
-    let high_watermark = core.state.borrow().high_watermark();
-    closed_below(core, high_watermark)
+    let state = core.state.borrow();
+    let doubts = state.transactions.doubts().iter();
+    let doubts = doubts.filter(|doubt| doubt.until > state.start);
+    let end = doubts.fold(state.last_stable(), |end, doubt| end.min(doubt.from));
+    closed_below(core, end)
+}
+
+/// Returns the aborted transactions in `segments`. Fails if damage hides the outcome of one.
+async fn aborted_in(log: &Log, segments: &[Segment]) -> Result<AbortedBatches, Stopped> {
+    let ends = segments.first().zip(segments.last());
+    let Some((first, last)) = ends.filter(|_| log.has_transactions()) else {
+        return Ok(AbortedBatches::default());
+    };
+    let before = edition(&log.core);
+    let from = first.base.max(log.positions().start);
+    let found = log.overlapping(from, last.next).await?;
+    if edition(&log.core) != before {
+        return Err(Stopped::Changed);
+    }
+    match found.doubt {
+        Some(doubt) => Err(log.record_error(doubt.error()).into()),
+        None => Ok(AbortedBatches::new(&found.aborted)),
+    }
 }
 
 /// Lists the closed segments up to `end` whose roll is recorded in the journal.
@@ -376,11 +402,12 @@ pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
 }
 
 /// Returns the offsets whose batches must be kept, because they carry the start of a leader epoch
-/// or a producer's last sequence.
+/// or a producer's last sequence or marker.
 fn anchors(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
     let mut anchors: Vec<Offset> = state.epochs.iter().map(|(_, start)| start).collect();
     anchors.extend(state.producers.last_offsets());
+    anchors.extend(state.transactions.anchors());
     anchors.sort_unstable();
     anchors
 }

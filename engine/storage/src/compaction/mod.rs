@@ -22,6 +22,7 @@ mod repair;
 mod rewriter;
 mod rules;
 mod throttle;
+mod transactions;
 mod work;
 
 pub use compactor::{CompactionLimits, Compactor};

@@ -158,6 +158,7 @@ impl Log {
         for index in (0..closed.len()).filter(|&index| ends[index] > self.clean) {
             let mut mapper = Mapper {
                 keys,
+                aborted: std::sync::Arc::default(),
                 walk: walk(index),
                 from: offset(self.clean),
                 full_at: None,
@@ -183,6 +184,8 @@ impl Log {
             now: TimestampMs(self.now),
             horizon: TimestampMs(self.now + DELETE_RETENTION_MS),
             anchors,
+            aborted: std::sync::Arc::default(),
+            unfinished: std::collections::BTreeSet::new(),
         };
         let mut cleaner = Cleaner::new(rules, walk(0), 1);
         for index in 0..closed.len() {

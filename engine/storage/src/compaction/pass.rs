@@ -13,6 +13,7 @@
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -24,6 +25,7 @@ use super::output::Output;
 use super::plan::{Segment, group};
 use super::rules::Rules;
 use super::throttle::Throttle;
+use super::transactions::{AbortedBatches, merge};
 use super::work::{Cleaner, Mapper, Step, Walk};
 use crate::error::{Offline, ReadError};
 use crate::files::SegmentFile;
@@ -31,7 +33,9 @@ use crate::fs_util::remove_if_there;
 use crate::health;
 use crate::layout::compacted_name;
 use crate::log_core::LogCore;
+use crate::segment::summary_at;
 use crate::shared::Shared;
+use crate::transactions::Summary;
 
 /// The size of one read, unless a batch is larger. This bounds how long other I/O waits for
 /// compaction.
@@ -84,7 +88,7 @@ struct Pieces {
 /// The result of cleaning a group of segments.
 enum Rewritten {
     /// A new file that replaces them.
-    New(Compacted),
+    New(Box<Compacted>),
     /// No record was removed.
     Unchanged,
     Damaged(Offset),
@@ -103,7 +107,8 @@ impl Pass<'_> {
         let new = segments.iter().filter(|segment| segment.next > clean);
         for segment in new {
             rules.mapped = segment.next;
-            let mapper = self.map(segment, clean, rules.keys).await?;
+            let aborted = Arc::clone(&rules.aborted);
+            let mapper = self.map(segment, clean, rules.keys, aborted).await?;
             rules.keys = mapper.keys;
             if mapper.is_damaged {
                 damaged.push(segment.base);
@@ -121,10 +126,13 @@ impl Pass<'_> {
             let size_max = self.core.state.borrow().config.segment_size_max.0;
             let next = group(&left, size_max).swap_remove(0);
             let count = next.len();
+            let unfinished = rules.unfinished.clone();
             let (returned, rewritten) = self.rewrite(next, rules).await?;
             rules = returned;
             match rewritten {
                 Rewritten::Damaged(base) => {
+                    // The group is cleaned again without the damaged segment.
+                    rules.unfinished = unfinished;
                     damaged.push(base);
                     rules.skip(base);
                     left.retain(|segment| segment.base != base);
@@ -227,11 +235,12 @@ impl Pass<'_> {
         true
     }
 
-    async fn map(&self, segment: &Segment, from: Offset, keys: KeyMap) -> Result<Mapped, Stopped> {
+    async fn map(&self, segment: &Segment, from: Offset, keys: KeyMap, aborted: Arc<AbortedBatches>) -> Result<Mapped, Stopped> {
         let mut pieces = self.open(segment).await?;
         let has_gaps = self.core.state.borrow().staged_end.has_gaps;
         let mut mapper = Mapper {
             keys,
+            aborted,
             walk: Walk::new(segment.base, segment.next, segment.length, has_gaps),
             from,
             full_at: None,
@@ -269,6 +278,7 @@ impl Pass<'_> {
         let number = self.shared.next_file_number();
         let directory = self.shared.layout.log(&self.core.id);
         let path = directory.join(compacted_name(first, number));
+        let summaries = self.summaries(&group).await?;
         let mut output = None;
         let cleaned = self.clean(&group, rules, &path, &mut output).await;
         let is_whole = matches!(cleaned, Ok((_, None)));
@@ -290,6 +300,7 @@ impl Pass<'_> {
             mut index,
             length,
             removed,
+            removed_markers,
             ..
         } = cleaner;
         let next = group.last().map_or(first, |last| last.next);
@@ -300,13 +311,28 @@ impl Pass<'_> {
             length,
             index: index.pending,
             tombstones: removed,
+            summary: merge(&summaries, &removed_markers).map(Rc::new),
             has_gaps: true,
             truncations: self.truncations,
             cause: Cause::Compaction {
                 repairs: self.repairs,
             },
         };
-        Ok((rules, Rewritten::New(compacted)))
+        Ok((rules, Rewritten::New(Box::new(compacted))))
+    }
+
+    /// Returns the summaries of a group of segments, or none if the log has no transactions.
+    async fn summaries(&self, group: &[Segment]) -> Result<Vec<Rc<Summary>>, Stopped> {
+        let mut summaries = Vec::new();
+        if !self.core.state.borrow().has_transactions() {
+            return Ok(summaries);
+        }
+        for segment in group {
+            let summary = summary_at(self.shared, self.core, segment.base).await?;
+            let summary = summary.filter(|it| it.segment == segment.base && it.doubts.is_empty());
+            summaries.push(summary.ok_or(Stopped::Changed)?);
+        }
+        Ok(summaries)
     }
 
     /// Cleans a group of segments into `output`, and returns the damaged segment if there is one.

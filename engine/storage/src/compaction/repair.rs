@@ -169,6 +169,7 @@ impl Log {
             number,
             length,
             index: index.pending,
+            summary: None,
             tombstones,
             // Set only if necessary, because fewer corrupt base offsets are detected in a log that
             // allows gaps.
@@ -182,6 +183,7 @@ impl Log {
             return Err(RepairError::Changed);
         }
         self.finish_repair(segment, &repaired.index, producers, lost);
+        self.resolve_doubts(segment.base).await?;
         Ok((segment.next, scope))
     }
 

@@ -4,14 +4,20 @@
 //! horizon that its batch got when it was first compacted, and until every earlier segment has been
 //! compacted against it.
 //!
+//! Aborted records are removed. A transaction marker is treated like a tombstone once the last batch
+//! of its transaction is gone, but is never emptied.
+//!
 //! Some batches are kept even without records, because they carry information that exists nowhere
 //! else:
 //!
 //! | batch | information |
 //! |---|---|
 //! | the last one of a producer | the producer's next sequence |
+//! | the last marker of a producer | the producer's epoch and latest decision |
 //! | the first one of a leader epoch | the end of the previous epoch |
 //! | the last one of a file | the offset at which a reader continues |
+
+use std::sync::Arc;
 
 use record::{
     CheckedBatch, DECOMPRESSED_SIZE_MAX, Record, Records, RetainError, Retained, decompress,
@@ -21,6 +27,7 @@ use types::limits::FRAME_SIZE_MAX;
 use types::{Offset, TimestampMs};
 
 use super::keys::KeyMap;
+use super::transactions::{AbortedBatches, Unfinished, transactional_producer};
 use crate::mutants::{self, Mutant};
 
 /// The inputs for a pass's decisions. It is `Send`, because the work runs on a helper thread.
@@ -39,6 +46,9 @@ pub(crate) struct Rules {
     pub(crate) horizon: TimestampMs,
     /// The sorted offsets whose batches are kept, even without records.
     pub(crate) anchors: Vec<Offset>,
+    pub(crate) aborted: Arc<AbortedBatches>,
+    /// Updated by [`Rules::decide`], which must see the batches in offset order.
+    pub(crate) unfinished: Unfinished,
 }
 
 /// The decision for one batch.
@@ -72,22 +82,71 @@ pub(crate) fn map_batch(
 }
 
 impl Rules {
-    /// Decides what to do with a batch, and advances `removed` past each expired tombstone.
+    /// Decides what to do with a batch, and advances `removed` past each expired tombstone and
+    /// marker.
     pub(crate) fn decide(
+        &mut self,
+        batch: &CheckedBatch<'_>,
+        is_last: bool,
+        removed: &mut Offset,
+    ) -> Result<Verdict, RetainError> {
+        let producer = transactional_producer(batch);
+        if batch.header().attributes().is_control() {
+            let is_needed = producer.is_none_or(|producer| self.unfinished.remove(&producer));
+            if is_needed {
+                return Ok(Verdict::Keep);
+            }
+            return self.decide_marker(batch, is_last, removed);
+        }
+        let verdict = self.decide_data(batch, is_last, removed)?;
+        if verdict != Verdict::Discard {
+            self.unfinished.extend(producer);
+        }
+        Ok(verdict)
+    }
+
+    /// Decides on a marker whose transaction has no batch left.
+    fn decide_marker(
+        &self,
+        batch: &CheckedBatch<'_>,
+        is_last: bool,
+        removed: &mut Offset,
+    ) -> Result<Verdict, RetainError> {
+        let offset = batch.base_offset();
+        if self.tombstones_kept_from.is_some_and(|from| from <= offset) {
+            return Ok(Verdict::Keep);
+        }
+        let Some(horizon) = batch.header().delete_horizon() else {
+            return Ok(match retain(batch, self.horizon, FRAME_SIZE_MAX, |_| true)? {
+                Retained::Changed(bytes) => Verdict::Replace(bytes),
+                Retained::Unchanged | Retained::Nothing => Verdict::Keep,
+            });
+        };
+        if horizon > self.now || is_last || self.is_anchor(batch) {
+            return Ok(Verdict::Keep);
+        }
+        *removed = batch.end_offset().max(*removed);
+        Ok(Verdict::Discard)
+    }
+
+    fn decide_data(
         &self,
         batch: &CheckedBatch<'_>,
         is_last: bool,
         removed: &mut Offset,
     ) -> Result<Verdict, RetainError> {
         let header = batch.header();
-        // Transaction markers are never compacted.
-        if header.attributes().is_control() {
-            return Ok(Verdict::Keep);
-        }
         let is_anchor = is_last || self.is_anchor(batch);
         if header.record_count() == 0 {
             return Ok(if is_anchor {
                 Verdict::Keep
+            } else {
+                Verdict::Discard
+            });
+        }
+        if self.aborted.contains(batch) {
+            return Ok(if is_anchor {
+                Verdict::Replace(without_records(header))
             } else {
                 Verdict::Discard
             });

@@ -3,13 +3,17 @@
 //! A piece starts at a batch boundary. If it ends inside a batch, the next piece starts with that
 //! batch.
 
+use std::sync::Arc;
+
 use record::{Batch, CheckedBatch, Malformed, RetainError, check_stored};
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::keys::KeyMap;
 use super::rules::{Rules, Verdict, map_batch};
+use super::transactions::AbortedBatches;
 use crate::index::{IndexTail, Indexed};
+use crate::mutants::{self, Mutant};
 use crate::segment::Continuity;
 
 /// The result of processing one piece.
@@ -109,6 +113,7 @@ impl Walk {
 /// Adds the keys of a segment to the map.
 pub(super) struct Mapper {
     pub(super) keys: KeyMap,
+    pub(super) aborted: Arc<AbortedBatches>,
     pub(super) walk: Walk,
     /// Records below this offset are already clean.
     pub(super) from: Offset,
@@ -119,7 +124,11 @@ pub(super) struct Mapper {
 impl Mapper {
     pub(super) fn take(&mut self, piece: &[u8]) -> Step {
         let (keys, from, full_at) = (&mut self.keys, self.from, &mut self.full_at);
+        let aborted = &self.aborted;
         self.walk.run(piece, |batch, _| {
+            if aborted.contains(batch) && !mutants::is_on(Mutant::AbortedKeyMapped) {
+                return Ok(true);
+            }
             *full_at = map_batch(keys, batch, from)?;
             Ok(full_at.is_none())
         })
@@ -144,6 +153,8 @@ pub(super) struct Cleaner {
     pub(super) is_changed: bool,
     /// Tombstones below this offset may have been removed.
     pub(super) removed: Offset,
+    /// The offsets of the removed markers, in order.
+    pub(super) removed_markers: Vec<Offset>,
 }
 
 impl Cleaner {
@@ -160,6 +171,7 @@ impl Cleaner {
             epoch: LeaderEpoch::ZERO,
             is_changed: false,
             removed: Offset::ZERO,
+            removed_markers: Vec::new(),
         }
     }
 
@@ -174,7 +186,12 @@ impl Cleaner {
                     self.is_changed = true;
                     self.put(&bytes, batch);
                 }
-                Verdict::Discard => self.is_changed = true,
+                Verdict::Discard => {
+                    self.is_changed = true;
+                    if batch.header().attributes().is_control() {
+                        self.removed_markers.push(batch.base_offset());
+                    }
+                }
             }
             Ok(true)
         });

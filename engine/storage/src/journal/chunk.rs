@@ -143,6 +143,7 @@ mod tests {
             next: offset(123),
             epoch,
             has_producers: true,
+            has_transactions: false,
             has_gaps: false,
             replicated_watermark: Some(offset(118)),
         };

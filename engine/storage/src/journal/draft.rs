@@ -208,6 +208,7 @@ fn extent_of<'a>(
         next: first.next,
         epoch: first.epoch,
         has_producers: first.has_producer,
+        has_transactions: false,
         has_gaps: first.first > state.staged,
         replicated_watermark: None,
     };
@@ -217,6 +218,9 @@ fn extent_of<'a>(
         extent.has_producers |= batch.has_producer;
         extent.next = batch.next;
     }
+    let transactional_from = state.transactions.first();
+    extent.has_transactions = transactional_from.is_some_and(|first| first < extent.next);
+    extent.has_producers |= extent.has_transactions;
     extent.replicated_watermark = state.watermark_below(extent.next);
     Some(extent)
 }

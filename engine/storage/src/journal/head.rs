@@ -23,7 +23,7 @@ pub(super) const MAGIC: [u8; 8] = *b"rrjourn\n";
 pub(crate) const HEADERS_SIZE: u64 = 2 * BLOCK_SIZE;
 
 const FLAG_PRODUCERS: u32 = 1;
-/// Bits 1 and 2 are reserved for transactions.
+const FLAG_TRANSACTIONS: u32 = 1 << 1;
 const FLAG_GAPS: u32 = 1 << 3;
 
 /// The first 64 bytes are laid out like a version 1 head without a table, so that a release that
@@ -60,7 +60,7 @@ struct RawEnd {
     truncations: U32,
     /// -1 if the log is not replicated.
     high_watermark: I64,
-    /// Reserved for transactions, and always zero.
+    /// Reserved, and always zero.
     last_stable: I64,
     tombstones_removed: I64,
     flags: U32,
@@ -237,7 +237,8 @@ fn raw_end(end: &LogEnd) -> RawEnd {
     raw.tombstones_removed = end.tombstones_removed.get().into();
     let producers = if end.has_producers { FLAG_PRODUCERS } else { 0 };
     let gaps = if end.has_gaps { FLAG_GAPS } else { 0 };
-    raw.flags = (producers | gaps).into();
+    let transactions = u32::from(end.has_transactions) * FLAG_TRANSACTIONS;
+    raw.flags = (producers | transactions | gaps).into();
     raw
 }
 
@@ -253,6 +254,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         epoch_start: Offset::new(raw.epoch_start.get())?,
         truncations: raw.truncations.get(),
         has_producers: raw.flags.get() & FLAG_PRODUCERS != 0,
+        has_transactions: raw.flags.get() & FLAG_TRANSACTIONS != 0,
         has_gaps: raw.flags.get() & FLAG_GAPS != 0,
         tombstones_removed: Offset::new(raw.tombstones_removed.get())?,
         replicated_watermark: Offset::new(raw.high_watermark.get()),

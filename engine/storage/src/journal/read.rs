@@ -108,6 +108,7 @@ mod tests {
                 next: Offset::new(number + 1).unwrap(),
                 epoch: LeaderEpoch::ZERO,
                 has_producers: false,
+                has_transactions: false,
                 has_gaps: false,
                 replicated_watermark: None,
             };

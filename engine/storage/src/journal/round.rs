@@ -14,7 +14,6 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic};
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
 use super::draft::{self, Budget, Draft, Left, Staged};
 use super::ring::{ChunkPosition, Journal, Slot};
-use crate::config::Durability;
 use crate::config::journalled_size_max;
 use crate::error::Offline;
 use crate::frame::frame_size;
@@ -412,8 +411,7 @@ impl Rounds {
 /// Returns whether no append or control entry in a round waits for its sync.
 fn may_defer(staged: &[Staged]) -> bool {
     let waits = |staged: &Staged| {
-        let durability = staged.core.state.borrow().config.durability;
-        durability == Durability::Group || !staged.done.is_empty()
+        staged.core.state.borrow().needs_sync() || !staged.done.is_empty()
     };
     !staged.iter().any(waits)
 }

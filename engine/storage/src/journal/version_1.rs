@@ -136,6 +136,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         epoch_start: Offset::new(raw.epoch_start.get())?,
         truncations: raw.truncations.get(),
         has_producers: raw.flags.get() & u32::from(FLAG_PRODUCERS) != 0,
+        has_transactions: false,
         has_gaps: false,
         tombstones_removed: Offset::ZERO,
         replicated_watermark: None,
@@ -200,6 +201,7 @@ fn entry(raw: &RawFrame) -> Option<Entry> {
             next,
             epoch,
             has_producers: raw.flags & FLAG_PRODUCERS != 0,
+            has_transactions: false,
             has_gaps: false,
             replicated_watermark: None,
         }),
@@ -292,6 +294,7 @@ mod tests {
             next: offset(123),
             epoch,
             has_producers: true,
+            has_transactions: false,
             has_gaps: false,
             replicated_watermark: None,
         };

@@ -1,16 +1,18 @@
 //! The leader's append path. A batch gets its offsets and goes into the tail, where the next round
 //! picks it up.
 
-use record::{BATCH_HEADER_SIZE, CheckedBatch, Stamp, TimestampType};
+use record::{BATCH_HEADER_SIZE, Batch, CheckedBatch, Producer, Stamp, TimestampType, check_stored, marker_batch};
 use types::limits::FRAME_SIZE_MAX;
-use types::{Offset, TimestampMs};
+use types::{Marker, Offset, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::AppendError;
-use crate::positions::{AppendContext, Appended, Duplicate};
+use crate::log_core::LogState;
+use crate::positions::{AppendContext, Appended, Duplicate, FirstSequence};
 use crate::producers::SequenceCheck;
 use crate::tail::copy_batch;
+use crate::transactions::Event;
 
 impl Log {
     /// Appends one validated batch and returns its offsets.
@@ -42,13 +44,32 @@ impl Log {
         })
     }
 
+    /// Appends a marker, which ends its producer's open transaction if there is one.
+    ///
+    /// The caller decides whether the marker is repeated or late. Fails like [`Log::append`].
+    pub fn append_marker(
+        &self,
+        marker: &Marker,
+        context: AppendContext,
+    ) -> Result<Appended, AppendError> {
+        let bytes = marker_batch(marker, context.now);
+        let batch = Batch::parse(&bytes).ok().and_then(|it| check_stored(it).ok());
+        let batch = batch.expect("the batch was just built");
+        self.core.check_online()?;
+        self.core.state.borrow().check_producers_known()?;
+        let appended = self.append(&batch, context)?;
+        self.shared.recount_producers(&self.core);
+        Ok(appended)
+    }
+
     /// Performs the checks that do not depend on the producer.
     fn admit(&self, batch: &CheckedBatch<'_>, context: AppendContext) -> Result<(), AppendError> {
         self.core.check_online()?;
         if self.shared.is_closing() {
             return Err(AppendError::Offline(crate::error::Offline::Closed));
         }
-        if self.shared.space.is_full() {
+        // A marker is accepted, because retention cannot pass an open transaction to free space.
+        if self.shared.space.is_full() && !batch.header().attributes().is_control() {
             return Err(AppendError::Full);
         }
         let (size, size_max) = (batch.size().0, FRAME_SIZE_MAX.0);
@@ -80,15 +101,17 @@ impl Log {
             return Ok(None);
         };
         let state = self.core.state.borrow();
-        if state.needs_load() {
-            return Err(AppendError::Busy);
+        state.check_producers_known()?;
+        let (count, mut first) = (batch.offset_count(), context.first_sequence);
+        let has_transactions = state.transactions.first().is_some();
+        if has_transactions {
+            first = check_last_marker(&state, &producer, first)?;
         }
-        if state.lacks_producers() {
-            return Err(AppendError::Repairing);
-        }
-        let (count, first) = (batch.offset_count(), context.first_sequence);
         let checked = state.producers.check(&producer, count, first)?;
         let SequenceCheck::Duplicate(known) = checked else {
+            if has_transactions {
+                check_open_transaction(&state, &producer, batch)?;
+            }
             return Ok(None);
         };
         let stamps = state.config.timestamp_type == TimestampType::LogAppendTime;
@@ -128,9 +151,50 @@ impl Log {
             epoch: context.leader_epoch,
             max_timestamp: log_append_time.unwrap_or_else(|| batch.max_timestamp()),
             producer: batch.producer(),
+            event: Event::of(&batch.batch()),
             is_empty: false,
         };
         self.extend(new, context.now);
         (first, next, log_append_time)
+    }
+}
+
+/// Checks that no marker has fenced the producer, and returns the sequences that it may start with.
+fn check_last_marker(
+    state: &LogState,
+    producer: &Producer,
+    first: FirstSequence,
+) -> Result<FirstSequence, AppendError> {
+    let Some(marker) = state.transactions.last_marker(producer.id) else {
+        return Ok(first);
+    };
+    if producer.epoch < marker.epoch {
+        return Err(AppendError::InvalidProducerEpoch {
+            producer: producer.id,
+            got: producer.epoch,
+            current: marker.epoch,
+        });
+    }
+    let is_new_epoch = producer.epoch > marker.epoch || !marker.has_batches;
+    Ok(match first {
+        FirstSequence::Any if is_new_epoch => FirstSequence::Zero,
+        first => first,
+    })
+}
+
+fn check_open_transaction(
+    state: &LogState,
+    producer: &Producer,
+    batch: &CheckedBatch<'_>,
+) -> Result<(), AppendError> {
+    let is_open = state.transactions.open_of(producer.id).is_some();
+    match (batch.header().attributes().is_transactional(), is_open) {
+        (false, true) => Err(AppendError::TransactionOpen {
+            producer: producer.id,
+        }),
+        (true, false) if !state.transactions.may_open_another() => {
+            Err(AppendError::TooManyTransactions)
+        }
+        _ => Ok(()),
     }
 }

@@ -17,6 +17,7 @@ use crate::error::{CopyError, Offline};
 use crate::log_core::LoadState;
 use crate::mutants::{self, Mutant};
 use crate::tail::copy_batch;
+use crate::transactions::Event;
 
 impl Log {
     /// Copies whole batches from the leader unchanged, and returns the new log end offset.
@@ -122,6 +123,7 @@ impl Log {
             epoch,
             max_timestamp: batch.max_timestamp(),
             producer: batch.producer(),
+            event: Event::of(&batch.batch()),
             is_empty: batch.header().record_count() == 0,
         };
         if mutants::is_on(Mutant::CopyRestamped) {

@@ -15,7 +15,7 @@ use crate::frame::Entry;
 use crate::fs_util::{remove_if_there, sync_if_there};
 use crate::health::is_dispensable;
 use crate::index::IndexTail;
-use crate::layout::{index_name, segment_name};
+use crate::layout::{aborted_name, index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{Appends, LogState, SegmentPosition};
 use crate::mutants::{self, Mutant};
@@ -146,6 +146,9 @@ impl Log {
             state.durable_start = state.durable_start.max(first).min(state.start);
             state.written_at.segment < segment
         };
+        // The last stable offset is at least the log start offset.
+        let moved = self.core.state.borrow().progress();
+        self.core.publish(moved);
         // Delete the closed segments first, because a write that holds the `io` permit may be
         // waiting for their space.
         self.remove_closed_below(segment).await?;
@@ -186,6 +189,7 @@ impl Log {
     }
 
     async fn remove_closed_below(&self, segment: Offset) -> Result<(), Error> {
+        let has_transactions = self.has_transactions();
         let gone = {
             let state = &mut *self.core.state.borrow_mut();
             let kept = state.closed.split_off(&segment);
@@ -194,12 +198,14 @@ impl Log {
             state.missing = state.missing.split_off(&segment);
             state.loss_accepted = state.loss_accepted.split_off(&segment);
             state.cursors.retain(|cursor| cursor.at.segment >= segment);
+            state.summaries.retain(|base| base >= segment);
             gone
         };
         let (shared, incarnation) = (&self.shared, self.core.id.incarnation);
         let directory = shared.layout.log(&self.core.id);
         for &segment in gone.keys() {
-            for name in [segment_name(segment), index_name(segment)] {
+            let aborted = has_transactions.then(|| aborted_name(segment));
+            for name in [segment_name(segment), index_name(segment)].into_iter().chain(aborted) {
                 let path = directory.join(name);
                 // On a copy-on-write file system, a removal needs space before it frees any.
                 let remove = async || remove_if_there(&path).await;

@@ -3,6 +3,7 @@
 //!
 //! Leaders and followers share this code, so their logs have the same structure.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use crate::log_core::{Appends, LogState, RollBase, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
 use crate::tail::TailBatch;
+use crate::transactions::Event;
 
 /// A batch that is ready to be stored.
 pub(super) struct NewBatch {
@@ -27,6 +29,7 @@ pub(super) struct NewBatch {
     pub(super) epoch: LeaderEpoch,
     pub(super) max_timestamp: TimestampMs,
     pub(super) producer: Option<Producer>,
+    pub(super) event: Option<Event>,
     /// Whether compaction has removed all its records.
     pub(super) is_empty: bool,
 }
@@ -89,6 +92,9 @@ impl Log {
         state.epochs.append(new.epoch, new.first, state.end);
         // An empty epoch that an older one has replaced may be started again.
         state.durable_epoch = state.durable_epoch.min(new.epoch);
+        if let Some(event) = new.event {
+            self.record_event(state, event, (new.first, new.next), now);
+        }
         if let Some(producer) = new.producer {
             let batch = ProducerBatch::of(&producer, new.first, new.next, new.max_timestamp);
             state.has_producers = true;
@@ -107,6 +113,26 @@ impl Log {
         state.check();
         let queued = std::mem::replace(&mut state.queued.oldest, true);
         self.shared.charge_tail(&self.core, footprint, queued);
+    }
+
+    /// Records a transactional batch or a marker. The last stable offset does not move, because the
+    /// batch is not below the high watermark yet.
+    fn record_event(
+        &self,
+        state: &mut LogState,
+        event: Event,
+        (first, next): (Offset, Offset),
+        now: TimestampMs,
+    ) {
+        let (is_open, high_watermark) = (matches!(event, Event::Data(..)), state.high_watermark());
+        state.transactions.record(event, first, now, high_watermark);
+        state.producers.set_pinned(event.producer(), is_open);
+        state.has_producers = true;
+        state.transactional_end = next;
+        if !is_open {
+            let oldest = before(now, self.shared.options.producer_expiry);
+            state.transactions.expire(oldest);
+        }
     }
 }
 
@@ -128,7 +154,7 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
         None => 0,
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
-    let is_large = position + size > state.config.segment_size_max.0;
+    let is_large = position + size > state.config.segment_size_max.0 || state.transactions.is_segment_full();
     // Deleted records leave the disk only with their segment. Replicas roll at different offsets,
     // so a segment can be partly deleted here even if the leader deleted a whole one.
     let has_deleted =
@@ -170,6 +196,11 @@ fn age_max_ms(state: &LogState) -> u128 {
 pub(super) fn roll(state: &mut LogState) {
     let segment = state.end;
     assert!(segment > state.active.at.segment);
+    if state.transactions.first().is_some() {
+        let closed = state.active.at.segment;
+        let summary = state.transactions.close_segment(closed, segment);
+        state.summaries.add_unwritten(Rc::new(summary));
+    }
     state.active.at = SegmentPosition {
         segment,
         position: 0,

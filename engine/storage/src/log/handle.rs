@@ -1,5 +1,6 @@
 //! The [`Log`] handle, with its accessors and wait functions.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -265,7 +266,7 @@ impl Log {
     /// Lists the active idempotent producers. Fails if the log cannot be loaded.
     pub async fn producers(&self) -> Result<Vec<ActiveProducer>, ReadError> {
         self.load().await?;
-        Ok(self.core.state.borrow().producers.active())
+        Ok(active_producers(&self.core.state.borrow()))
     }
 
     /// Returns the total size of all batches. Fails if the log cannot be loaded.
@@ -277,6 +278,32 @@ impl Log {
             closed + state.written_at.position + state.tail.size(),
         ))
     }
+}
+
+/// Combines the producers' batches, last markers and open transactions.
+fn active_producers(state: &LogState) -> Vec<ActiveProducer> {
+    let of_batches = state.producers.active().into_iter();
+    let mut all: BTreeMap<_, _> = of_batches.map(|it| (it.id, it)).collect();
+    for (id, marker) in state.transactions.last_markers() {
+        let of_marker = ActiveProducer {
+            id,
+            epoch: marker.epoch,
+            last_sequence: None,
+            last_timestamp: marker.seen,
+            coordinator_epoch: None,
+            transaction_start: None,
+        };
+        let producer = all.entry(id).or_insert(of_marker);
+        if producer.epoch < marker.epoch {
+            *producer = of_marker;
+        }
+        producer.coordinator_epoch = marker.decision.map(|decision| decision.epoch);
+    }
+    for producer in all.values_mut() {
+        let open = state.transactions.open_of(producer.id);
+        producer.transaction_start = open.map(|open| open.first);
+    }
+    all.into_values().collect()
 }
 
 fn epoch_end(state: &LogState, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {

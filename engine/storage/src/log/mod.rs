@@ -21,9 +21,11 @@ mod reset;
 mod retention;
 mod rewind;
 mod time;
+mod transactions;
 mod truncate;
 
 pub use guards::CompactionPause;
 pub use handle::Log;
 pub use read::{ReadLimits, ReadResult};
 pub use time::TimestampOffset;
+pub use transactions::ProducerTransactions;

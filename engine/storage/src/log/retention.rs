@@ -28,7 +28,7 @@ struct Segment {
 
 impl Log {
     /// Deletes the oldest segments according to the retention settings, but none that extends
-    /// beyond the high watermark. Fails like [`Log::delete_prefix`].
+    /// beyond the last stable offset. Fails like [`Log::delete_prefix`].
     pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         let by_age = self.first_not_expired(now).await?;
@@ -146,9 +146,9 @@ impl Log {
     /// Returns the base offset of the first segment that has an unexpired record. A segment without
     /// timestamps expires only together with a later one.
     async fn first_not_expired(&self, now: TimestampMs) -> Result<Offset, ReadError> {
-        let (start, high_watermark) = {
+        let (start, last_stable) = {
             let state = self.core.state.borrow();
-            (state.start, state.high_watermark())
+            (state.start, state.last_stable())
         };
         let Some(oldest) = self.oldest_kept(now) else {
             return Ok(start);
@@ -159,7 +159,7 @@ impl Log {
             if next <= start {
                 continue;
             }
-            if next > high_watermark {
+            if next > last_stable {
                 break;
             }
             let newest = self.max_timestamp_of(base).await?;
@@ -185,7 +185,7 @@ impl Log {
         let mut kept = state.start;
         for segment in segments {
             size -= segment.length;
-            if size < size_max.0 || segment.is_last || segment.next > state.high_watermark() {
+            if size < size_max.0 || segment.is_last || segment.next > state.last_stable() {
                 break;
             }
             kept = kept.max(segment.next);

@@ -19,12 +19,13 @@ use crate::frame::Entry;
 use crate::fs_util::{remove_if_there, truncate_file, unless_missing};
 use crate::health;
 use crate::index::IndexTail;
-use crate::layout::{any_segment_of, index_name, segment_name};
+use crate::layout::{aborted_name, any_segment_of, index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{LogState, SegmentPosition};
 use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, truncation_point};
 use crate::tail::{TailBatch, TailSize};
+use crate::transactions::Transactions;
 
 /// A planned truncation.
 #[derive(Debug)]
@@ -38,6 +39,7 @@ struct Truncation {
     index: IndexTail,
     /// The state at the new end of each producer that loses batches.
     producers: Vec<(ProducerId, ProducerState)>,
+    transactions: Transactions,
 }
 
 impl Log {
@@ -130,6 +132,7 @@ impl Log {
         let index = self.index_below(at).await?;
         drop(permit);
         let producers = self.producers_at(end).await?;
+        let transactions = self.transactions_at(at.segment, end).await?;
         let state = self.core.state.borrow();
         let mut epochs = state.epochs.clone();
         epochs.truncate(end);
@@ -140,6 +143,7 @@ impl Log {
             epochs,
             index,
             producers,
+            transactions,
         })
     }
 
@@ -254,6 +258,9 @@ impl Log {
             }
         }
         remove_if_there(&directory.join(index_name(at.segment))).await?;
+        if self.has_transactions() {
+            remove_if_there(&directory.join(aborted_name(at.segment))).await?;
+        }
         let path = directory.join(segment_name(at.segment));
         if runtime::exists(&path).await? {
             let written = core.state.borrow().written_at;
@@ -290,6 +297,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         epochs,
         index,
         producers,
+        transactions,
     } = truncation;
     state.truncations = truncations;
     let lowest_truncation = state
@@ -309,6 +317,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         &mut state.durable,
         &mut state.acknowledged,
         &mut state.end,
+        &mut state.transactional_end,
     ] {
         *mark = (*mark).min(end);
     }
@@ -334,6 +343,8 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         state.producers.restore(id, producer);
     }
     state.displaced.truncate(end);
+    state.set_transactions(transactions);
+    state.summaries.retain(|segment| segment < at.segment);
     state.holes.truncate(end);
     let remains = |base: Offset| (base, 0) < (at.segment, at.position);
     state.missing.retain(|&base, _| remains(base));

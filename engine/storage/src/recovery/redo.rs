@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::frame::{Entry, Extent};
 use crate::fs_util::{sync_if_there, truncate_file};
 use crate::index::{ENTRY_SIZE, IndexKey};
-use crate::layout::{any_segment_of, index_name, segment_name};
+use crate::layout::{aborted_name, any_segment_of, index_name, segment_name};
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
 use crate::segment::{Marker, remove_segments, swap_in};
@@ -252,6 +252,9 @@ impl Redo {
             let kept = (end.position > 0).then_some(end.segment);
             names = remove_truncated(directory, kept, end.segment).await?;
             remove_stale_index(directory, end).await?;
+            if end.has_transactions {
+                remove_if_there(directory.join(aborted_name(end.segment))).await?;
+            }
         }
         self.write(directory, end, &mut names).await?;
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {

@@ -16,7 +16,7 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic, Offset};
 use crate::error::Offline;
 use crate::health::is_dispensable;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
-use crate::layout::index_name;
+use crate::layout::{aborted_name, index_name};
 use crate::log_core::{LoadState, LogCore, LogState, SegmentPosition, WaitingSnapshot};
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
@@ -103,6 +103,9 @@ pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result
     };
     if let Some(segment) = due {
         flush_index(shared, core, segment).await?;
+    }
+    if core.state.borrow().summaries.unwritten().next().is_some() {
+        Box::pin(flush_summaries(shared, core)).await?;
     }
     write_waiting_snapshot(shared, core).await?;
     take_snapshot(shared, core);
@@ -239,6 +242,52 @@ pub(crate) async fn write_index(
     file.close().await
 }
 
+/// Writes the `.aborted` files of the closed segments whose summaries are only in memory.
+///
+/// Errors that only affect these files are ignored. Nothing is written while a summary may depend
+/// on damaged batches, because it would be wrong after their repair.
+pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
+    let _indexing = core.indexing.acquire(1).await;
+    loop {
+        core.check_online()?;
+        let (summary, has_doubts, content) = {
+            let state = core.state.borrow();
+            let is_ready = |segment: Offset| {
+                state.closed.contains_key(&segment) && state.stale_index != Some(segment)
+            };
+            let ready = state.summaries.unwritten().find(|it| is_ready(it.segment));
+            let Some(summary) = ready.cloned() else {
+                return Ok(());
+            };
+            (summary, state.has_doubts(), state.content())
+        };
+        if !has_doubts && summary.doubts.is_empty() {
+            let name = aborted_name(summary.segment);
+            let path = shared.layout.log(&core.id).join(name);
+            let write = async || {
+                let file = File::open(&path, OpenMode::Create).await?;
+                write_padded(&file, 0, &summary.to_bytes()).await?;
+                file.close().await
+            };
+            match shared.space.try_with_reserve(write).await {
+                Err(error) if !is_dispensable(&error) => {
+                    core.check_online()?;
+                    return Err(shared.fail("write of aborted transactions", &error));
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+        let state = &mut *core.state.borrow_mut();
+        if state.content() != content {
+            // The truncation or compaction is waiting for the permit, to remove stale files.
+            return Ok(());
+        }
+        if state.summaries.unwritten().any(|it| Rc::ptr_eq(it, &summary)) {
+            state.summaries.cache(summary);
+        }
+    }
+}
+
 /// Writes `bytes` at a block boundary, padded with zeros to whole blocks.
 async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> {
     let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
@@ -258,7 +307,9 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     let state = &mut *core.state.borrow_mut();
     let active = state.active.at;
     let snapshots = &state.snapshots;
-    let count = ByteCount::from(state.producers.count()).0;
+    // An entry of the transaction state is about a quarter of the size of a producer.
+    let count = ByteCount::from(state.producers.count() + state.transactions.entry_count() / 4).0;
+    let producers = ByteCount::from(state.producers.count()).0;
     let is_worth_it =
         snapshots.distance >= SNAPSHOT_DISTANCE_FACTOR * SNAPSHOT_PRODUCER_SIZE * count;
     let is_lagging = snapshots.distance >= DISTANCE_MAX
@@ -270,7 +321,7 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
         return;
     }
 
-    if let Some(permit) = shared.snapshot_budget.try_acquire(count) {
+    if let Some(permit) = shared.snapshot_budget.try_acquire(producers) {
         let snapshot = snapshot_of(state);
         state.snapshots.waiting = Some(WaitingSnapshot { snapshot, permit });
     }
@@ -297,6 +348,7 @@ fn snapshot_of(state: &mut LogState) -> Snapshot {
         next: state.end,
         epochs: state.epochs.clone(),
         producers: state.producers.clone(),
+        transactions: state.transactions.clone(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //!  <log>/00000000000000000000.log    closed: exactly its batches
 //!        00000000000000000000.index
+//!        00000000000000000000.aborted  only in a log with transactions
 //!        00000000000000004711.log    active: batches, then preallocated zeros
 //!        snapshot-0  snapshot-1      epochs and producers, written alternately
 //! ```
@@ -11,6 +12,7 @@
 //! Checkpoints call [`sync`]. Only direct writes reach a segment before the journal. Bytes at or
 //! after the written end are never read or sent.
 
+mod aborted;
 mod continuity;
 mod direct;
 mod flush;
@@ -23,9 +25,10 @@ mod replace;
 mod scan;
 mod write;
 
+pub(crate) use aborted::{edition, scan_transactions, summary_at};
 pub(crate) use continuity::Continuity;
 pub(crate) use direct::run_direct_writes;
-pub(crate) use flush::{close_snapshot, flush_index, needs_load_to_flush, write_index};
+pub(crate) use flush::{close_snapshot, flush_index, flush_summaries, needs_load_to_flush, write_index};
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, version};

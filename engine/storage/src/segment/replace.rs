@@ -14,7 +14,7 @@ use std::path::Path;
 use types::Offset;
 
 use crate::fs_util::{list_if_there, remove_if_there, sync_if_there, unless_missing};
-use crate::layout::{any_segment_of, compacted_name, index_name, is_compacted_name, segment_name};
+use crate::layout::{aborted_name, any_segment_of, compacted_name, index_name, is_compacted_name, segment_name};
 
 /// Renames the compacted file `number` to `segment`, removes the following segments up to `next`,
 /// and syncs the directory. This is idempotent.
@@ -26,9 +26,9 @@ pub(crate) async fn swap_in(
 ) -> io::Result<()> {
     let new = directory.join(compacted_name(segment, number));
     if runtime::exists(&new).await? {
-        // The index describes the old file, and must not reappear next to the new one after a
-        // crash.
+        // These describe the old file, and must not reappear next to the new one after a crash.
         remove_if_there(&directory.join(index_name(segment))).await?;
+        remove_if_there(&directory.join(aborted_name(segment))).await?;
         sync_if_there(directory).await?;
         unless_missing(runtime::rename(&new, &directory.join(segment_name(segment))).await)?;
     }

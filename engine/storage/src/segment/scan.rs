@@ -16,6 +16,7 @@ use super::continuity::{Continuity, Jump};
 use super::placeholder::Marker;
 use crate::error::ReadError;
 use crate::index::Indexed;
+use crate::transactions::Event;
 
 /// The default size of one read, in bytes.
 const PIECE_SIZE: u64 = 256 * 1024;
@@ -53,6 +54,7 @@ pub(crate) struct Found {
     /// The value in the header. For an empty batch it refers to the removed records.
     pub(crate) max_timestamp: TimestampMs,
     pub(crate) producer: Option<Producer>,
+    pub(crate) event: Option<Event>,
     /// Whether compaction has removed all its records.
     pub(crate) is_empty: bool,
 }
@@ -181,7 +183,10 @@ impl<'a> Scanner<'a> {
             return Err(damaged);
         };
         let found = self.accept(checked.header(), checked.offset_count());
-        let found = found.ok_or(damaged)?;
+        let mut found = found.ok_or(damaged)?;
+        if checked.header().attributes().is_control() {
+            found.event = Event::of(&batch);
+        }
         self.check_jump(&found, size).await?;
         let visited = visit(&checked);
         self.advance(&found, size);
@@ -240,6 +245,7 @@ impl<'a> Scanner<'a> {
             epoch,
             max_timestamp: header.max_timestamp(),
             producer: Producer::of(header),
+            event: Event::of_data(header),
             is_empty: header.record_count() == 0,
         })
     }

@@ -1,0 +1,60 @@
+//! What a compaction pass knows about transactions.
+//!
+//! Aborted records never supersede a key and are removed. A marker is needed as long as any batch
+//! of its transaction remains, even an empty one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use record::CheckedBatch;
+use types::{Offset, ProducerId};
+
+use crate::transactions::{Aborted, Summary};
+
+/// The aborted transactions of the segments that a pass covers.
+#[derive(Debug, Default)]
+pub(crate) struct AbortedBatches {
+    /// The first offset of each transaction, by producer and marker offset.
+    first_offsets: BTreeMap<(ProducerId, Offset), Offset>,
+}
+
+impl AbortedBatches {
+    pub(crate) fn new(aborted: &[Aborted]) -> Self {
+        let entry = |it: &Aborted| ((it.producer, it.marker), it.first);
+        Self {
+            first_offsets: aborted.iter().map(entry).collect(),
+        }
+    }
+
+    /// Returns whether a data batch belongs to an aborted transaction.
+    pub(crate) fn contains(&self, batch: &CheckedBatch<'_>) -> bool {
+        let Some(producer) = transactional_producer(batch) else {
+            return false;
+        };
+        let offset = batch.base_offset();
+        let next = self.first_offsets.range((producer, offset)..).next();
+        next.is_some_and(|(&(of, _), &first)| of == producer && first <= offset)
+    }
+}
+
+/// The producers of which the pass has kept a batch since their last marker.
+pub(crate) type Unfinished = BTreeSet<ProducerId>;
+
+pub(crate) fn transactional_producer(batch: &CheckedBatch<'_>) -> Option<ProducerId> {
+    let header = batch.header();
+    let is_transactional = header.attributes().is_transactional();
+    header.producer_id().filter(|_| is_transactional)
+}
+
+/// Merges the summaries of a group of segments, without the markers that were removed from it.
+/// `removed` must be sorted.
+pub(crate) fn merge(summaries: &[Rc<Summary>], removed: &[Offset]) -> Option<Summary> {
+    let (first, last) = (summaries.first()?, summaries.last()?);
+    let all = summaries.iter().flat_map(|summary| &summary.aborted);
+    let kept = all.filter(|it| removed.binary_search(&it.marker).is_err());
+    Some(Summary {
+        open_from: last.open_from,
+        aborted: kept.copied().collect(),
+        ..Summary::empty(first.segment, last.next)
+    })
+}

@@ -1,0 +1,227 @@
+//! Reads committed records, and gives access to a log's transactions.
+
+use std::ops::ControlFlow;
+
+use types::{ByteCount, EpochOffset, Offset, ProducerEpoch, ProducerId};
+
+use super::handle::Log;
+use super::read::{ReadLimits, ReadResult};
+use crate::error::{AppendError, ReadError};
+use crate::segment::{edition, scan_transactions, summary_at};
+use crate::transactions::{Aborted, AbortedTransaction, Doubt, OpenTransaction, Transactions};
+
+/// What a log knows about one producer's transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProducerTransactions {
+    /// The highest epoch of the producer's batches and markers.
+    pub epoch: Option<ProducerEpoch>,
+    pub open: Option<OpenTransaction>,
+    /// The latest decision of the producer's markers.
+    pub last_decision: Option<EpochOffset>,
+}
+
+/// The transactions that affect a range of offsets.
+#[derive(Debug, Default)]
+pub(crate) struct Overlapping {
+    pub(crate) aborted: Vec<Aborted>,
+    /// The damage that leaves the outcome of the earliest offsets unknown.
+    pub(crate) doubt: Option<Doubt>,
+}
+
+impl Overlapping {
+    fn add_doubts(&mut self, doubts: &[Doubt], from: Offset, until: Offset) {
+        let overlapping = doubts.iter().filter(|it| it.from < until && from < it.until);
+        self.doubt = overlapping.copied().chain(self.doubt).min_by_key(|it| it.from);
+    }
+
+    /// Adds the transactions that start below `until`. Breaks if no later one can.
+    fn add<'a>(
+        &mut self,
+        aborted: impl Iterator<Item = &'a Aborted>,
+        until: Offset,
+    ) -> ControlFlow<()> {
+        for aborted in aborted {
+            if aborted.first < until {
+                self.aborted.push(*aborted);
+            }
+            if aborted.open_from >= until {
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl Log {
+    /// Returns whether the log has ever had a transactional batch or a marker.
+    pub fn has_transactions(&self) -> bool {
+        self.core.state.borrow().has_transactions()
+    }
+
+    /// Loads the log if its transactions are unknown. Until then, its last stable offset is the log
+    /// start offset. This costs nothing for a log that has never had a transaction.
+    pub async fn load_transactions(&self) -> Result<(), ReadError> {
+        if self.core.state.borrow().lacks_transactions() {
+            Box::pin(self.load()).await?;
+        }
+        Ok(())
+    }
+
+    /// Lists the open transactions, oldest first. Call [`Log::load_transactions`] first.
+    pub fn open_transactions(&self) -> Vec<OpenTransaction> {
+        self.core.state.borrow().transactions.open().collect()
+    }
+
+    /// Returns a producer's transaction state at the log end offset.
+    ///
+    /// Fails like an append of that producer while the log is offline, loading or being repaired.
+    pub fn producer_transactions(
+        &self,
+        producer: ProducerId,
+    ) -> Result<ProducerTransactions, AppendError> {
+        self.core.check_online()?;
+        let state = self.core.state.borrow();
+        state.check_producers_known()?;
+        let marker = state.transactions.last_marker(producer);
+        let open = state.transactions.open_of(producer);
+        let of_batches = state.producers.get(producer).map(|it| it.epoch);
+        let epoch = of_batches.max(open.map(|it| it.epoch));
+        Ok(ProducerTransactions {
+            epoch: epoch.max(marker.map(|it| it.epoch)),
+            open,
+            last_decision: marker.and_then(|it| it.decision),
+        })
+    }
+
+    /// Reads like [`Log::read_within`], but not beyond the last stable offset. Also returns the
+    /// aborted transactions that overlap the batches, in the order of their markers.
+    ///
+    /// Fails with [`ReadError::Corrupt`] if damage may hide the marker for the batch at `from`.
+    pub async fn read_committed(
+        &self,
+        from: Offset,
+        mut limits: ReadLimits,
+        memory_max: ByteCount,
+    ) -> Result<(ReadResult, Vec<AbortedTransaction>), ReadError> {
+        self.load_transactions().await?;
+        loop {
+            let before = edition(&self.core);
+            limits.until = limits.until.min(self.positions().last_stable);
+            let read = self.read_within(from, limits, memory_max).await?;
+            let Some(end) = read.end.filter(|_| self.has_transactions()) else {
+                return Ok((read, Vec::new()));
+            };
+            let overlapping = Box::pin(self.overlapping(from, end)).await;
+            // The list must match the batches, because compaction removes markers from both.
+            if edition(&self.core) != before {
+                continue;
+            }
+            let overlapping = overlapping.map_err(|error| self.record_error(error))?;
+            match overlapping.doubt {
+                Some(doubt) if doubt.from <= from => return Err(self.record_error(doubt.error())),
+                Some(doubt) if doubt.from < limits.until => limits.until = doubt.from,
+                Some(doubt) => return Err(self.record_error(doubt.error())),
+                None => {
+                    let listed = overlapping.aborted.iter().map(|it| AbortedTransaction {
+                        producer: it.producer,
+                        first: it.first,
+                    });
+                    return Ok((read, listed.collect()));
+                }
+            }
+        }
+    }
+
+    /// Finds the aborted transactions with a batch below `until` and a marker at or after `from`.
+    /// The result is only valid if the log's edition is the same afterwards.
+    pub(crate) async fn overlapping(
+        &self,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Overlapping, ReadError> {
+        let mut found = Overlapping::default();
+        found.add_doubts(self.core.state.borrow().transactions.doubts(), from, until);
+        let mut next = from;
+        while let Some(summary) = summary_at(&self.shared, &self.core, next).await? {
+            found.add_doubts(&summary.doubts, from, until);
+            let earlier = summary.aborted.partition_point(|it| it.marker < from);
+            let flow = found.add(summary.aborted.iter().skip(earlier), until);
+            if flow.is_break() || summary.open_from >= until {
+                return Ok(found);
+            }
+            next = summary.next;
+        }
+        let state = self.core.state.borrow();
+        let aborted = state.transactions.aborted();
+        let earlier = aborted.partition_point(|it| it.marker < next);
+        let _is_complete = found.add(aborted.range(earlier..), until);
+        Ok(found)
+    }
+
+    /// Returns the transaction state after a truncation to `end`, which makes `segment` the active
+    /// segment. The caller must block appends.
+    pub(super) async fn transactions_at(
+        &self,
+        segment: Offset,
+        end: Offset,
+    ) -> Result<Transactions, ReadError> {
+        let mut transactions = self.core.state.borrow().transactions.clone();
+        if transactions.first().is_none() {
+            return Ok(transactions);
+        }
+        if !transactions.can_undo_to(end) {
+            return self.scan_again(Some(end), segment).await;
+        }
+        let reopened = summary_at(&self.shared, &self.core, segment).await?;
+        transactions.truncate(end, reopened.as_deref());
+        Ok(transactions)
+    }
+
+    /// Derives the transaction state anew if it was built without batches that `segment` has now
+    /// got back.
+    pub(crate) async fn resolve_doubts(&self, segment: Offset) -> Result<(), ReadError> {
+        {
+            let state = &mut *self.core.state.borrow_mut();
+            if state.summaries.damaged_until.take().is_some() {
+                state.summaries.retain(|_| false);
+            }
+            let mut doubts = state.transactions.doubts().iter();
+            if !doubts.any(|doubt| doubt.segment == segment) {
+                return Ok(());
+            }
+        }
+        loop {
+            let before = edition(&self.core);
+            let active = self.core.state.borrow().active.at.segment;
+            let scanned = self.scan_again(None, active).await;
+            if edition(&self.core) != before {
+                continue;
+            }
+            let moved = {
+                let state = &mut *self.core.state.borrow_mut();
+                state.set_transactions(scanned?);
+                state.summaries.retain(|base| base < segment);
+                state.snapshots.expire();
+                state.progress()
+            };
+            self.core.publish(moved);
+            self.shared.recount_producers(&self.core);
+            return Ok(());
+        }
+    }
+
+    /// Scans the log from its first transaction to `until`, or to its end.
+    async fn scan_again(
+        &self,
+        until: Option<Offset>,
+        active: Offset,
+    ) -> Result<Transactions, ReadError> {
+        let first = self.core.state.borrow().transactions.first();
+        let range = (first.unwrap_or(Offset::ZERO), until);
+        let mut scanned = scan_transactions(&self.shared, &self.core, range, active).await?;
+        let state = self.core.state.borrow();
+        let end = until.unwrap_or(state.end);
+        scanned.inherit(&state.transactions, state.first_segment, end);
+        Ok(scanned)
+    }
+}

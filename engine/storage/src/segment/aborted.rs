@@ -1,0 +1,236 @@
+//! Finds the aborted transactions of a segment: in memory, in its `.aborted` file, or by a scan.
+
+use std::io;
+use std::ops::Bound;
+use std::rc::Rc;
+
+use record::Batch;
+use types::{ByteCount, Offset};
+
+use super::flush::flush_summaries;
+use super::open::{OpenSegment, is_on_disk, open_at, version};
+use super::scan::ScanError;
+use crate::error::ReadError;
+use crate::holes::Hole;
+use crate::layout::aborted_name;
+use crate::log_core::{LogCore, LogState};
+use crate::mutants::{self, Mutant};
+use crate::shared::Shared;
+use crate::transactions::{Event, Summary, Transactions};
+
+/// The largest file that is read. A segment of 4 GiB cannot have more aborted transactions.
+const SUMMARY_SIZE_MAX: ByteCount = ByteCount::mib(1024);
+
+/// Returns the summary of the segment that contains `offset`, or `None` if that is the active one.
+///
+/// The log must be loaded. If it is truncated or compacted meanwhile, the call starts over.
+pub(crate) async fn summary_at(
+    shared: &Shared,
+    core: &LogCore,
+    offset: Offset,
+) -> Result<Option<Rc<Summary>>, ReadError> {
+    loop {
+        core.check_online()?;
+        let before = edition(core);
+        let Some(segment) = segment_at(&core.state.borrow(), offset) else {
+            return Ok(None);
+        };
+        let summary = match known_summary(shared, core, segment).await {
+            Ok(None) => Box::pin(rebuild(shared, core, segment)).await,
+            known => known,
+        };
+        if edition(core) == before {
+            return summary;
+        }
+    }
+}
+
+/// Returns a value that changes whenever a segment is replaced, truncated or deleted.
+pub(crate) fn edition(core: &LogCore) -> ((u64, u32), Offset) {
+    (version(core), core.state.borrow().first_segment)
+}
+
+/// Returns the base and end offsets of the segment that contains `offset`, unless it is active.
+fn segment_at(state: &LogState, offset: Offset) -> Option<(Offset, Offset)> {
+    let offset = offset.max(state.first_segment);
+    let closed = state.closed.range(..=offset).next_back().map(|it| *it.0);
+    let open = state.indexes.range(..=offset).next_back().map(|it| *it.0);
+    let base = closed.max(open).unwrap_or(state.first_segment);
+    let after = (Bound::Excluded(offset), Bound::Unbounded);
+    let closed = state.closed.range(after).next().map(|it| *it.0);
+    let next = closed.or_else(|| state.indexes.range(after).next().map(|it| *it.0))?;
+    Some((base, next))
+}
+
+/// Returns a segment's summary if that takes no scan.
+async fn known_summary(
+    shared: &Shared,
+    core: &LogCore,
+    (segment, next): (Offset, Offset),
+) -> Result<Option<Rc<Summary>>, ReadError> {
+    let before = version(core);
+    {
+        let state = core.state.borrow();
+        if state.transactions.first().is_none_or(|first| next <= first) {
+            return Ok(Some(Rc::new(Summary::empty(segment, next))));
+        }
+        let known = state.summaries.get(segment, next);
+        let has_file = state.closed.contains_key(&segment) && state.stale_index != Some(segment);
+        if known.is_some() || !has_file {
+            return Ok(known);
+        }
+    }
+    let path = shared.layout.log(&core.id).join(aborted_name(segment));
+    let found = match runtime::read_file(&path, SUMMARY_SIZE_MAX).await {
+        Ok(bytes) => Summary::from_bytes(&bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            mutants::is_on(Mutant::MissingSummaryIsEmpty).then(|| Summary::empty(segment, next))
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+        Err(error) => return Err(error.into()),
+    };
+    let found = found.filter(|it| (it.segment, it.next) == (segment, next));
+    let found = found.map(Rc::new);
+    if let Some(found) = found.as_ref().filter(|_| version(core) == before) {
+        core.state.borrow_mut().summaries.cache(Rc::clone(found));
+    }
+    Ok(found)
+}
+
+/// Rebuilds a segment's summary, and those of the segments before it that it depends on. The result
+/// is meaningless if the log's [`edition`] has changed meanwhile.
+async fn rebuild(
+    shared: &Shared,
+    core: &LogCore,
+    wanted: (Offset, Offset),
+) -> Result<Option<Rc<Summary>>, ReadError> {
+    let before = edition(core);
+    // Concurrent readers wait for one scan instead of repeating it.
+    let _loading = core.loading.acquire(1).await;
+    let (mut unknown, mut segment, mut last) = (Vec::new(), Some(wanted), None);
+    while let Some((base, next)) = segment {
+        last = known_summary(shared, core, (base, next)).await?;
+        if last.is_some() {
+            break;
+        }
+        unknown.push((base, next));
+        let state = core.state.borrow();
+        let previous = Offset::new(base.get() - 1).filter(|&it| it >= state.first_segment);
+        segment = previous.and_then(|previous| segment_at(&state, previous));
+    }
+    for (base, next) in unknown.into_iter().rev() {
+        tracing::info!(log = %core.id, segment = %base, "rebuilding a list of aborted transactions");
+        let from = last.map_or(base, |previous| previous.open_from);
+        let mut scanned = scan_transactions(shared, core, (from, Some(next)), base).await?;
+        if edition(core) != before {
+            return Ok(None);
+        }
+        let summary = Rc::new(Summary {
+            doubts: scanned.doubts().to_vec(),
+            ..scanned.close_segment(base, next)
+        });
+        let added = Rc::clone(&summary);
+        core.state.borrow_mut().summaries.add_unwritten(added);
+        flush_summaries(shared, core).await?;
+        last = Some(summary);
+    }
+    Ok(last)
+}
+
+/// Derives the transaction state from the batches between two offsets, keeping the aborted
+/// transactions whose markers are at or after `aborted_from`.
+///
+/// Without an upper offset, the result covers the log up to its end at the time of the return.
+pub(crate) async fn scan_transactions(
+    shared: &Shared,
+    core: &LogCore,
+    (mut next, until): (Offset, Option<Offset>),
+    aborted_from: Offset,
+) -> Result<Transactions, ReadError> {
+    let mut scan = Scan {
+        transactions: Transactions::default(),
+        until,
+        aborted_from,
+        high_watermark: core.state.borrow().high_watermark(),
+    };
+    while scan.wants(next) {
+        core.check_online()?;
+        {
+            let state = core.state.borrow();
+            next = next.max(state.first_segment);
+            if !is_on_disk(&state, next) {
+                for batch in state.tail.from(next) {
+                    let event = Batch::parse(&batch.bytes).ok();
+                    let event = event.and_then(|batch| Event::of(&batch));
+                    scan.record(event, batch.first, batch.max_timestamp);
+                }
+                break;
+            }
+        }
+        let open = open_at(shared, core, next).await?;
+        scan.segment(&open, next).await?;
+        next = next.max(open.index.end.0);
+    }
+    Ok(scan.transactions)
+}
+
+struct Scan {
+    transactions: Transactions,
+    until: Option<Offset>,
+    aborted_from: Offset,
+    high_watermark: Offset,
+}
+
+impl Scan {
+    fn wants(&self, offset: Offset) -> bool {
+        self.until.is_none_or(|until| offset < until)
+    }
+
+    fn record(&mut self, event: Option<Event>, offset: Offset, seen: types::TimestampMs) {
+        if let Some(event) = event.filter(|_| self.wants(offset)) {
+            let transactions = &mut self.transactions;
+            transactions.record(event, offset, seen, self.high_watermark);
+            transactions.forget_aborted_below(self.aborted_from);
+        }
+    }
+
+    /// Records the batches of a segment on disk from `from` on.
+    async fn segment(&mut self, open: &OpenSegment<'_>, from: Offset) -> Result<(), ReadError> {
+        let (segment, end) = (open.index.segment, open.index.end);
+        let entry = open.index.floor(from).await?;
+        let mut scanner = open.walk((entry.offset, entry.position), entry.epoch);
+        while self.wants(scanner.next_offset()) {
+            let position = match scanner.next().await {
+                Ok(Some(found)) if found.first < from => continue,
+                Ok(Some(found)) => {
+                    self.record(found.event, found.first, found.max_timestamp);
+                    continue;
+                }
+                Ok(None) if open.index.continuity.reaches(scanner.next_offset(), end.0) => break,
+                // The file was truncated at a batch boundary.
+                Ok(None) => scanner.position(),
+                Err(ScanError::Damaged { position }) => position,
+                Err(ScanError::Io(error)) => return Err(error.into()),
+            };
+            let first = scanner.next_offset();
+            let known = open.index.first_after(position).await?;
+            let is_skipped = position < end.1 && {
+                let skipped = scanner.skip_damage(known).await;
+                skipped.map_err(|it| it.in_segment(segment))?.is_some()
+            };
+            if !is_skipped {
+                scanner.skip_to(known);
+            }
+            if scanner.next_offset() > from {
+                self.transactions.skip(&Hole {
+                    segment,
+                    position,
+                    first,
+                    next: scanner.next_offset(),
+                    found_at: runtime::now(),
+                });
+            }
+        }
+        Ok(())
+    }
+}

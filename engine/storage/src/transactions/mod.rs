@@ -1,0 +1,16 @@
+//! The transaction state of a log, which every replica derives from its batches.
+//!
+//! This module does no I/O. `tracker` follows the batches and gives the last stable offset,
+//! `markers` has each producer's last marker, and `summary` has the aborted transactions of the
+//! segments before the active one. See decision 0043.
+
+mod markers;
+mod stored;
+mod summary;
+mod tracker;
+
+pub(crate) use stored::StoredTransactions;
+pub(crate) use summary::{Aborted, Doubt, Summaries, Summary};
+pub use summary::AbortedTransaction;
+pub use tracker::OpenTransaction;
+pub(crate) use tracker::{Event, Transactions};
