@@ -177,6 +177,11 @@ impl Compacted {
         }
         state.closed.insert(first, self.length);
         state.summaries.retain(|base| base < first || next <= base);
+        let is_repair = matches!(self.cause, Cause::Repair { .. });
+        if is_repair && state.summaries.damaged_until.take().is_some() {
+            // Any of them may have been rebuilt without the restored batches.
+            state.summaries.retain(|_| false);
+        }
         if let Some(summary) = &self.summary {
             state.summaries.add_unwritten(Rc::clone(summary));
         }

@@ -181,10 +181,7 @@ impl Log {
     /// got back.
     pub(crate) async fn resolve_doubts(&self, segment: Offset) -> Result<(), ReadError> {
         {
-            let state = &mut *self.core.state.borrow_mut();
-            if state.summaries.damaged_until.take().is_some() {
-                state.summaries.retain(|_| false);
-            }
+            let state = self.core.state.borrow();
             let mut doubts = state.transactions.doubts().iter();
             if !doubts.any(|doubt| doubt.segment == segment) {
                 return Ok(());

@@ -64,6 +64,8 @@ mod support;
 #[cfg(test)]
 mod tombstones;
 #[cfg(test)]
+mod transactions;
+#[cfg(test)]
 mod unknown_logs;
 #[cfg(test)]
 mod write_behind;

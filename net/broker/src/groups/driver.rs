@@ -506,6 +506,8 @@ fn failure(error: &AppendRejection) -> AppendFailure {
             | AppendError::Repairing
             | AppendError::LeaderEpoch { .. }
             | AppendError::OutOfOrderSequence { .. }
+            | AppendError::TransactionOpen { .. }
+            | AppendError::TooManyTransactions
             | AppendError::InvalidProducerEpoch { .. },
         ) => AppendFailure::Unavailable,
     }

@@ -26,6 +26,8 @@ pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
             AppendError::TooLarge { .. } => ErrorCode::MessageTooLarge,
             AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
+            AppendError::TransactionOpen { .. } => ErrorCode::InvalidTxnState,
+            AppendError::TooManyTransactions => ErrorCode::NotEnoughReplicas,
         },
     }
 }
