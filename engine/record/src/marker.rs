@@ -118,7 +118,10 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_causes_a_panic_or_a_marker_without_the_control_flag() {
-        let bytes = marker_batch(&marker(TransactionResult::Abort, Some((1, 2))), TimestampMs(5));
+        let bytes = marker_batch(
+            &marker(TransactionResult::Abort, Some((1, 2))),
+            TimestampMs(5),
+        );
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -91,7 +91,9 @@ pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use fault::{FaultKind, LogFault};
 pub use known_logs::KnownLogs;
 pub use layout::{Layout, UNKNOWN_LOGS};
-pub use log::{CompactionPause, Log, ProducerTransactions, ReadLimits, ReadResult, TimestampOffset};
+pub use log::{
+    CompactionPause, Log, ProducerTransactions, ReadLimits, ReadResult, TimestampOffset,
+};
 pub use log_end::LogEnd;
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};

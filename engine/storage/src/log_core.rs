@@ -527,7 +527,8 @@ impl LogState {
     /// Installs the transaction state for the log end offset.
     pub(crate) fn set_transactions(&mut self, mut transactions: Transactions) {
         transactions.forget_aborted_below(self.active.at.segment);
-        self.producers.pin_only(transactions.open().map(|it| it.producer));
+        self.producers
+            .pin_only(transactions.open().map(|it| it.producer));
         self.transactions = transactions;
     }
 
@@ -548,7 +549,9 @@ impl LogState {
 
     /// Returns the number of producers that count against the store's limit.
     pub(crate) fn evictable_producers(&self) -> usize {
-        self.producers.evictable().max(self.transactions.evictable())
+        self.producers
+            .evictable()
+            .max(self.transactions.evictable())
     }
 
     /// Evicts the least recently active producer's batches or last marker, whichever the log has

@@ -142,7 +142,8 @@ impl Snapshot {
                 (body, Transactions::default())
             }
             VERSION_TRANSACTIONS => {
-                let both = rkyv::from_bytes::<BodyWithTransactions, rancor::Error>(&aligned).ok()?;
+                let both =
+                    rkyv::from_bytes::<BodyWithTransactions, rancor::Error>(&aligned).ok()?;
                 (both.body, both.transactions.restore()?)
             }
             _ => return None,
@@ -275,7 +276,10 @@ mod tests {
             }),
         });
         let mut snapshot = snapshot();
-        for (event, at) in [data(5), abort, data(6), data(5), abort].into_iter().zip(1..) {
+        for (event, at) in [data(5), abort, data(6), data(5), abort]
+            .into_iter()
+            .zip(1..)
+        {
             let (offset, high_watermark) = (Offset::ZERO.advance(at), Offset::ZERO.advance(3));
             let transactions = &mut snapshot.transactions;
             transactions.record(event, offset, TimestampMs(9), high_watermark);

@@ -235,7 +235,13 @@ impl Pass<'_> {
         true
     }
 
-    async fn map(&self, segment: &Segment, from: Offset, keys: KeyMap, aborted: Arc<AbortedBatches>) -> Result<Mapped, Stopped> {
+    async fn map(
+        &self,
+        segment: &Segment,
+        from: Offset,
+        keys: KeyMap,
+        aborted: Arc<AbortedBatches>,
+    ) -> Result<Mapped, Stopped> {
         let mut pieces = self.open(segment).await?;
         let has_gaps = self.core.state.borrow().staged_end.has_gaps;
         let mut mapper = Mapper {

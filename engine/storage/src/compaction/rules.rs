@@ -117,10 +117,12 @@ impl Rules {
             return Ok(Verdict::Keep);
         }
         let Some(horizon) = batch.header().delete_horizon() else {
-            return Ok(match retain(batch, self.horizon, FRAME_SIZE_MAX, |_| true)? {
-                Retained::Changed(bytes) => Verdict::Replace(bytes),
-                Retained::Unchanged | Retained::Nothing => Verdict::Keep,
-            });
+            return Ok(
+                match retain(batch, self.horizon, FRAME_SIZE_MAX, |_| true)? {
+                    Retained::Changed(bytes) => Verdict::Replace(bytes),
+                    Retained::Unchanged | Retained::Nothing => Verdict::Keep,
+                },
+            );
         };
         if horizon > self.now || is_last || self.is_anchor(batch) {
             return Ok(Verdict::Keep);

@@ -410,9 +410,8 @@ impl Rounds {
 
 /// Returns whether no append or control entry in a round waits for its sync.
 fn may_defer(staged: &[Staged]) -> bool {
-    let waits = |staged: &Staged| {
-        staged.core.state.borrow().needs_sync() || !staged.done.is_empty()
-    };
+    let waits =
+        |staged: &Staged| staged.core.state.borrow().needs_sync() || !staged.done.is_empty();
     !staged.iter().any(waits)
 }
 

@@ -1,7 +1,10 @@
 //! The leader's append path. A batch gets its offsets and goes into the tail, where the next round
 //! picks it up.
 
-use record::{BATCH_HEADER_SIZE, Batch, CheckedBatch, Producer, Stamp, TimestampType, check_stored, marker_batch};
+use record::{
+    BATCH_HEADER_SIZE, Batch, CheckedBatch, Producer, Stamp, TimestampType, check_stored,
+    marker_batch,
+};
 use types::limits::FRAME_SIZE_MAX;
 use types::{Marker, Offset, TimestampMs};
 
@@ -53,7 +56,9 @@ impl Log {
         context: AppendContext,
     ) -> Result<Appended, AppendError> {
         let bytes = marker_batch(marker, context.now);
-        let batch = Batch::parse(&bytes).ok().and_then(|it| check_stored(it).ok());
+        let batch = Batch::parse(&bytes)
+            .ok()
+            .and_then(|it| check_stored(it).ok());
         let batch = batch.expect("the batch was just built");
         self.core.check_online()?;
         self.core.state.borrow().check_producers_known()?;

@@ -205,7 +205,10 @@ impl Log {
         let directory = shared.layout.log(&self.core.id);
         for &segment in gone.keys() {
             let aborted = has_transactions.then(|| aborted_name(segment));
-            for name in [segment_name(segment), index_name(segment)].into_iter().chain(aborted) {
+            for name in [segment_name(segment), index_name(segment)]
+                .into_iter()
+                .chain(aborted)
+            {
                 let path = directory.join(name);
                 // On a copy-on-write file system, a removal needs space before it frees any.
                 let remove = async || remove_if_there(&path).await;

@@ -30,8 +30,13 @@ pub(crate) struct Overlapping {
 
 impl Overlapping {
     fn add_doubts(&mut self, doubts: &[Doubt], from: Offset, until: Offset) {
-        let overlapping = doubts.iter().filter(|it| it.from < until && from < it.until);
-        self.doubt = overlapping.copied().chain(self.doubt).min_by_key(|it| it.from);
+        let overlapping = doubts
+            .iter()
+            .filter(|it| it.from < until && from < it.until);
+        self.doubt = overlapping
+            .copied()
+            .chain(self.doubt)
+            .min_by_key(|it| it.from);
     }
 
     /// Adds the transactions that start below `until`. Breaks if no later one can.
@@ -56,6 +61,12 @@ impl Log {
     /// Returns whether the log has ever had a transactional batch or a marker.
     pub fn has_transactions(&self) -> bool {
         self.core.state.borrow().has_transactions()
+    }
+
+    /// Returns the last stable offset if the log has had transactions and they are loaded.
+    pub fn transactional_last_stable(&self) -> Option<Offset> {
+        let state = self.core.state.borrow();
+        state.transactions.first().map(|_| state.last_stable())
     }
 
     /// Loads the log if its transactions are unknown. Until then, its last stable offset is the log

@@ -282,7 +282,11 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             // The truncation or compaction is waiting for the permit, to remove stale files.
             return Ok(());
         }
-        if state.summaries.unwritten().any(|it| Rc::ptr_eq(it, &summary)) {
+        if state
+            .summaries
+            .unwritten()
+            .any(|it| Rc::ptr_eq(it, &summary))
+        {
             state.summaries.cache(summary);
         }
     }

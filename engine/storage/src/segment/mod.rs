@@ -28,7 +28,9 @@ mod write;
 pub(crate) use aborted::{edition, scan_transactions, summary_at};
 pub(crate) use continuity::Continuity;
 pub(crate) use direct::run_direct_writes;
-pub(crate) use flush::{close_snapshot, flush_index, flush_summaries, needs_load_to_flush, write_index};
+pub(crate) use flush::{
+    close_snapshot, flush_index, flush_summaries, needs_load_to_flush, write_index,
+};
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, version};

@@ -14,7 +14,9 @@ use std::path::Path;
 use types::Offset;
 
 use crate::fs_util::{list_if_there, remove_if_there, sync_if_there, unless_missing};
-use crate::layout::{aborted_name, any_segment_of, compacted_name, index_name, is_compacted_name, segment_name};
+use crate::layout::{
+    aborted_name, any_segment_of, compacted_name, index_name, is_compacted_name, segment_name,
+};
 
 /// Renames the compacted file `number` to `segment`, removes the following segments up to `next`,
 /// and syncs the directory. This is idempotent.

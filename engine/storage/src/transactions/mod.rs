@@ -10,7 +10,7 @@ mod summary;
 mod tracker;
 
 pub(crate) use stored::StoredTransactions;
-pub(crate) use summary::{Aborted, Doubt, Summaries, Summary};
 pub use summary::AbortedTransaction;
+pub(crate) use summary::{Aborted, Doubt, Summaries, Summary};
 pub use tracker::OpenTransaction;
 pub(crate) use tracker::{Event, Transactions};

@@ -63,7 +63,9 @@ impl StoredTransactions {
             producer: it.producer.0,
             open_from: it.open_from.get(),
             ended: it.ended.map(StoredOpen::of),
-            previous: it.previous.map(|last| StoredMarker::of((it.producer, last))),
+            previous: it
+                .previous
+                .map(|last| StoredMarker::of((it.producer, last))),
         };
         let aborted = |it: &Aborted| {
             let [first, marker, open] = [it.first, it.marker, it.open_from].map(Offset::get);

@@ -167,7 +167,8 @@ pub(crate) struct Summaries {
 
 impl Summaries {
     pub(crate) fn get(&self, segment: Offset, next: Offset) -> Option<Rc<Summary>> {
-        let found = self.unwritten.get(&segment).or(self.cached.get(&segment));
+        let found = self.unwritten.get(&segment);
+        let found = found.or_else(|| self.cached.get(&segment));
         found.filter(|found| found.next == next).cloned()
     }
 

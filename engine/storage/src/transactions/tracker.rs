@@ -271,7 +271,11 @@ impl Transactions {
     pub(crate) fn expire(&mut self, oldest: TimestampMs) {
         let is_expired = |marker: LastMarker| marker.seen < oldest;
         // Check the very oldest first, which avoids a search past the open transactions.
-        let is_due = self.markers.iter().next().is_some_and(|it| is_expired(it.1));
+        let is_due = self
+            .markers
+            .iter()
+            .next()
+            .is_some_and(|it| is_expired(it.1));
         while is_due && self.oldest_idle().is_some_and(|it| is_expired(it.1)) {
             self.evict_oldest();
         }

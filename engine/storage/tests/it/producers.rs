@@ -64,7 +64,10 @@ both_backends!(a_duplicate_gets_its_original_offset, |dir| async move {
         Err(AppendError::OutOfOrderSequence { .. })
     ));
     let active = log.producers().await.unwrap();
-    assert_eq!((active.len(), active[0].last_sequence.unwrap().get()), (1, 15));
+    assert_eq!(
+        (active.len(), active[0].last_sequence.unwrap().get()),
+        (1, 15)
+    );
     node.close().await;
 });
 

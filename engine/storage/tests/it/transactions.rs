@@ -116,7 +116,9 @@ async fn remove_files(dir: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
     let mut count = 0;
     for entry in runtime::list_dir(&directory).await.unwrap_or_default() {
         if is_removed(&entry.name) {
-            runtime::remove_file(&directory.join(&entry.name)).await.unwrap();
+            runtime::remove_file(&directory.join(&entry.name))
+                .await
+                .unwrap();
             count += 1;
         }
     }
@@ -131,19 +133,27 @@ impl Model {
     /// Iterates over the records with the offset and result of their marker, if they have one.
     fn records(&self) -> impl Iterator<Item = (i64, &String, Option<(i64, TransactionResult)>)> {
         (0..).zip(&self.0).filter_map(|(at, (id, entry))| {
-            let later = (0..).zip(&self.0).filter(|(other, it)| *other > at && it.0 == *id);
+            let later = (0..)
+                .zip(&self.0)
+                .filter(|(other, it)| *other > at && it.0 == *id);
             let mut markers = later.filter_map(|(at, it)| Some((at, *it.1.as_ref().err()?)));
             Some((at, entry.as_ref().ok()?, markers.next()))
         })
     }
 
     fn last_stable(&self, high_watermark: i64) -> i64 {
-        let mut unstable = self.records().filter(|it| it.2.is_none_or(|it| it.0 >= high_watermark));
-        unstable.next().map_or(high_watermark, |it| it.0.min(high_watermark))
+        let mut unstable = self
+            .records()
+            .filter(|it| it.2.is_none_or(|it| it.0 >= high_watermark));
+        unstable
+            .next()
+            .map_or(high_watermark, |it| it.0.min(high_watermark))
     }
 
     fn committed(&self, from: i64, until: i64) -> Vec<(i64, String)> {
-        let committed = self.records().filter(|it| matches!(it.2, Some((_, Commit))));
+        let committed = self
+            .records()
+            .filter(|it| matches!(it.2, Some((_, Commit))));
         let wanted = committed.filter(|it| (from..until).contains(&it.0));
         wanted.map(|(at, key, _)| (at, key.clone())).collect()
     }
@@ -184,7 +194,11 @@ async fn random_history(dir: &Path, mut seed: u64, is_compacted: bool) {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33).cast_signed() % below
     };
-    let config = if is_compacted { compacted } else { small_segments };
+    let config = if is_compacted {
+        compacted
+    } else {
+        small_segments
+    };
     let config = config(ByteCount::kib(2));
     let (mut node, mut model) = (open(dir, config).await, Model::default());
     let mut committed = 0;
@@ -230,7 +244,9 @@ async fn random_history(dir: &Path, mut seed: u64, is_compacted: bool) {
             _ => compact(&node, NOW.0 + step * 1_000_000).await,
         }
         if step % 4 == 0 {
-            model.check(&node.log(0), random(length + 1), is_compacted).await;
+            model
+                .check(&node.log(0), random(length + 1), is_compacted)
+                .await;
         }
     }
     model.check(&node.log(0), 0, is_compacted).await;
@@ -252,7 +268,10 @@ both_backends!(open_transactions_survive_a_crash, |dir| async move {
     let node = open(&dir, config()).await;
     let log = node.log(0);
     assert_eq!(log.positions().last_stable, offset(0), "never guessed");
-    assert_eq!(log.producer_transactions(ProducerId(1)), Err(AppendError::Busy));
+    assert_eq!(
+        log.producer_transactions(ProducerId(1)),
+        Err(AppendError::Busy)
+    );
     assert!(keys(&log, 0).await.is_empty());
     assert_eq!(log.positions().last_stable, offset(1));
     let known = log.producer_transactions(ProducerId(1)).unwrap();
@@ -271,22 +290,34 @@ both_backends!(a_marker_fences_older_epochs, |dir| async move {
     };
     assert_eq!(send(0, 0, true).await, Ok(Duplicate::No));
     let producer = ProducerId(1);
-    assert_eq!(send(0, 1, false).await, Err(AppendError::TransactionOpen { producer }));
+    assert_eq!(
+        send(0, 1, false).await,
+        Err(AppendError::TransactionOpen { producer })
+    );
     end(&log, 1, 0, Commit).await;
     assert_eq!(send(0, 0, true).await, Ok(Duplicate::Yes));
     assert_eq!(send(0, 1, true).await, Ok(Duplicate::No));
     end(&log, 1, 1, Abort).await;
     let fenced = send(0, 2, true).await;
-    assert!(matches!(fenced, Err(AppendError::InvalidProducerEpoch { .. })));
+    assert!(matches!(
+        fenced,
+        Err(AppendError::InvalidProducerEpoch { .. })
+    ));
     let skipped = send(1, 2, true).await;
-    assert!(matches!(skipped, Err(AppendError::OutOfOrderSequence { .. })));
+    assert!(matches!(
+        skipped,
+        Err(AppendError::OutOfOrderSequence { .. })
+    ));
     assert_eq!(send(1, 0, true).await, Ok(Duplicate::No));
     let active = log.producers().await.unwrap();
     assert_eq!(active[0].transaction_start, Some(offset(4)));
     // A producer that has only a marker starts at sequence 0 too.
     end(&log, 2, 5, Abort).await;
     let skipped = append(&log, &data(2, 5, 1, "k", true)).await;
-    assert!(matches!(skipped, Err(AppendError::OutOfOrderSequence { .. })));
+    assert!(matches!(
+        skipped,
+        Err(AppendError::OutOfOrderSequence { .. })
+    ));
     drop(log);
     node.close().await;
 });
@@ -302,23 +333,29 @@ both_backends!(an_open_transaction_keeps_its_producer, |dir| async move {
     for id in 1..10 {
         append(&log, &data(id, 0, 0, "k", false)).await.unwrap();
     }
-    assert_eq!(append(&log, &first).await.unwrap().duplicate, Duplicate::Yes);
+    assert_eq!(
+        append(&log, &first).await.unwrap().duplicate,
+        Duplicate::Yes
+    );
     assert_eq!(log.producers().await.unwrap().len(), 3);
     node.close().await;
 });
 
-both_backends!(a_transaction_is_synced_with_os_durability, |dir| async move {
-    let config = LogConfig {
-        durability: Durability::Os,
-        ..config()
-    };
-    let node = open(&dir, config).await;
-    let log = node.log(0);
-    let next = offset(write(&log, 1, "k").await + 1);
-    log.acknowledged_to(next).await.unwrap();
-    assert_eq!(log.positions().durable, next);
-    node.close().await;
-});
+both_backends!(
+    a_transaction_is_synced_with_os_durability,
+    |dir| async move {
+        let config = LogConfig {
+            durability: Durability::Os,
+            ..config()
+        };
+        let node = open(&dir, config).await;
+        let log = node.log(0);
+        let next = offset(write(&log, 1, "k").await + 1);
+        log.acknowledged_to(next).await.unwrap();
+        assert_eq!(log.positions().durable, next);
+        node.close().await;
+    }
+);
 
 both_backends!(retention_stops_at_an_open_transaction, |dir| async move {
     let config = LogConfig {
@@ -341,68 +378,85 @@ both_backends!(retention_stops_at_an_open_transaction, |dir| async move {
     node.close().await;
 });
 
-both_backends!(compaction_removes_aborted_records_then_markers, |dir| async move {
-    let node = open(&dir, compacted(ByteCount(500))).await;
-    let log = node.log(0);
-    write(&log, 1, "k").await;
-    end(&log, 1, 0, Commit).await;
-    write(&log, 1, "k").await;
-    end(&log, 1, 0, Abort).await;
-    for round in 0..3 {
-        for _ in 0..8 {
-            write(&log, 1, "other").await;
-            end(&log, 1, 0, Commit).await;
-        }
-        compact(&node, NOW.0 + round * 1_000_000).await;
-    }
-    let limits = ReadLimits {
-        size_max: ByteCount::mib(1),
-        until: offset(4),
-        first_batch: FirstBatch::Whole,
-    };
-    let read = log.read_committed(offset(0), limits, ByteCount::mib(1)).await;
-    let (read, aborted) = read.unwrap();
-    let left = stored(&bytes_of(read.chunks).await);
-    let left: Vec<_> = left.iter().map(|batch| batch.first.get()).collect();
-    assert_eq!((left, aborted), (vec![0, 1], vec![]));
-    assert!(log.tombstones_removed() >= offset(4));
-    node.close().await;
-});
-
-both_backends!(a_damaged_marker_blocks_its_records_until_the_repair, |dir| async move {
-    let node = open(&dir, config()).await;
-    for log in [node.log(0), node.log(1)] {
-        write(&log, 1, "before").await;
+both_backends!(
+    compaction_removes_aborted_records_then_markers,
+    |dir| async move {
+        let node = open(&dir, compacted(ByteCount(500))).await;
+        let log = node.log(0);
+        write(&log, 1, "k").await;
         end(&log, 1, 0, Commit).await;
-        write(&log, 2, "aborted").await;
-        end(&log, 2, 0, Abort).await;
-        write(&log, 2, "after").await;
-        end(&log, 2, 0, Commit).await;
-    }
-    let batches = read_all(&node.log(0)).await;
-    let position: usize = batches[..3].iter().map(|it| 61 + it.body.len()).sum();
-    node.close().await;
-    remove_files(&dir, |name| name.contains("snapshot")).await;
-    flip(&only_segment(&dir, 0), ByteCount::from(position + 68).0).await;
-    let node = open(&dir, config()).await;
-    let (log, other) = (node.log(0), node.log(1));
-    let blocked = consume(&log, 2, 1).await;
-    assert!(matches!(blocked, Err(ReadError::Corrupt { .. })), "{blocked:?}");
-    assert_eq!(keys(&log, 4).await, ["after"]);
-    let find = async |from, until| found_in(&other, from, until).await;
-    log.repair(offset(0), find).await.unwrap();
-    assert_eq!(keys(&log, 0).await, ["before", "after"]);
-    node.close().await;
-});
-
-both_backends!(only_logs_with_transactions_get_aborted_files, |dir| async move {
-    for (case, is_transactional, expected) in [("a", false, 0), ("b", true, 2)] {
-        let dir = dir.join(case);
-        let node = open(&dir, small_segments(ByteCount(500))).await;
-        for sequence in 0..3 {
-            append_durably(&node.log(0), &data(1, 0, sequence, "k", is_transactional)).await;
+        write(&log, 1, "k").await;
+        end(&log, 1, 0, Abort).await;
+        for round in 0..3 {
+            for _ in 0..8 {
+                write(&log, 1, "other").await;
+                end(&log, 1, 0, Commit).await;
+            }
+            compact(&node, NOW.0 + round * 1_000_000).await;
         }
+        let limits = ReadLimits {
+            size_max: ByteCount::mib(1),
+            until: offset(4),
+            first_batch: FirstBatch::Whole,
+        };
+        let read = log
+            .read_committed(offset(0), limits, ByteCount::mib(1))
+            .await;
+        let (read, aborted) = read.unwrap();
+        let left = stored(&bytes_of(read.chunks).await);
+        let left: Vec<_> = left.iter().map(|batch| batch.first.get()).collect();
+        assert_eq!((left, aborted), (vec![0, 1], vec![]));
+        assert!(log.tombstones_removed() >= offset(4));
         node.close().await;
-        assert_eq!(remove_files(&dir, |name| name.contains("aborted")).await, expected);
     }
-});
+);
+
+both_backends!(
+    a_damaged_marker_blocks_its_records_until_the_repair,
+    |dir| async move {
+        let node = open(&dir, config()).await;
+        for log in [node.log(0), node.log(1)] {
+            write(&log, 1, "before").await;
+            end(&log, 1, 0, Commit).await;
+            write(&log, 2, "aborted").await;
+            end(&log, 2, 0, Abort).await;
+            write(&log, 2, "after").await;
+            end(&log, 2, 0, Commit).await;
+        }
+        let batches = read_all(&node.log(0)).await;
+        let position: usize = batches[..3].iter().map(|it| 61 + it.body.len()).sum();
+        node.close().await;
+        remove_files(&dir, |name| name.contains("snapshot")).await;
+        flip(&only_segment(&dir, 0), ByteCount::from(position + 68).0).await;
+        let node = open(&dir, config()).await;
+        let (log, other) = (node.log(0), node.log(1));
+        let blocked = consume(&log, 2, 1).await;
+        assert!(
+            matches!(blocked, Err(ReadError::Corrupt { .. })),
+            "{blocked:?}"
+        );
+        assert_eq!(keys(&log, 4).await, ["after"]);
+        let find = async |from, until| found_in(&other, from, until).await;
+        log.repair(offset(0), find).await.unwrap();
+        assert_eq!(keys(&log, 0).await, ["before", "after"]);
+        node.close().await;
+    }
+);
+
+both_backends!(
+    only_logs_with_transactions_get_aborted_files,
+    |dir| async move {
+        for (case, is_transactional, expected) in [("a", false, 0), ("b", true, 2)] {
+            let dir = dir.join(case);
+            let node = open(&dir, small_segments(ByteCount(500))).await;
+            for sequence in 0..3 {
+                append_durably(&node.log(0), &data(1, 0, sequence, "k", is_transactional)).await;
+            }
+            node.close().await;
+            assert_eq!(
+                remove_files(&dir, |name| name.contains("aborted")).await,
+                expected
+            );
+        }
+    }
+);
