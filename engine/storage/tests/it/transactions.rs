@@ -1,7 +1,7 @@
 //! The last stable offset and the aborted transactions always match a scan of the log's history.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use record::{BatchBuilder, Batches, Compression, NewRecord, Producer, Records, read_marker};
@@ -253,11 +253,13 @@ async fn random_history(dir: &Path, mut seed: u64, is_compacted: bool) {
     node.close().await;
 }
 
-both_backends!(committed_reads_match_the_history, |dir| async move {
+both_backends!(committed_reads_match_the_history, check_histories);
+
+async fn check_histories(dir: PathBuf) {
     for seed in 0..4 {
         random_history(&dir.join(seed.to_string()), seed, seed % 2 == 1).await;
     }
-});
+}
 
 both_backends!(open_transactions_survive_a_crash, |dir| async move {
     let node = open(&dir, config()).await;
@@ -322,7 +324,9 @@ both_backends!(a_marker_fences_older_epochs, |dir| async move {
     node.close().await;
 });
 
-both_backends!(an_open_transaction_keeps_its_producer, |dir| async move {
+both_backends!(an_open_transaction_keeps_its_producer, check_eviction);
+
+async fn check_eviction(dir: PathBuf) {
     let options = StoreOptions {
         producers_max: 2,
         ..tiny_options()
@@ -339,23 +343,22 @@ both_backends!(an_open_transaction_keeps_its_producer, |dir| async move {
     );
     assert_eq!(log.producers().await.unwrap().len(), 3);
     node.close().await;
-});
+}
 
-both_backends!(
-    a_transaction_is_synced_with_os_durability,
-    |dir| async move {
-        let config = LogConfig {
-            durability: Durability::Os,
-            ..config()
-        };
-        let node = open(&dir, config).await;
-        let log = node.log(0);
-        let next = offset(write(&log, 1, "k").await + 1);
-        log.acknowledged_to(next).await.unwrap();
-        assert_eq!(log.positions().durable, next);
-        node.close().await;
-    }
-);
+both_backends!(a_transaction_is_synced_with_os_durability, check_sync);
+
+async fn check_sync(dir: PathBuf) {
+    let config = LogConfig {
+        durability: Durability::Os,
+        ..config()
+    };
+    let node = open(&dir, config).await;
+    let log = node.log(0);
+    let next = offset(write(&log, 1, "k").await + 1);
+    log.acknowledged_to(next).await.unwrap();
+    assert_eq!(log.positions().durable, next);
+    node.close().await;
+}
 
 both_backends!(retention_stops_at_an_open_transaction, |dir| async move {
     let config = LogConfig {
@@ -380,36 +383,39 @@ both_backends!(retention_stops_at_an_open_transaction, |dir| async move {
 
 both_backends!(
     compaction_removes_aborted_records_then_markers,
-    |dir| async move {
-        let node = open(&dir, compacted(ByteCount(500))).await;
-        let log = node.log(0);
-        write(&log, 1, "k").await;
-        end(&log, 1, 0, Commit).await;
-        write(&log, 1, "k").await;
-        end(&log, 1, 0, Abort).await;
-        for round in 0..3 {
-            for _ in 0..8 {
-                write(&log, 1, "other").await;
-                end(&log, 1, 0, Commit).await;
-            }
-            compact(&node, NOW.0 + round * 1_000_000).await;
-        }
-        let limits = ReadLimits {
-            size_max: ByteCount::mib(1),
-            until: offset(4),
-            first_batch: FirstBatch::Whole,
-        };
-        let read = log
-            .read_committed(offset(0), limits, ByteCount::mib(1))
-            .await;
-        let (read, aborted) = read.unwrap();
-        let left = stored(&bytes_of(read.chunks).await);
-        let left: Vec<_> = left.iter().map(|batch| batch.first.get()).collect();
-        assert_eq!((left, aborted), (vec![0, 1], vec![]));
-        assert!(log.tombstones_removed() >= offset(4));
-        node.close().await;
-    }
+    check_compaction
 );
+
+async fn check_compaction(dir: PathBuf) {
+    let node = open(&dir, compacted(ByteCount(500))).await;
+    let log = node.log(0);
+    write(&log, 1, "k").await;
+    end(&log, 1, 0, Commit).await;
+    write(&log, 1, "k").await;
+    end(&log, 1, 0, Abort).await;
+    for round in 0..3 {
+        for _ in 0..8 {
+            write(&log, 1, "other").await;
+            end(&log, 1, 0, Commit).await;
+        }
+        compact(&node, NOW.0 + round * 1_000_000).await;
+    }
+    let limits = ReadLimits {
+        size_max: ByteCount::mib(1),
+        until: offset(4),
+        first_batch: FirstBatch::Whole,
+    };
+    let read = log
+        .read_committed(offset(0), limits, ByteCount::mib(1))
+        .await;
+    let (read, aborted) = read.unwrap();
+    let left = stored(&bytes_of(read.chunks).await);
+    let left: Vec<_> = left.iter().map(|batch| batch.first.get()).collect();
+    assert_eq!((left, aborted), (vec![0, 1], vec![]));
+    assert!(log.tombstones_removed() >= offset(4));
+    assert_eq!(consume(&log, 0, 1).await.unwrap()[0], (0, "k".to_owned()));
+    node.close().await;
+}
 
 both_backends!(
     a_damaged_marker_blocks_its_records_until_the_repair,
@@ -460,3 +466,35 @@ both_backends!(
         }
     }
 );
+
+#[cfg(all(feature = "mutants", feature = "sim"))]
+mod mutants {
+    use runtime::testing::on_sim;
+    use storage::mutants::{Mutant, choose};
+
+    use super::*;
+
+    #[test]
+    fn each_is_caught() {
+        let histories: fn() = || on_sim("histories", check_histories);
+        let cases: [(Mutant, fn()); 6] = [
+            (Mutant::StableBeforeMarkerCommitted, histories),
+            (Mutant::MissingSummaryIsEmpty, histories),
+            (Mutant::TruncatedMarkerStillEnds, histories),
+            (Mutant::OpenProducerEvicted, || {
+                on_sim("eviction", check_eviction)
+            }),
+            (Mutant::AbortedKeyMapped, || {
+                on_sim("compaction", check_compaction)
+            }),
+            (Mutant::TransactionNotSynced, || on_sim("sync", check_sync)),
+        ];
+        for (mutant, check) in cases {
+            let run = std::thread::spawn(move || {
+                choose(Some(mutant));
+                check();
+            });
+            assert!(run.join().is_err(), "{mutant:?} was not caught");
+        }
+    }
+}
