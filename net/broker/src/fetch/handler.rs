@@ -21,7 +21,9 @@ use server::{
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic, Principal, ShardId};
 use wire::frame::Part;
-use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWriter};
+use wire::messages::fetch::{
+    AbortedTransaction, PartitionHead, RequestView, ResponseHead, ResponseWriter,
+};
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
@@ -34,7 +36,7 @@ use crate::api::{
     HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
 };
 use crate::config::Pool;
-use crate::partition::PartitionData;
+use crate::partition::{Isolation, PartitionData};
 use crate::shard::Shard;
 
 /// The first version whose response includes the current leader (KIP-951).
@@ -240,6 +242,7 @@ async fn gather(
     let size_max = ByteCount(size_max.max(1));
     let reader = Reader {
         source,
+        isolation: Isolation::from_wire(view.isolation_level()),
         claims_replica: view.replica().replica_id >= 0,
     };
     let plan = || ReadPlan::plan(context, &plan.requested, reader, view.rack_id(), size_max);
@@ -290,7 +293,7 @@ fn build_response(
     wait: Duration,
 ) -> Response {
     let RequestContext { shard, session, .. } = *context;
-    let read_committed = view.isolation_level() == 1;
+    let read_committed = Isolation::from_wire(view.isolation_level()) == Isolation::ReadCommitted;
     let mut result = Outcome::Served;
     let mut entries = Vec::with_capacity(gathered.outcomes.len());
     let mut sessions = manager.sessions.borrow_mut();
@@ -318,6 +321,7 @@ fn build_response(
         } else {
             let marks = SentMarks {
                 high_watermark: head.high_watermark,
+                last_stable: head.last_stable_offset,
                 log_start: head.log_start_offset,
             };
             sessions.record_sent(plan.id, partition, marks, !chunks.is_empty())
@@ -345,14 +349,16 @@ fn partition_head(
     let index = partition.partition;
     match outcome {
         Ok(data) => {
-            let high_watermark = data.high_watermark.get();
+            let aborted = data.aborted.iter().map(|it| AbortedTransaction {
+                producer_id: it.producer.0,
+                first_offset: it.first.get(),
+            });
             let head = PartitionHead {
                 index,
-                high_watermark,
-                // Without transactions, everything below the high watermark is stable.
-                last_stable_offset: high_watermark,
+                high_watermark: data.high_watermark.get(),
+                last_stable_offset: data.last_stable.get(),
                 log_start_offset: data.log_start.get(),
-                aborted_transactions: read_committed.then(Vec::new),
+                aborted_transactions: read_committed.then(|| aborted.collect()),
                 ..PartitionHead::default()
             };
             (head, data.chunks)

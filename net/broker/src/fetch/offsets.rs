@@ -13,7 +13,7 @@ use crate::api::{
     op, outcome, respond,
 };
 use crate::config::is_internal;
-use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::partition::{Isolation, PartitionOp, PartitionOpResult};
 
 /// The wire value for a missing offset, timestamp or epoch.
 const NONE: i64 = -1;
@@ -77,7 +77,7 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
                 context,
                 &topic.name,
                 requested,
-                request.version,
+                (request.version, Isolation::from_wire(body.isolation_level)),
             ));
         }
     }
@@ -128,7 +128,7 @@ fn plan_list_offset(
     context: &RequestContext<'_>,
     topic: &str,
     requested: &list_offsets::Partition,
-    version: i16,
+    (version, isolation): (i16, Isolation),
 ) -> PlannedOp {
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
         context.authorize(op::Describe, on::Topic(topic))?;
@@ -142,11 +142,11 @@ fn plan_list_offset(
         requested.current_leader_epoch,
     )?;
     let op = match requested.timestamp {
-        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp,
-        list_offsets::LATEST => PartitionOp::End,
+        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp(isolation),
+        list_offsets::LATEST => PartitionOp::End(isolation),
         // Without tiered storage, the local log start offset equals the log start offset.
         timestamp if timestamp < 0 => PartitionOp::Start,
-        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp)),
+        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp), isolation),
     };
     Ok((partition, op))
 }

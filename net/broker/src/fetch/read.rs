@@ -19,8 +19,8 @@ use crate::api::{
     ByOwner, Group, RequestContext, check_epoch, check_leader, on, op, partition_error_code,
     resolve,
 };
-use crate::partition::{PartitionData, PartitionError};
-use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
+use crate::partition::{Isolation, PartitionData, PartitionError};
+use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart};
 
 /// The memory that a partition needs in a response, excluding its records.
 const PARTITION_HEAD_SIZE: usize = 48;
@@ -37,6 +37,7 @@ pub(super) enum ReadSource {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader {
     pub(super) source: ReadSource,
+    pub(super) isolation: Isolation,
     /// Whether the request has a replica ID. Followers never use this API, but the claim takes a
     /// follower's permission, as in Kafka.
     pub(super) claims_replica: bool,
@@ -100,6 +101,7 @@ impl ReadPlan {
             let part = ReadPart {
                 partition,
                 from,
+                isolation: reader.isolation,
                 size_max: ByteCount(limit),
             };
             plan.by_owner
@@ -119,14 +121,13 @@ impl ReadPlan {
     }
 
     /// Returns each owner's partitions, with the offset at which new data would start.
-    pub(super) fn positions(
-        &self,
-        gathered: &ReadResults,
-    ) -> Vec<(ShardId, Vec<(TopicPartition, Offset)>)> {
+    pub(super) fn positions(&self, gathered: &ReadResults) -> Vec<(ShardId, Vec<WaitPart>)> {
         let position = |(part, &slot): (&ReadPart, &usize)| {
             let data = gathered.outcomes[slot].as_ref();
-            let until = data.map_or(part.from, |data| data.high_watermark);
-            (part.partition, until.max(part.from))
+            let until = data.map_or(part.from, |data| {
+                part.isolation.end(data.high_watermark, data.last_stable)
+            });
+            (part.partition, until.max(part.from), part.isolation)
         };
         let groups = self.by_owner.groups().iter();
         groups
@@ -411,15 +412,18 @@ async fn read_each(
             reads.put(
                 slot,
                 partition
-                    .read(part.from, size_max, reads.checked_left)
+                    .read((part.from, part.isolation), size_max, reads.checked_left)
                     .await,
             );
         } else {
             reads.left.0 -= size_max.0;
             let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
             reads.checked_left.0 -= memory_max.0;
-            let read =
-                Box::pin(async move { partition.read(part.from, size_max, memory_max).await });
+            let read = Box::pin(async move {
+                partition
+                    .read((part.from, part.isolation), size_max, memory_max)
+                    .await
+            });
             reads.in_flight.push((slot, (size_max, memory_max), read));
         }
         runtime::yield_if_due().await;

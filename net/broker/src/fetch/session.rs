@@ -95,6 +95,7 @@ pub(super) struct FetchParams {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentMarks {
     pub(crate) high_watermark: i64,
+    pub(crate) last_stable: i64,
     pub(crate) log_start: i64,
 }
 
@@ -505,6 +506,7 @@ mod tests {
             (9, false, 2)
         );
         let sent = SentMarks {
+            last_stable: 0,
             high_watermark: 5,
             log_start: 0,
         };

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use runtime::{Queue, Responder, Sender, oneshot};
 use server::ResponseBudget;
-use types::{Monotonic, Offset, ShardId, TopicPartition};
+use types::{Monotonic, ShardId};
 
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::{Shard, ShardRequest, ShardResponse, WaitPart};
 
 /// The longest wait while other requests need the memory that a waiting fetch holds. This is the
 /// clients' default `fetch.max.wait.ms`.
@@ -54,7 +54,7 @@ impl Deadline {
 pub(super) async fn for_data(
     shard: &Rc<Shard>,
     remote: &Waits,
-    positions: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
+    positions: Vec<(ShardId, Vec<WaitPart>)>,
     budget: &ResponseBudget,
     deadline: Deadline,
 ) {
@@ -76,12 +76,7 @@ pub(super) async fn for_data(
 }
 
 /// Waits for data on another shard. Dropping the future cancels the remote wait.
-async fn wait_remote(
-    shard: Rc<Shard>,
-    waits: &Waits,
-    owner: ShardId,
-    parts: Vec<(TopicPartition, Offset)>,
-) {
+async fn wait_remote(shard: Rc<Shard>, waits: &Waits, owner: ShardId, parts: Vec<WaitPart>) {
     let wait = waits.next_id();
     let mut guard = EndOnDrop {
         shard,
@@ -119,13 +114,15 @@ impl Drop for EndOnDrop {
 }
 
 /// Waits until a partition has data at its given offset, or is removed.
-async fn any_has_data(shard: &Shard, parts: &[(TopicPartition, Offset)]) {
+async fn any_has_data(shard: &Shard, parts: &[WaitPart]) {
     let mut waits: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::with_capacity(parts.len());
-    for &(partition, from) in parts {
+    for &(partition, from, isolation) in parts {
         let Some(partition) = shard.partition(partition) else {
             return;
         };
-        waits.push(Box::pin(async move { partition.has_data(from).await }));
+        waits.push(Box::pin(async move {
+            partition.has_data(from, isolation).await
+        }));
     }
     first_of(waits).await;
 }
@@ -158,7 +155,7 @@ impl Waits {
         shard: &Rc<Shard>,
         from: ShardId,
         wait: u64,
-        parts: Vec<(TopicPartition, Offset)>,
+        parts: Vec<WaitPart>,
         responder: Responder<ShardResponse>,
     ) {
         // Register the wait before the task runs, because the next message from that shard may

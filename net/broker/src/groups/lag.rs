@@ -130,6 +130,7 @@ mod tests {
             partition: PartitionIndex::new(3).unwrap(),
             start: at(10),
             high_watermark: at(20),
+            last_stable: None,
             end: at(25),
         };
         let (partition, log) = readable(&partition);

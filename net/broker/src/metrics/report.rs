@@ -110,6 +110,8 @@ pub(crate) struct PartitionReport {
     /// The log start offset.
     pub(crate) start: Offset,
     pub(crate) high_watermark: Offset,
+    /// The last stable offset, if the partition has had transactions and they are loaded.
+    pub(crate) last_stable: Option<Offset>,
     /// The log end offset.
     pub(crate) end: Offset,
     /// Whether this node is the leader.

@@ -283,6 +283,7 @@ impl Worker {
                 partition: id.partition,
                 start: positions.start,
                 high_watermark: partition.high_watermark(),
+                last_stable: partition.log().transactional_last_stable(),
                 end: positions.end,
             }
         });

@@ -10,14 +10,14 @@ use std::rc::Rc;
 use bytes::Bytes;
 use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
-use runtime::{BlockingWork, Chunk, Either, Watch, race};
+use runtime::{BlockingWork, Either, Watch, race};
 use storage::{
     ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
     FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
 };
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
-use super::role::{Role, Stall};
+use super::role::{Isolation, Role, Stall};
 use super::validator::{BatchValidator, ValidationError};
 use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
@@ -121,64 +121,17 @@ pub enum AppendRejection {
     LogOffline(String),
 }
 
-/// The result of reading a partition.
-#[derive(Debug)]
-pub struct PartitionData {
-    /// Whole batches in offset order.
-    pub(crate) chunks: Vec<Chunk>,
-    pub(crate) size: ByteCount,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_start: Offset,
-    /// The number of bytes that were read from disk and verified.
-    pub(crate) checked: ByteCount,
-    /// The memory that the next batch needs, if it was omitted for lack of memory.
-    pub(crate) needs_memory: ByteCount,
-}
-
-impl PartitionData {
-    /// Returns the memory that the chunks hold.
-    pub(crate) fn memory(&self) -> ByteCount {
-        ByteCount(self.chunks.iter().map(memory_of).sum())
-    }
-
-    /// Keeps the leading chunks that fit in `left` bytes of memory, and subtracts their memory from
-    /// `left`.
-    pub(crate) fn fit_memory(&mut self, left: &mut ByteCount) {
-        let mut kept = 0;
-        for chunk in &self.chunks {
-            let Some(rest) = left.0.checked_sub(memory_of(chunk)) else {
-                self.needs_memory = ByteCount(memory_of(chunk));
-                break;
-            };
-            left.0 = rest;
-            kept += 1;
-        }
-        for dropped in self.chunks.drain(kept..) {
-            self.size.0 -= dropped.size().0;
-        }
-    }
-}
-
-fn memory_of(chunk: &Chunk) -> u64 {
-    /// The cost of a chunk's entries in the vectors that build the response.
-    const OVERHEAD: u64 = 96;
-    match chunk {
-        Chunk::Memory(bytes) => OVERHEAD + ByteCount::of(bytes).0,
-        Chunk::File { .. } => OVERHEAD,
-    }
-}
-
 /// An operation on a partition other than an append or a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionOp {
     /// Gets the log start offset, which is available even while the high watermark is not.
     Start,
-    /// Gets the high watermark.
-    End,
+    /// Gets the high watermark or the last stable offset.
+    End(Isolation),
     /// Finds the first record at or after a timestamp.
-    AtTimestamp(TimestampMs),
+    AtTimestamp(TimestampMs, Isolation),
     /// Finds the record with the largest timestamp.
-    MaxTimestamp,
+    MaxTimestamp(Isolation),
     EpochEnd(LeaderEpoch),
     /// Lists the active producers.
     Producers,
@@ -278,7 +231,7 @@ impl Partition {
         self.traffic.get()
     }
 
-    fn count(&self, received: ByteCount, sent: ByteCount) {
+    pub(super) fn count(&self, received: ByteCount, sent: ByteCount) {
         self.traffic.update(|it| Traffic {
             received: ByteCount(it.received.0 + received.0),
             sent: ByteCount(it.sent.0 + sent.0),
@@ -558,63 +511,6 @@ impl Partition {
         }
     }
 
-    /// Returns the partition's offsets without any records.
-    ///
-    /// Fails if the log is offline, because it may never have been loaded and its offsets are
-    /// unknown.
-    pub(crate) fn empty_read(&self) -> Result<PartitionData, PartitionError> {
-        self.log.check_online()?;
-        let positions = self.log.positions();
-        Ok(PartitionData {
-            chunks: Vec::new(),
-            size: ByteCount::ZERO,
-            high_watermark: positions.high_watermark,
-            log_start: positions.start,
-            checked: ByteCount::ZERO,
-            needs_memory: ByteCount::ZERO,
-        })
-    }
-
-    /// Returns whether a read at `from` starts in memory.
-    pub(crate) fn is_in_memory(&self, from: Offset) -> bool {
-        self.log.is_in_memory(from)
-    }
-
-    /// Reads whole batches from `from` up to the high watermark, limited to `size_max` except for
-    /// the first batch. An offset between the high watermark and the log end offset gives an empty
-    /// result. At most `memory_max` bytes from disk are kept in memory.
-    pub(crate) async fn read(
-        &self,
-        from: Offset,
-        size_max: ByteCount,
-        memory_max: ByteCount,
-    ) -> Result<PartitionData, PartitionError> {
-        let empty = self.empty_read()?;
-        if self.role() == Role::Follower && from > empty.high_watermark {
-            // Only the leader may report an offset as out of range, because that makes the consumer
-            // reset its position.
-            return Err(if from > self.log.positions().end {
-                PartitionError::NotLeader
-            } else {
-                PartitionError::NotAvailable
-            });
-        }
-        let limits = ReadLimits {
-            size_max,
-            until: empty.high_watermark,
-            first_batch: FirstBatch::Whole,
-        };
-        let read = self.log.read_within(from, limits, memory_max).await?;
-        self.count(ByteCount::ZERO, read.size);
-        Ok(PartitionData {
-            chunks: read.chunks,
-            size: read.size,
-            checked: read.checked,
-            needs_memory: read.needs_memory,
-            ..empty
-        })
-    }
-
     /// Reads batches for another replica's repair. Only committed batches are returned, because all
     /// replicas agree on those.
     async fn committed_batches(
@@ -665,12 +561,19 @@ impl Partition {
         Ok(all)
     }
 
-    /// Waits until there is data to read at `from`, or the log goes offline.
-    pub(crate) async fn has_data(&self, from: Offset) {
-        self.log
-            .progress()
-            .wait_until(|now| now.high_watermark > from || now.offline.is_some())
-            .await;
+    /// Returns the end of the log for a consumer. Fails while a new leader could report a lower
+    /// offset than its predecessor did.
+    async fn visible_end(&self, isolation: Isolation) -> Result<Offset, PartitionError> {
+        if isolation == Isolation::ReadCommitted {
+            self.log.load_transactions().await?;
+        }
+        let positions = self.log.positions();
+        // The metadata may name this node as the leader before its replica has taken that role.
+        let does_not_lead_yet = self.is_replicated() && self.role() == Role::Follower;
+        if does_not_lead_yet || positions.high_watermark < self.epoch_start.get() {
+            return Err(PartitionError::NotAvailable);
+        }
+        Ok(isolation.end(positions.high_watermark, positions.last_stable))
     }
 
     pub(crate) async fn execute(
@@ -684,29 +587,21 @@ impl Partition {
         if matches!(op, PartitionOp::DeleteBelow(_)) && self.role() == Role::Follower {
             return Err(PartitionError::NotLeader);
         }
-        let until = self.high_watermark();
-        let needs_high_watermark = matches!(
-            op,
-            PartitionOp::End | PartitionOp::AtTimestamp(_) | PartitionOp::MaxTimestamp
-        );
-        // The metadata may name this node as the leader before its replica has taken that role.
-        let does_not_lead_yet = self.is_replicated() && self.role() == Role::Follower;
-        if needs_high_watermark && (does_not_lead_yet || until < self.epoch_start.get()) {
-            return Err(PartitionError::NotAvailable);
-        }
         Ok(match op {
             PartitionOp::Start => PartitionOpResult::Offset {
                 offset: self.log.positions().start,
                 epoch: self.log.latest_epoch(),
             },
-            PartitionOp::End => PartitionOpResult::Offset {
-                offset: until,
+            PartitionOp::End(isolation) => PartitionOpResult::Offset {
+                offset: self.visible_end(isolation).await?,
                 epoch: self.log.latest_epoch(),
             },
-            PartitionOp::AtTimestamp(timestamp) => {
+            PartitionOp::AtTimestamp(timestamp, isolation) => {
+                let until = self.visible_end(isolation).await?;
                 PartitionOpResult::At(self.log.offset_for_timestamp(timestamp, until).await?)
             }
-            PartitionOp::MaxTimestamp => {
+            PartitionOp::MaxTimestamp(isolation) => {
+                let until = self.visible_end(isolation).await?;
                 PartitionOpResult::At(self.log.max_timestamp(until).await?)
             }
             PartitionOp::EpochEnd(epoch) => {
@@ -721,6 +616,7 @@ impl Partition {
                 PartitionOpResult::Fault(self.log.fault().map(|it| it.text.to_string()))
             }
             PartitionOp::DeleteBelow(offset) => {
+                let until = self.high_watermark();
                 let offset = offset.unwrap_or(until);
                 if offset > until {
                     return Err(PartitionError::BeyondHighWatermark {

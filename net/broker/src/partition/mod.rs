@@ -1,12 +1,15 @@
 //! The local replica of a partition, with its log, its role and batch validation.
 
 mod handle;
+mod read;
 mod role;
 #[cfg(test)]
 mod tests;
 mod validator;
 
-pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionData, PartitionError};
+pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
+pub use read::PartitionData;
+pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;

@@ -1,7 +1,7 @@
 //! The role of the local replica.
 
 use controller::image;
-use types::{LeaderEpoch, NodeId};
+use types::{LeaderEpoch, NodeId, Offset};
 
 /// Leader or follower. Metadata updates can change the role while the partition is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,4 +33,30 @@ pub(crate) enum Stall {
     /// This node is a follower whose log diverges inside a damaged range, which it may not truncate
     /// yet.
     Follower,
+}
+
+/// The records that a consumer may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// All records below the high watermark.
+    ReadUncommitted,
+    /// The records below the last stable offset. The consumer skips the aborted ones.
+    ReadCommitted,
+}
+
+impl Isolation {
+    pub(crate) fn from_wire(level: i8) -> Self {
+        match level {
+            1 => Self::ReadCommitted,
+            _ => Self::ReadUncommitted,
+        }
+    }
+
+    /// Returns the offset at which reads end.
+    pub(crate) fn end(self, high_watermark: Offset, last_stable: Offset) -> Offset {
+        match self {
+            Self::ReadUncommitted => high_watermark,
+            Self::ReadCommitted => last_stable,
+        }
+    }
 }

@@ -203,13 +203,20 @@ fn the_latest_offset_is_unavailable_until_the_replica_leads() {
         let (_directory, store, partition) = open(path).await;
         partition.replicate(|| {});
         assert!(partition.execute(PartitionOp::Start).await.is_ok());
-        let result = partition.execute(PartitionOp::End).await;
+        let result = partition
+            .execute(PartitionOp::End(super::Isolation::ReadUncommitted))
+            .await;
         assert!(
             matches!(result, Err(PartitionError::NotAvailable)),
             "{result:?}"
         );
         partition.set_role(Role::Leader(LeaderEpoch::ZERO));
-        assert!(partition.execute(PartitionOp::End).await.is_ok());
+        assert!(
+            partition
+                .execute(PartitionOp::End(super::Isolation::ReadUncommitted))
+                .await
+                .is_ok()
+        );
         store.close().await.unwrap();
     });
 }

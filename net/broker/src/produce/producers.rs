@@ -179,10 +179,14 @@ fn described(
                 .map(|producer| describe_producers::Producer {
                     producer_id: producer.id.0,
                     producer_epoch: producer.epoch.0.into(),
-                    last_sequence: producer.last_sequence.get(),
+                    last_sequence: producer.last_sequence.map_or(-1, types::Sequence::get),
                     last_timestamp: producer.last_timestamp.0,
-                    coordinator_epoch: -1,
-                    ..Default::default()
+                    coordinator_epoch: producer
+                        .coordinator_epoch
+                        .map_or(-1, types::LeaderEpoch::get),
+                    current_txn_start_offset: producer
+                        .transaction_start
+                        .map_or(-1, types::Offset::get),
                 })
                 .collect();
         }

@@ -18,7 +18,9 @@ use storage::FirstSequence;
 use types::{ByteCount, NodeId, Offset, PartitionIndex, TopicPartition};
 
 use crate::metrics::ShardReport;
-use crate::partition::{Acks, AppendRejection, AppendedBatch, PartitionData, PartitionError};
+use crate::partition::{
+    Acks, AppendRejection, AppendedBatch, Isolation, PartitionData, PartitionError,
+};
 
 /// One shard's end of the mesh.
 pub type ShardMesh = Mesh<ShardRequest, ShardResponse>;
@@ -43,7 +45,7 @@ pub enum ShardRequest {
     AwaitData {
         /// Identifies the wait among those of the sending shard.
         wait: u64,
-        parts: Vec<(TopicPartition, Offset)>,
+        parts: Vec<WaitPart>,
     },
     /// Ends a wait that [`Self::AwaitData`] began.
     EndWait(u64),
@@ -114,12 +116,16 @@ pub struct ReadBudget {
     pub(crate) checked_max: ByteCount,
 }
 
+/// A partition, and the offset at which a consumer waits for data.
+pub(crate) type WaitPart = (TopicPartition, Offset, Isolation);
+
 /// One partition to read from.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadPart {
     pub(crate) partition: TopicPartition,
     /// The fetch offset.
     pub(crate) from: Offset,
+    pub(crate) isolation: Isolation,
     /// The size limit. The first batch is returned whole even if it is larger (KIP-74).
     pub(crate) size_max: ByteCount,
 }

@@ -97,6 +97,10 @@ families! {
     LOG_START = "riverrun_log_start_offset", Gauge, ["topic", "partition"], "";
     /// High watermark: the offset up to which consumers can read.
     HIGH_WATERMARK = "riverrun_high_watermark", Gauge, ["topic", "partition"], "";
+    /// Offsets between the last stable offset and the high watermark, which `read_committed`
+    /// consumers cannot read yet. Only partitions that have had transactions are listed.
+    LAST_STABLE_LAG = "riverrun_last_stable_offset_lag", Gauge, ["topic", "partition"],
+        "keeps increasing: see `riverrun txn list`";
     /// Log end offset: the offset of the next record to be appended.
     LOG_END = "riverrun_log_end_offset", Gauge, ["topic", "partition"], "";
 }
@@ -203,5 +207,14 @@ pub(crate) async fn write_log_metrics(page: &mut Exposition, reports: &[ShardRep
             let index = partition.partition.to_string();
             samples.add(&[&partition.topic, &index], value(partition));
         }
+    }
+    let mut samples = page.family(&LAST_STABLE_LAG);
+    let partitions = reports.iter().flat_map(|report| &report.partitions);
+    let lags = partitions.filter_map(|it| Some((it, it.high_watermark.since(it.last_stable?)?)));
+    for (row, (partition, lag)) in lags.enumerate() {
+        if row % ROWS_PER_YIELD == 0 {
+            runtime::yield_if_due().await;
+        }
+        samples.add(&[&partition.topic, &partition.partition.to_string()], lag);
     }
 }

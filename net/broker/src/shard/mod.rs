@@ -13,7 +13,7 @@ mod stores;
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub use messages::{
     AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,
-    ShardResponse,
+    ShardResponse, WaitPart,
 };
 #[cfg(test)]
 pub(crate) use metrics::SHARD_METRICS;

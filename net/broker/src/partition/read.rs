@@ -1,0 +1,140 @@
+//! Reads a partition for a consumer, up to the high watermark or the last stable offset.
+
+use runtime::Chunk;
+use storage::{AbortedTransaction, FirstBatch, ReadLimits};
+use types::{ByteCount, Offset};
+
+use super::handle::{Partition, PartitionError};
+use super::role::{Isolation, Role};
+
+/// The result of reading a partition.
+#[derive(Debug)]
+pub struct PartitionData {
+    /// Whole batches in offset order.
+    pub(crate) chunks: Vec<Chunk>,
+    pub(crate) size: ByteCount,
+    pub(crate) high_watermark: Offset,
+    pub(crate) last_stable: Offset,
+    /// The aborted transactions among the batches, for a `read_committed` consumer.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub(crate) log_start: Offset,
+    /// The number of bytes that were read from disk and verified.
+    pub(crate) checked: ByteCount,
+    /// The memory that the next batch needs, if it was omitted for lack of memory.
+    pub(crate) needs_memory: ByteCount,
+}
+
+impl PartitionData {
+    /// Returns the memory that the chunks hold.
+    pub(crate) fn memory(&self) -> ByteCount {
+        ByteCount(self.chunks.iter().map(memory_of).sum())
+    }
+
+    /// Keeps the leading chunks that fit in `left` bytes of memory, and subtracts their memory from
+    /// `left`.
+    pub(crate) fn fit_memory(&mut self, left: &mut ByteCount) {
+        let mut kept = 0;
+        for chunk in &self.chunks {
+            let Some(rest) = left.0.checked_sub(memory_of(chunk)) else {
+                self.needs_memory = ByteCount(memory_of(chunk));
+                break;
+            };
+            left.0 = rest;
+            kept += 1;
+        }
+        for dropped in self.chunks.drain(kept..) {
+            self.size.0 -= dropped.size().0;
+        }
+    }
+}
+
+fn memory_of(chunk: &Chunk) -> u64 {
+    /// The cost of a chunk's entries in the vectors that build the response.
+    const OVERHEAD: u64 = 96;
+    match chunk {
+        Chunk::Memory(bytes) => OVERHEAD + ByteCount::of(bytes).0,
+        Chunk::File { .. } => OVERHEAD,
+    }
+}
+
+impl Partition {
+    /// Returns the partition's offsets without any records.
+    ///
+    /// Fails if the log is offline, because it may never have been loaded and its offsets are
+    /// unknown.
+    pub(crate) fn empty_read(&self) -> Result<PartitionData, PartitionError> {
+        self.log().check_online()?;
+        let positions = self.log().positions();
+        Ok(PartitionData {
+            chunks: Vec::new(),
+            size: ByteCount::ZERO,
+            high_watermark: positions.high_watermark,
+            last_stable: positions.last_stable,
+            aborted: Vec::new(),
+            log_start: positions.start,
+            checked: ByteCount::ZERO,
+            needs_memory: ByteCount::ZERO,
+        })
+    }
+
+    /// Returns whether a read at `from` starts in memory.
+    pub(crate) fn is_in_memory(&self, from: Offset) -> bool {
+        self.log().is_in_memory(from)
+    }
+
+    /// Reads whole batches from `from` up to the end for `isolation`, limited to `size_max` except
+    /// for the first batch. An offset between that end and the log end offset gives an empty
+    /// result. At most `memory_max` bytes from disk are kept in memory.
+    pub(crate) async fn read(
+        &self,
+        (from, isolation): (Offset, Isolation),
+        size_max: ByteCount,
+        memory_max: ByteCount,
+    ) -> Result<PartitionData, PartitionError> {
+        self.log().load_transactions().await?;
+        let empty = self.empty_read()?;
+        if self.role() == Role::Follower && from > empty.high_watermark {
+            // Only the leader may report an offset as out of range, because that makes the consumer
+            // reset its position.
+            return Err(if from > self.log().positions().end {
+                PartitionError::NotLeader
+            } else {
+                PartitionError::NotAvailable
+            });
+        }
+        let limits = ReadLimits {
+            size_max,
+            until: isolation.end(empty.high_watermark, empty.last_stable),
+            first_batch: FirstBatch::Whole,
+        };
+        let (read, aborted) =
+            if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
+                // Boxed, so that reads of other logs do not carry this future.
+                Box::pin(self.log().read_committed(from, limits, memory_max)).await?
+            } else {
+                (
+                    self.log().read_within(from, limits, memory_max).await?,
+                    Vec::new(),
+                )
+            };
+        self.count(ByteCount::ZERO, read.size);
+        Ok(PartitionData {
+            chunks: read.chunks,
+            aborted,
+            size: read.size,
+            checked: read.checked,
+            needs_memory: read.needs_memory,
+            ..empty
+        })
+    }
+
+    /// Waits until there is data to read at `from`, or the log goes offline.
+    pub(crate) async fn has_data(&self, from: Offset, isolation: Isolation) {
+        self.log()
+            .progress()
+            .wait_until(|now| {
+                isolation.end(now.high_watermark, now.last_stable) > from || now.offline.is_some()
+            })
+            .await;
+    }
+}
