@@ -22,6 +22,7 @@ mod groups;
 mod link;
 mod producer;
 mod socket;
+mod transactions;
 mod users;
 
 pub use admin::Admin;
@@ -32,3 +33,4 @@ pub use group_consumer::GroupConsumer;
 pub use link::Relay;
 pub use producer::Producer;
 pub use socket::Socket;
+pub use transactions::TransactionOptions;

@@ -4,19 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use record::NewRecord;
-use types::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
+use types::{Monotonic, ProducerEpoch, ProducerId, TimestampMs, TransactionResult};
 use wire::messages::{init_producer_id, produce};
 
 use super::cluster::{Cluster, Peer};
 use super::exchange::{CallId, Event, wall_clock};
+use super::transactions::{TransactionOptions, TransactionSession};
 use crate::error::{BrokerError, Error};
 use crate::producer::{
-    Outcome, Producer as Machine, ProducerOptions, ProducerRequest, PushError, RecordNumber,
+    Idempotence, Outcome, Producer as Machine, ProducerOptions, ProducerRequest, PushError,
+    RecordNumber,
 };
 use crate::request::RequestId;
 
 /// The interval at which requests are sent and completed while records are being added.
 const DRIVE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The longest single wait for responses while a transaction is being ended.
+const FLUSH_WAIT: Duration = Duration::from_millis(100);
 
 /// A producer that runs on the caller's thread. Requests are only sent and completed while the
 /// caller adds records or polls.
@@ -24,6 +29,7 @@ const DRIVE_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Producer {
     cluster: Cluster,
     machine: Machine,
+    session: Option<TransactionSession>,
     in_flight: BTreeMap<CallId, RequestId>,
     drive_next: Monotonic,
     /// The lookup state of a topic that is not in the metadata yet.
@@ -43,11 +49,61 @@ impl Producer {
         Self {
             cluster,
             machine: Machine::new(options, seed),
+            session: None,
             in_flight: BTreeMap::new(),
             drive_next: Monotonic::ZERO,
             missing: None,
             last_error: None,
         }
+    }
+
+    /// Creates a transactional producer, which fences any earlier one with the same ID. Every record
+    /// belongs to the current transaction, until [`Self::end_transaction`] starts the next.
+    pub fn transactional(
+        mut cluster: Cluster,
+        mut options: ProducerOptions,
+        transactions: &TransactionOptions,
+    ) -> Result<Self, Error> {
+        let session = TransactionSession::open(&mut cluster, transactions)?;
+        options.idempotence = Idempotence::On;
+        let mut producer = Self::new(cluster, options);
+        let (machine, (id, epoch)) = (&mut producer.machine, session.producer);
+        machine.use_transactions(&transactions.id, session.protocol);
+        machine.set_producer_id(id, epoch);
+        producer.session = Some(session);
+        Ok(producer)
+    }
+
+    /// Waits for the outcome of every record, and then commits or aborts the transaction. Does
+    /// nothing if the producer is not transactional.
+    ///
+    /// If a record has failed, a commit fails with its error, and the transaction must be aborted.
+    /// After any other error the result is unknown, and the call may be repeated.
+    pub fn end_transaction(&mut self, result: TransactionResult) -> Result<(), Error> {
+        self.machine.flush();
+        while self.session.is_some() && !self.machine.is_empty() {
+            self.drive(FLUSH_WAIT)?;
+        }
+        let Some(session) = &mut self.session else {
+            return Ok(());
+        };
+        match (self.machine.transaction_failure(), result) {
+            (Some(failure), TransactionResult::Commit) => {
+                return Err(Error::refused(
+                    "a record of the transaction",
+                    failure.clone(),
+                ));
+            }
+            // The failed batch has left a gap in the sequence numbers.
+            (Some(_), TransactionResult::Abort) => session.bump_epoch(&mut self.cluster)?,
+            (None, _) if self.machine.is_in_transaction() => {
+                session.end(&mut self.cluster, result)?
+            }
+            (None, _) => {}
+        }
+        let (id, epoch) = session.producer;
+        self.machine.transaction_ended(id, epoch);
+        Ok(())
     }
 
     pub fn cluster(&mut self) -> &mut Cluster {
@@ -150,6 +206,13 @@ impl Producer {
     fn drive(&mut self, wait: Duration) -> Result<(), Error> {
         if self.machine.needs_producer_id() {
             self.init_producer_id()?;
+        }
+        if let Some(session) = &mut self.session {
+            let keys = self.machine.partitions_to_add();
+            if !keys.is_empty() && self.machine.transaction_failure().is_none() {
+                session.add(&mut self.cluster, &keys)?;
+                self.machine.partitions_added(&keys);
+            }
         }
         if self.machine.take_metadata_is_stale() {
             self.refresh();

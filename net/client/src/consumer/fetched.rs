@@ -8,6 +8,7 @@ use bytes::Bytes;
 use record::{Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress};
 use types::{Offset, TimestampMs};
 
+use super::aborted::AbortedFilter;
 use crate::error::RecordsFault;
 
 /// The maximum number of records decoded at once. A decoded record takes far more memory than the
@@ -37,6 +38,7 @@ pub(super) struct Fetched {
     /// The generation of the partition's assignment at the time of the fetch.
     pub(super) assignment: u64,
     pub(super) bytes: Bytes,
+    pub(super) aborted: AbortedFilter,
     /// The partly decoded batch that precedes `bytes`, if any.
     pub(super) partial: Option<PartialBatch>,
 }
@@ -103,9 +105,8 @@ impl Fetched {
             left: 0,
             end: batch_end(&batch),
         };
-        // Transaction markers occupy offsets but are not returned to the application.
-        if !batch.header().attributes().is_control() {
-            batch.check_crc()?;
+        batch.check_crc()?;
+        if self.aborted.admits(&batch) {
             partial.left = u32::try_from(batch.header().record_count()).unwrap_or(0);
             partial.body = match decompress(&batch, DECOMPRESSED_SIZE_MAX)? {
                 Cow::Borrowed(body) => whole.slice_ref(body),

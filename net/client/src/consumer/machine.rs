@@ -38,6 +38,8 @@ pub(super) struct Partition {
     pub(super) state: FetchState,
     /// The last high watermark reported by the leader.
     pub(super) high_watermark: Option<i64>,
+    /// The high watermark or the last stable offset, depending on the isolation.
+    pub(super) end: Option<i64>,
     pub(super) paused_until: Monotonic,
     /// The time at which the leader started to report storage errors for this partition.
     pub(super) unreadable_since: Option<Monotonic>,
@@ -101,6 +103,7 @@ impl Consumer {
             assignment: self.assignment_next,
             state,
             high_watermark: None,
+            end: None,
             paused_until: Monotonic::ZERO,
             unreadable_since: None,
         };
@@ -133,10 +136,10 @@ impl Consumer {
         std::mem::take(&mut self.metadata_is_stale)
     }
 
-    /// Returns whether every partition has been consumed up to its last known high watermark.
+    /// Returns whether every partition has been consumed up to its last known end.
     pub fn is_at_end(&self) -> bool {
         let at_end = |partition: &Partition| match partition.state {
-            FetchState::Fetch { from } => partition.high_watermark.is_some_and(|end| from >= end),
+            FetchState::Fetch { from } => partition.end.is_some_and(|end| from >= end),
             FetchState::ListOffset { .. } => false,
             FetchState::Failed => true,
         };

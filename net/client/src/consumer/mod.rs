@@ -18,6 +18,7 @@
 //! 2. A partition is in at most one request at a time.
 //! 3. No fetch is issued while more than `buffer_max` bytes are buffered.
 
+mod aborted;
 mod fetched;
 mod machine;
 mod options;
@@ -26,7 +27,8 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
+pub use aborted::AbortedFilter;
 pub use fetched::ConsumedRecord;
 pub use machine::Consumer;
-pub use options::{ConsumerOptions, OutOfRange, Start};
+pub use options::{ConsumerOptions, Isolation, OutOfRange, Start};
 pub use polling::{ConsumerRequest, RequestBody};

@@ -27,6 +27,21 @@ pub enum OutOfRange {
     End,
 }
 
+/// The transactional records that a consumer returns, like Kafka's `isolation.level`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// All records, including those of open and aborted transactions.
+    ReadUncommitted,
+    /// Only committed records. The log ends at the first record of the oldest open transaction.
+    ReadCommitted,
+}
+
+impl Isolation {
+    pub(super) fn wire(self) -> i8 {
+        i8::from(self == Self::ReadCommitted)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
     /// The longest time that the broker waits for records (`fetch.max.wait.ms`).
@@ -40,6 +55,7 @@ pub struct ConsumerOptions {
     /// The maximum number of headers returned per record. Further headers are dropped.
     pub headers_max: usize,
     pub out_of_range: OutOfRange,
+    pub isolation: Isolation,
     /// The delay before a partition is retried after a retriable error.
     pub retry_backoff: Duration,
 }
@@ -53,6 +69,7 @@ impl Default for ConsumerOptions {
             buffer_max: ByteCount::mib(16),
             headers_max: usize::MAX,
             out_of_range: OutOfRange::Fail,
+            isolation: Isolation::ReadUncommitted,
             retry_backoff: Duration::from_millis(100),
         }
     }

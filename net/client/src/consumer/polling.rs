@@ -55,9 +55,11 @@ impl Consumer {
         for key in leaderless {
             self.pause(&key, now);
         }
+        let isolation_level = self.options.isolation.wire();
         let offsets = offsets.into_iter().map(|(node, builder)| {
             let body = list_offsets::Request {
                 replica_id: -1,
+                isolation_level,
                 topics: builder.topics,
                 ..Default::default()
             };
@@ -123,6 +125,7 @@ impl Consumer {
         fetch::Request {
             max_wait_ms: i32::try_from(options.wait_max.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
+            isolation_level: options.isolation.wire(),
             max_bytes: i32::try_from(options.fetch_size.0).unwrap_or(i32::MAX),
             session_id: 0,
             session_epoch: -1,

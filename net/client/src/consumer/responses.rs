@@ -6,9 +6,10 @@ use std::time::Duration;
 use types::{ErrorCode, Monotonic};
 use wire::messages::{fetch, list_offsets};
 
+use super::aborted::AbortedFilter;
 use super::fetched::Fetched;
 use super::machine::{Consumer, FetchState, length};
-use super::options::OutOfRange;
+use super::options::{Isolation, OutOfRange};
 use crate::error::{BrokerError, Error, RecordsFault};
 use crate::metadata::Metadata;
 use crate::request::{RequestId, SharedPartitionKey};
@@ -119,6 +120,10 @@ impl Consumer {
         };
         partition.unreadable_since = None;
         partition.high_watermark = Some(response.high_watermark);
+        partition.end = Some(match self.options.isolation {
+            Isolation::ReadUncommitted => response.high_watermark,
+            Isolation::ReadCommitted => response.last_stable_offset,
+        });
         let bytes = response.records.unwrap_or_default();
         let end = match Fetched::end(&bytes) {
             Ok(end) => end,
@@ -138,6 +143,7 @@ impl Consumer {
         self.buffered += length(&bytes);
         self.fetched.push_back(Fetched {
             partial: None,
+            aborted: AbortedFilter::new(response.aborted_transactions.unwrap_or_default()),
             topic: key.0.clone(),
             partition: key.1,
             from,

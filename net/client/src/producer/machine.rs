@@ -11,6 +11,7 @@ use wire::messages::produce;
 
 use super::batch::{Batch, Outcome, RecordNumber};
 use super::queue::Queue;
+use super::transaction::Transaction;
 use crate::metadata::Metadata;
 use crate::partitioner::Partitioner;
 use crate::request::{ClientRequest, NAMES_VERSION_MAX, RequestId, SharedPartitionKey};
@@ -108,6 +109,7 @@ pub enum PushError {
 pub struct Producer {
     pub(super) options: ProducerOptions,
     pub(super) producer_id: ProducerIdState,
+    pub(super) transaction: Option<Transaction>,
     pub(super) queues: BTreeMap<SharedPartitionKey, Queue>,
     partitioners: BTreeMap<Arc<str>, Partitioner>,
     seed: u32,
@@ -144,6 +146,7 @@ impl Producer {
         Self {
             options,
             producer_id,
+            transaction: None,
             queues: BTreeMap::new(),
             partitioners: BTreeMap::new(),
             seed,
@@ -254,7 +257,8 @@ impl Producer {
     pub fn needs_producer_id(&self) -> bool {
         match self.producer_id {
             ProducerIdState::Missing => true,
-            ProducerIdState::Stale => self.in_flight.is_empty(),
+            // A transactional producer gets its next epoch when it aborts.
+            ProducerIdState::Stale => self.in_flight.is_empty() && self.transaction.is_none(),
             ProducerIdState::NotNeeded | ProducerIdState::Known(..) => false,
         }
     }
@@ -287,6 +291,7 @@ impl Producer {
     /// and one batch per partition, so call it until the result is empty.
     pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<ProducerRequest> {
         self.expire(now);
+        self.abandon_transaction();
         self.close_lingered(now);
         if self.flushing && self.is_empty() {
             self.flushing = false;
@@ -300,7 +305,10 @@ impl Producer {
         let mut builders: BTreeMap<NodeId, RequestBuilder> = BTreeMap::new();
         let mut failures = Vec::new();
         for (partition_key, queue) in &mut self.queues {
-            if !queue.may_send(now, in_flight_max) {
+            let may_write = |it: &Transaction| it.may_write(partition_key);
+            if !queue.may_send(now, in_flight_max)
+                || !self.transaction.as_ref().is_none_or(may_write)
+            {
                 continue;
             }
             let Some(node) = metadata.leader(&partition_key.0, partition_key.1) else {
@@ -309,7 +317,7 @@ impl Producer {
                 continue;
             };
             let builder = builders.entry(node).or_default();
-            match queue.encode_front(producer_id) {
+            match queue.encode_front(producer_id, self.transaction.is_some()) {
                 Ok(Some(batch)) if builder.fits(batch) => {
                     builder.add(partition_key.clone(), batch, metadata);
                     queue.sent();
@@ -334,8 +342,14 @@ impl Producer {
         let id = RequestId(self.request_next);
         self.request_next += 1;
         let timeout_ms = self.options.request_timeout.as_millis();
+        let mut protocol_max = i16::MAX;
+        if let Some(transaction) = &mut self.transaction {
+            let written = builder.batches.iter().map(|(key, _)| key.clone());
+            transaction.partitions.extend(written);
+            protocol_max = transaction.protocol.produce_version_max();
+        }
         let body = produce::Request {
-            transactional_id: None,
+            transactional_id: self.transaction.as_ref().map(|it| it.id.clone()),
             acks: self.options.acks.wire(),
             timeout_ms: i32::try_from(timeout_ms).unwrap_or(i32::MAX),
             topic_data: builder.topics,
@@ -356,7 +370,7 @@ impl Producer {
             id,
             node,
             body,
-            version_max,
+            version_max: version_max.min(protocol_max),
         })
     }
 

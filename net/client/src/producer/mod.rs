@@ -25,6 +25,8 @@ mod queue;
 mod responses;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use batch::{Outcome, RecordNumber};
 pub use machine::{Acks, Idempotence, Producer, ProducerOptions, ProducerRequest, PushError};
+pub use transaction::TransactionProtocol;

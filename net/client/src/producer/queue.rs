@@ -60,6 +60,7 @@ impl Queue {
     pub(super) fn encode_front(
         &mut self,
         identity: Option<(ProducerId, ProducerEpoch)>,
+        is_transactional: bool,
     ) -> Result<Option<&Batch>, BuildError> {
         let Some(batch) = self.ready.front_mut() else {
             return Ok(None);
@@ -72,6 +73,9 @@ impl Queue {
                     epoch,
                     base_sequence: self.sequence_next,
                 });
+            }
+            if is_transactional {
+                builder = builder.transactional();
             }
             let bytes = builder.build()?;
             self.sequence_next = self.sequence_next.after(builder.record_count());

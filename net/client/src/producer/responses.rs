@@ -141,6 +141,9 @@ impl Producer {
 
     fn fail(&mut self, partition_key: &SharedPartitionKey, batch: Batch, refusal: BrokerError) {
         self.release(&batch);
+        if let Some(transaction) = &mut self.transaction {
+            transaction.failure.get_or_insert_with(|| refusal.clone());
+        }
         self.outcomes.push_back(Outcome::Failed {
             topic: Arc::clone(&partition_key.0),
             partition: partition_key.1,
@@ -154,6 +157,29 @@ impl Producer {
     fn break_sequence(&mut self) {
         if matches!(self.producer_id, ProducerIdState::Known(..)) {
             self.producer_id = ProducerIdState::Stale;
+        }
+    }
+
+    /// Fails all buffered records of a transaction that has failed, once nothing is in flight.
+    pub(super) fn abandon_transaction(&mut self) {
+        let failure = self
+            .transaction_failure()
+            .filter(|_| self.in_flight.is_empty());
+        let Some(refusal) = failure.cloned() else {
+            return;
+        };
+        let mut abandoned = Vec::new();
+        for (partition_key, queue) in &mut self.queues {
+            queue.close();
+            abandoned.extend(
+                queue
+                    .ready
+                    .drain(..)
+                    .map(|batch| (partition_key.clone(), batch)),
+            );
+        }
+        for (partition_key, batch) in abandoned {
+            self.fail(&partition_key, batch, refusal.clone());
         }
     }
 
