@@ -38,6 +38,7 @@ mod start_at;
 mod table;
 mod top;
 mod topic;
+mod txn;
 mod user;
 mod web;
 

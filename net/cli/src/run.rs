@@ -23,6 +23,7 @@ use crate::recover_quorum::{self, RecoverQuorum};
 use crate::start::{self, Dev, Serve};
 use crate::top::{self, Top};
 use crate::topic::{self, Topic};
+use crate::txn::{self, Txn};
 use crate::user::{self, User};
 
 /// The parsed command line.
@@ -66,6 +67,8 @@ pub(crate) enum Command {
     Consume(Consume),
     /// List, describe, reset and delete consumer groups on any Kafka cluster, and show their lag
     Group(Group),
+    /// List, describe and abort transactions on any Kafka cluster
+    Txn(Txn),
     /// Show and change configurations on any Kafka cluster, and explain riverrun's keys
     #[command(subcommand)]
     Config(Config),
@@ -101,6 +104,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Produce(command) => produce::run(&command),
         Command::Consume(command) => consume::run(&command),
         Command::Group(command) => group::run(&command),
+        Command::Txn(command) => txn::run(&command),
         Command::Cluster(command) => cluster::run(&command),
         Command::Config(command) => config::run(&command),
         Command::Profile(command) => profile::run(&command),

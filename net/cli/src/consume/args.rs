@@ -1,6 +1,7 @@
 //! Arguments of `riverrun consume`.
 
 use clap::builder::NonEmptyStringValueParser;
+use client::consumer::Isolation;
 
 use super::format::Format;
 use super::position::Position;
@@ -43,6 +44,26 @@ Examples:
   riverrun consume orders payments -o -5 -e -f '%t %o %k %v\\n'
   riverrun consume events --group billing";
 
+/// The values of `--isolation`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum IsolationLevel {
+    /// All records, including those of open and aborted transactions
+    #[value(alias = "read_uncommitted")]
+    ReadUncommitted,
+    /// Only committed records, up to the oldest open transaction
+    #[value(alias = "read_committed")]
+    ReadCommitted,
+}
+
+impl From<IsolationLevel> for Isolation {
+    fn from(level: IsolationLevel) -> Self {
+        match level {
+            IsolationLevel::ReadUncommitted => Self::ReadUncommitted,
+            IsolationLevel::ReadCommitted => Self::ReadCommitted,
+        }
+    }
+}
+
 /// Arguments of `riverrun consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = CONSUME_HELP)]
@@ -82,6 +103,14 @@ pub(crate) struct Consume {
     /// Exit at the current end of the topic instead of waiting for more records
     #[arg(short, long)]
     pub(crate) exit: bool,
+    /// The records of transactions to print
+    #[arg(
+        long,
+        alias = "isolation-level",
+        value_enum,
+        default_value = "read-uncommitted"
+    )]
+    pub(super) isolation: IsolationLevel,
     /// The output format of records: lines, json or a format string
     #[arg(short, long, default_value = "lines")]
     pub(crate) format: Format,

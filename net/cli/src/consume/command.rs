@@ -54,7 +54,11 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     } else {
         Progress::start(Unit::Records, span, cluster.now())
     };
-    let consumer = Consumer::new(cluster, ConsumerOptions::default());
+    let options = ConsumerOptions {
+        isolation: args.isolation.into(),
+        ..ConsumerOptions::default()
+    };
+    let consumer = Consumer::new(cluster, options);
     PlanReader::new(args, consumer, stdout, progress).run(&plans, &interrupt)
 }
 
@@ -221,6 +225,7 @@ impl<'a> GroupReader<'a> {
                 Start::End => OutOfRange::End,
                 _ => OutOfRange::Beginning,
             },
+            isolation: args.isolation.into(),
             ..ConsumerOptions::default()
         };
         let target = args.bootstrap.target()?;

@@ -1,10 +1,12 @@
 //! Arguments of `riverrun produce`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::ValueEnum;
 
 use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
+use crate::duration;
 use crate::escapes::Separator;
 
 /// The values of `--compression`.
@@ -66,6 +68,12 @@ pub(crate) struct Produce {
     /// The compression codec
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     pub(super) compression: Codec,
+    /// Write all records in one transaction, which is aborted if anything fails
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) transactional_id: Option<String>,
+    /// The time after which the broker aborts the transaction
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse, requires = "transactional_id")]
+    pub(super) transaction_timeout: Duration,
     /// The output format of the summary
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: OutputFormat,

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use client::blocking::{Admin, Cluster, Producer};
-use client::producer::ProducerOptions;
+use client::blocking::{Admin, Cluster, Producer, TransactionOptions};
+use client::producer::{ProducerOptions, TransactionProtocol};
 use record::Compression;
 use serde_json::json;
 use types::{ByteCount, ErrorCode, Monotonic};
@@ -41,23 +41,29 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
             .min(batch_size_max.unwrap_or(defaults.batch_size)),
         ..defaults
     };
-    let producer = Producer::new(cluster, options);
     let parser = LineParser {
         args,
         batch_size_max,
     };
     validate_file(&input, parser, &interrupt)?;
+    let producer = producer(cluster, options, args)?;
     let mut session = Session::new(parser, &interrupt, producer, progress);
 
     let blocks = Blocks::read(input.source)?;
     let sent = session.send_all(&blocks);
     let drained = session.drain();
+    session.end_transaction(sent.is_ok() && drained.is_ok())?;
     let pushed = session.pushed();
     let rejected_line = session.rejected_line();
     let (written, bytes, elapsed) = session.finish(started);
+    let or_uncommitted = |summary: String| match args.transactional_id {
+        Some(_) => "the transaction was not committed".to_owned(),
+        None => summary,
+    };
     if let Some(rejected) = &written.rejected {
         let refusal = rejection_message(rejected, rejected_line, &args.topic);
-        return Err(format!("{refusal}; {}", counted(&written, "written")).into());
+        let summary = or_uncommitted(counted(&written, "written"));
+        return Err(format!("{refusal}; {summary}").into());
     }
     let Err(error) = sent.and(drained) else {
         return report(args, &written, bytes, elapsed);
@@ -67,11 +73,28 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
         written: written.records,
         settled: written.settled,
     };
+    let summary = or_uncommitted(summary.to_string());
     let message = format!("{}; {summary}", with_causes(error.as_ref()));
     if error.is::<Stopped>() {
         return Err(interrupt.ended(message).into());
     }
     Err(message.into())
+}
+
+fn producer(
+    cluster: Cluster,
+    options: ProducerOptions,
+    args: &Produce,
+) -> Result<Producer, Failure> {
+    let Some(id) = &args.transactional_id else {
+        return Ok(Producer::new(cluster, options));
+    };
+    let transactions = TransactionOptions {
+        id: id.clone(),
+        timeout: args.transaction_timeout,
+        protocol_max: TransactionProtocol::V2,
+    };
+    Ok(Producer::transactional(cluster, options, &transactions)?)
 }
 
 /// Validates a whole input file before anything is sent.

@@ -8,7 +8,7 @@ use broker::causes::with_causes;
 use client::Error;
 use client::blocking::Producer;
 use record::{Header, NewRecord};
-use types::{ByteCount, ErrorCode, Monotonic, TimestampMs};
+use types::{ByteCount, ErrorCode, Monotonic, TimestampMs, TransactionResult};
 
 use super::blocks::{Blocks, IDLE_WAIT, NextBlock};
 use super::parser::{LineParser, lines};
@@ -130,6 +130,25 @@ impl<'a> Session<'a> {
                 }
             }
             self.poll(IDLE_WAIT)?;
+        }
+        Ok(())
+    }
+
+    /// Commits the transaction if the input `is_complete` and no record was rejected, and otherwise
+    /// aborts it. Does nothing without `--transactional-id`.
+    pub(super) fn end_transaction(&mut self, is_complete: bool) -> Result<(), Failure> {
+        if self.parser.args.transactional_id.is_none() {
+            return Ok(());
+        }
+        if is_complete && self.written.rejected.is_none() {
+            let committed = self.producer.end_transaction(TransactionResult::Commit);
+            return committed.map_err(|error| {
+                format!("the commit was not confirmed: {}", describe_error(&error)).into()
+            });
+        }
+        // After a signal, the command must not wait for an unresponsive broker.
+        if self.written.settled == self.pushed && !self.interrupt.is_requested() {
+            let _aborted_at_its_timeout = self.producer.end_transaction(TransactionResult::Abort);
         }
         Ok(())
     }
