@@ -270,7 +270,16 @@ mod tests {
         }
         assert_eq!(named("all").map(|all| all.len()), Some(all().count()));
         let storage = all().filter(|(_, it)| matches!(it, Mutant::Storage(_)));
-        assert_eq!(storage.count(), Storage::ALL.len());
+        // The transaction tests of the storage crate catch these.
+        let of_transactions = [
+            Storage::StableBeforeMarkerCommitted,
+            Storage::OpenProducerEvicted,
+            Storage::MissingSummaryIsEmpty,
+            Storage::TruncatedMarkerStillEnds,
+            Storage::AbortedKeyMapped,
+            Storage::TransactionNotSynced,
+        ];
+        assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
     }

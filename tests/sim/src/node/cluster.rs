@@ -26,6 +26,7 @@ use super::group::Group;
 use super::producer::Producer;
 use super::script::InjectedFault;
 use super::topic::Topic;
+use super::transactions::Workload;
 use crate::history::{Durability, Event, Fault};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -106,6 +107,7 @@ struct Driver<'a> {
     /// Whether a disk may still lose synced data. This requires two replicas of every record, and
     /// happens once per run.
     may_damage: bool,
+    transactions: Option<Workload>,
 }
 
 /// Executes a cluster run.
@@ -128,6 +130,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         reassigner: None,
         topic: TopicId::ZERO,
         may_damage: !is_durability_os,
+        transactions: Workload::draw(&context, seed),
     };
     if let Err(error) = driver.run() {
         context.unexpected(error.to_string());
@@ -258,6 +261,9 @@ impl Driver<'_> {
         };
         self.simulation.spawn_node("consumer", 1, main);
         self.start_group(&topic_of_group);
+        if let Some(transactions) = &mut self.transactions {
+            transactions.start(self.simulation);
+        }
         Ok(())
     }
 
@@ -506,6 +512,10 @@ impl Driver<'_> {
         finished.map_err(|_| RunError::ClientsDoNotFinish)?;
         self.heal()?;
         self.audit()?;
+        if let Some(transactions) = &mut self.transactions {
+            let audited = transactions.audit(self.simulation);
+            audited.map_err(|_| RunError::AuditDoesNotFinish)?;
+        }
         if let Some(leader) = self.view.leader.get() {
             self.context.record_event(Event::Failed(Fault::Kill));
             self.nodes[leader].crash(Crash::Process);

@@ -36,6 +36,7 @@ mod script;
 mod stream;
 mod tenant;
 mod topic;
+mod transactions;
 
 pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;

@@ -1,0 +1,13 @@
+//! Transactions in a run: copiers write each input to every partition exactly once, together with
+//! their position, while readers and a final audit check what `read_committed` shows.
+//!
+//! The inputs of a copier are the numbers from 0 on. Two instances share each transactional ID, so
+//! each is at times the other's zombie.
+
+mod audit;
+mod caller;
+mod copier;
+mod ledger;
+mod workload;
+
+pub(super) use workload::Workload;
