@@ -41,6 +41,7 @@ mod statistics;
 mod tally;
 mod threads;
 mod topic;
+mod transactions;
 mod unbatched;
 mod units;
 mod usage;
@@ -70,6 +71,7 @@ fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
         Command::Produce(options) => produce::run(options),
         Command::Fetch(options) => fetch::run(options),
         Command::Unbatched(options) => unbatched::run(options),
+        Command::Transactions(options) => transactions::run(options),
         Command::OpenLoop(options) => open_loop::run(options),
         Command::Capacity(options) => capacity::run(options),
         Command::Idle(options) => idle::run(options),

@@ -7,7 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use super::groups::Groups;
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
 use super::perf::ProducerPerf;
-use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Unbatched};
+use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Transactions, Unbatched};
 
 /// Generates load on a Kafka-compatible broker and measures the results.
 ///
@@ -45,6 +45,8 @@ pub(crate) enum Command {
     Fetch(Fetch),
     /// Produce one record per request, with one request in flight per connection (closed loop)
     Unbatched(Unbatched),
+    /// Commit one transaction after the other (closed loop)
+    Transactions(Transactions),
     /// Produce single records at a fixed rate, measuring latency from each record's due time
     OpenLoop(OpenLoop),
     /// Find the highest rate of single records that meets a latency target

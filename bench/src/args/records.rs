@@ -153,6 +153,26 @@ pub(crate) struct Unbatched {
     pub(crate) acks: Acks,
 }
 
+/// Options of `transactions`.
+#[derive(Clone, Debug, Args, Serialize)]
+pub(crate) struct Transactions {
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub(crate) run: Run,
+    /// The number of producers, each with its own thread and transactional ID
+    #[arg(long, value_name = "COUNT", default_value = "1")]
+    pub(crate) producers: NonZeroUsize,
+    /// Records per transaction, which are spread over all partitions
+    #[arg(long, value_name = "COUNT", default_value = "100")]
+    pub(crate) records: NonZeroU32,
+    /// Size of each record's value
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    pub(crate) record_size: Size,
+    /// The highest version of the transaction protocol to use; most clients other than Java use 1
+    #[arg(long, value_name = "VERSION", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    pub(crate) protocol: u8,
+}
+
 /// The rate and size of the records in an open loop.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Pace {

@@ -1,0 +1,164 @@
+//! `transactions` is a closed loop in which each producer commits one transaction after the other.
+
+use std::fmt;
+use std::time::Duration;
+
+use client::blocking::{Cluster, ClusterOptions, Producer, TransactionOptions};
+use client::producer::{ProducerOptions, TransactionProtocol};
+use record::NewRecord;
+use serde::Serialize;
+use serde_json::Value;
+use types::TransactionResult;
+
+use crate::error::Error;
+use crate::latency::Percentiles;
+use crate::report::{Environment, Since};
+use crate::run::{sample_at, with_topic};
+use crate::tally::{Tally, Volume, Window};
+use crate::topic::Topic;
+use crate::units::as_f64;
+use crate::usage::{Usage, Work};
+use crate::{args, clock, interrupt, security, threads};
+
+/// The delay of Kafka's Java producer after `CONCURRENT_TRANSACTIONS`.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
+
+#[derive(Debug, Serialize)]
+struct Report {
+    work: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    label: Option<String>,
+    options: Value,
+    environment: Environment,
+    /// The time from the end of the warm-up to the last commit.
+    seconds: f64,
+    commits: u64,
+    commits_per_second: f64,
+    records_per_second: f64,
+    latency_since: Since,
+    /// The time from a transaction's first record to the response to its commit.
+    latency: Percentiles,
+    /// Resource usage, where each transaction counts as one request.
+    #[serde(flatten)]
+    usage: Usage,
+}
+
+pub(crate) fn run(options: &args::Transactions) -> Result<(), Error> {
+    let args::Run { target, topic, .. } = &options.run;
+    interrupt::listen()?;
+    let report = with_topic(target, topic, "transactions", |topic| {
+        measure(options, topic)
+    })?;
+    target.print(&report)
+}
+
+fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error> {
+    let producers = (0..options.producers.get()).map(|number| connect(options, topic, number));
+    let producers = producers.collect::<Result<Vec<_>, _>>()?;
+    let (probe, length) = (options.run.target.probe(), &options.run.length);
+    let window = Window::new(clock::now(), length.warm_up(), length.measured());
+    let (tallies, first) = threads::run(
+        producers,
+        |producer| commit_until_end(producer, options, topic, &window),
+        || sample_at(probe, window.start),
+    )?;
+    let last = probe.sample()?;
+    let (tally, elapsed) = Tally::sum(&window, &tallies);
+    let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
+    let work = Work {
+        requests: tally.requests,
+        bytes: 0,
+    };
+    Ok(Report {
+        work: "transactions",
+        label: options.run.target.label.clone(),
+        options: serde_json::to_value(options)?,
+        environment: Environment::here(),
+        seconds,
+        commits: tally.requests,
+        commits_per_second: as_f64(tally.requests) / seconds,
+        records_per_second: as_f64(tally.volume.records) / seconds,
+        latency_since: Since::Sent,
+        latency: tally.latencies.percentiles(),
+        usage: Usage::between(&first, &last, work),
+    })
+}
+
+fn connect(options: &args::Transactions, topic: &Topic, number: usize) -> Result<Producer, Error> {
+    let cluster = ClusterOptions {
+        client_id: "riverrun-bench".to_owned(),
+        security: security::current(),
+        retry_backoff: RETRY_BACKOFF,
+        ..ClusterOptions::default()
+    };
+    let cluster = Cluster::connect(&[&options.run.target.broker], cluster)?;
+    let producer = ProducerOptions {
+        retry_backoff: RETRY_BACKOFF,
+        ..ProducerOptions::default()
+    };
+    let transactions = TransactionOptions {
+        id: format!("{}-{number}", topic.name),
+        timeout: TRANSACTION_TIMEOUT,
+        protocol_max: if options.protocol == 1 {
+            TransactionProtocol::V1
+        } else {
+            TransactionProtocol::V2
+        },
+    };
+    Ok(Producer::transactional(cluster, producer, &transactions)?)
+}
+
+fn commit_until_end(
+    mut producer: Producer,
+    options: &args::Transactions,
+    topic: &Topic,
+    window: &Window,
+) -> Result<Tally, Error> {
+    let value = vec![b'x'; options.record_size.as_usize()];
+    let records = options.records.get();
+    let volume = Volume {
+        batches: 0,
+        records: records.into(),
+        bytes: 0,
+    };
+    let mut partitions = (0..topic.partitions).cycle();
+    let mut tally = Tally::new(window);
+    while clock::now() < window.end && !interrupt::is_set() {
+        let began = clock::now();
+        let record = NewRecord {
+            timestamp: clock::wall(),
+            key: None,
+            value: Some(&value),
+            headers: &[],
+        };
+        for _ in 0..records {
+            let to = (topic.name.as_str(), partitions.next());
+            while producer.offer_record(to, &record)?.is_none() {
+                producer.poll(RETRY_BACKOFF)?;
+            }
+        }
+        producer.end_transaction(TransactionResult::Commit)?;
+        tally.count(volume, began, clock::now());
+        // The commit has checked the outcomes.
+        while producer.next_outcome().is_some() {}
+    }
+    Ok(tally)
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.work)?;
+        if let Some(label) = &self.label {
+            write!(f, " [{label}]")?;
+        }
+        writeln!(
+            f,
+            ": {:.0} commits/s, {:.0} records/s; {} commits in {:.2} s",
+            self.commits_per_second, self.records_per_second, self.commits, self.seconds
+        )?;
+        writeln!(f, "  latency    {} (since the first record)", self.latency)?;
+        write!(f, "{}", self.usage)
+    }
+}
