@@ -20,7 +20,9 @@ CHROMIUM = "/usr/bin/chromium"
 HOSTILE = '<img src=x onerror="window.hacked=1">\'`&lt;%3Cb%3E'
 TOPICS = 2_000
 GROUPS = 500
-PAGES = ["#/", "#/topics", "#/topic/records", "#/groups", "#/nodes", "#/settings"]
+# Closing a producer would abort its transaction.
+OPEN_PRODUCERS = []
+PAGES = ["#/", "#/topics", "#/topic/records", "#/groups", "#/transactions", "#/nodes", "#/settings"]
 
 
 class Node:
@@ -58,8 +60,8 @@ class Node:
 def fill(node):
     """Creates many topics and groups, and records that must not be rendered as markup."""
     admin = KafkaAdminClient(bootstrap_servers=node.bootstrap)
-    # The offsets topic adds one more.
-    names = ["records", *(f"topic-{number:04}" for number in range(TOPICS - 2))]
+    # The internal topics add two more.
+    names = ["records", *(f"topic-{number:04}" for number in range(TOPICS - 3))]
     for start in range(0, TOPICS, 500):
         admin.create_topics([NewTopic(name, 1, 1) for name in names[start : start + 500]], timeout_ms=60_000)
     admin.close()
@@ -67,6 +69,13 @@ def fill(node):
     for value in [HOSTILE.encode(), b'{"id":7,"tags":["a"]}', b"\xff\xfe\x00raw", None]:
         producer.send("records", key=b"</div><script>window.hacked=1</script>", value=value).get(30)
     producer.close()
+    abandoned = KafkaProducer(
+        bootstrap_servers=node.bootstrap, transactional_id=HOSTILE, transaction_timeout_ms=900_000
+    )
+    abandoned.init_transactions()
+    abandoned.begin_transaction()
+    abandoned.send(names[1], value=b"open").get(30)
+    OPEN_PRODUCERS.append(abandoned)
     for number in range(GROUPS):
         name = HOSTILE if number == 0 else f"group-{number:03}"
         node.run("group", "reset", name, "--topic", "records", "--to-offset", "1", "--execute")
@@ -127,6 +136,8 @@ def check_pages(node, browser):
     page.get_by_role("link", name=HOSTILE).click()
     expect(page.get_by_role("heading", name=HOSTILE)).to_be_visible()
     expect(page.get_by_text("has 3 records to read")).to_be_visible()
+    page.get_by_role("link", name="Transactions").click()
+    expect(page.get_by_role("row", name=HOSTILE)).to_contain_text("Ongoing")
     page.get_by_role("link", name="Settings").click()
     expect(page.get_by_role("cell", name="admin.listen")).to_be_visible()
     assert page.evaluate("window.hacked") is None

@@ -124,7 +124,7 @@ fn unknown_keys_and_versions_end_the_connection() {
     for (key, version) in [
         (-1, 0),
         (4, 0),
-        (24, 0),
+        (24, 4),
         (999, 0),
         (3, 99),
         (3, -1),

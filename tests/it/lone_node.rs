@@ -2,7 +2,6 @@
 //!
 //! The expected codes and messages are those of a Kafka 4.3 broker for the same requests.
 
-use rdkafka::error::KafkaError;
 use types::ErrorCode;
 use wire::messages::describe_configs::{
     RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
@@ -17,7 +16,7 @@ use wire::messages::{
     update_features,
 };
 
-use crate::support::librdkafka::{Producer, init_transactions};
+use crate::support::librdkafka::Producer;
 use crate::support::requests::{call, call_all_versions, call_latest};
 use crate::support::{Broker, Scratch};
 
@@ -200,7 +199,7 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
         if version < 3 {
             continue;
         }
-        let [supported, groups] = response.supported_features.as_slice() else {
+        let [supported, groups, transactions] = response.supported_features.as_slice() else {
             panic!("{response:?}");
         };
         assert_eq!(supported.name, "metadata.version");
@@ -208,9 +207,13 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
             (groups.name.as_str(), groups.min_version),
             ("group.version", 1)
         );
+        assert_eq!(
+            (transactions.name.as_str(), transactions.max_version),
+            ("transaction.version", 2)
+        );
         // Below version 4, clients reject the whole response if a minimum level is 0 (KAFKA-17492).
         assert!(supported.min_version > 0);
-        let [finalized, _] = response.finalized_features.as_slice() else {
+        let [finalized, _, _] = response.finalized_features.as_slice() else {
             panic!("{response:?}");
         };
         assert_eq!(finalized.name, "metadata.version");
@@ -359,7 +362,7 @@ fn invalid_requests_for_scram_credentials_get_the_errors_of_kafka() {
 }
 
 #[test]
-fn there_are_no_transactions() {
+fn a_new_node_has_no_transaction_coordinator() {
     let (_scratch, broker) = broker("transactions");
     let states = ["Ongoing", "nope", "ongoing", "", "nope"];
     let request = |_| list_transactions::Request {
@@ -379,17 +382,7 @@ fn there_are_no_transactions() {
     let response = call_latest(&broker, &request);
     let reported = response.transaction_states.iter();
     let reported = reported.map(|it| (it.transactional_id.as_str(), it.error_code));
-    assert_eq!(reported.collect::<Vec<_>>(), [("a", 105), ("", 42)]);
-}
-
-#[test]
-fn a_transactional_producer_gets_a_fatal_error() {
-    let (_scratch, broker) = broker("transactional-producer");
-    // librdkafka retries a non-fatal error until it times out.
-    match init_transactions(&broker.bootstrap()) {
-        Err(KafkaError::Transaction(error)) => assert!(error.is_fatal(), "{error}"),
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(reported.collect::<Vec<_>>(), [("a", 16), ("", 42)]);
 }
 
 #[test]

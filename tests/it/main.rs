@@ -13,6 +13,7 @@
 mod admin;
 mod amplifying;
 mod authorization;
+mod authorization_rules;
 mod cli;
 mod cluster;
 mod compaction;
@@ -46,5 +47,6 @@ mod restores;
 mod service;
 mod support;
 mod tls;
+mod transactions;
 mod versions;
 mod waiting;

@@ -103,10 +103,7 @@ fn clients_cannot_resize_or_delete_the_offsets_topic() {
     let refused = caller.call(&more, 3).results.remove(0);
     assert_eq!(refused.error_code, ErrorCode::InvalidTopic.code());
     let reason = refused.error_message.unwrap();
-    assert!(
-        reason.contains("where each group's offsets are"),
-        "{reason}"
-    );
+    assert!(reason.contains("which coordinator has each ID"), "{reason}");
     let by_name = delete_topics::Topic {
         name: known.name,
         ..Default::default()

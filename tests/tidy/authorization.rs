@@ -61,6 +61,16 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
         "the partition has passed the check",
     ),
     ("produce/handover.rs", 1, "every topic has passed the check"),
+    (
+        "transactions/admin_apis.rs",
+        2,
+        "the permission is on the cluster",
+    ),
+    (
+        "transactions/producer_apis.rs",
+        1,
+        "the topic is the group coordinator's own",
+    ),
 ];
 
 /// Returns a complaint if a file of the broker handles requests, and does not have the listed

@@ -24,8 +24,6 @@ types::mutants! {
         /// A running node applies recovered metadata, and deletes the logs that are missing from
         /// it.
         RecoveryAppliedWhileRunning,
-        /// A broker aborts when it looks up its own address after it was removed.
-        OwnRegistrationExpected,
 
         /// A forwarded request that gets no response is executed again without its options.
         ForwardFallsBack,

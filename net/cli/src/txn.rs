@@ -125,7 +125,7 @@ fn timeout(transaction: &Transaction) -> Duration {
     Duration::from_millis(transaction.transaction_timeout_ms.unsigned_abs().into())
 }
 
-fn list(cluster: &mut Cluster, only_open: bool) -> Result<Report, Failure> {
+pub(crate) fn list(cluster: &mut Cluster, only_open: bool) -> Result<Report, Failure> {
     let mut admin = Admin::new(cluster);
     let listed = admin.list_transactions(if only_open { OPEN_STATES } else { &[] })?;
     let mut table = Table::new([

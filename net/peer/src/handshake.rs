@@ -107,10 +107,17 @@ pub enum Purpose {
     Calls,
     /// Partition data, from leaders to followers.
     Replication,
+    /// RPCs between transaction coordinators and partition leaders, from shard to shard.
+    Transactions,
 }
 
 impl Purpose {
-    const ALL: [(i8, Self); 3] = [(0, Self::Quorum), (1, Self::Calls), (2, Self::Replication)];
+    const ALL: [(i8, Self); 4] = [
+        (0, Self::Quorum),
+        (1, Self::Calls),
+        (2, Self::Replication),
+        (3, Self::Transactions),
+    ];
 
     fn code(self) -> i8 {
         let row = Self::ALL.iter().find(|(_, purpose)| *purpose == self);

@@ -21,6 +21,10 @@ pub enum Refusal {
     /// signal the error.
     #[error("the request failed with {}, and the client expects no response", .0.name())]
     NoResponse(ErrorCode),
+    /// The request may have been delayed on a connection that the client has abandoned. A client
+    /// that is still waiting repeats it on a new connection.
+    #[error("the client has used a newer connection since")]
+    Superseded,
 }
 
 impl Refusal {
@@ -31,7 +35,7 @@ impl Refusal {
                 at_bytes: header_size + malformed.at_bytes,
                 ..malformed
             }),
-            Self::NoResponse(_) => self,
+            Self::NoResponse(_) | Self::Superseded => self,
         }
     }
 }

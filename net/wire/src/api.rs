@@ -145,6 +145,12 @@ apis! {
     DeleteRecords = 21, 0 - 2, flexible 2, Control;
     InitProducerId = 22, 0 - 5, flexible 2, Control;
     OffsetForLeaderEpoch = 23, 2 - 4, flexible 4, Control;
+    /// Kafka uses versions 4 and 5 only between its brokers.
+    AddPartitionsToTxn = 24, 0 - 3, flexible 3, Control;
+    AddOffsetsToTxn = 25, 0 - 4, flexible 3, Control;
+    EndTxn = 26, 0 - 5, flexible 3, Control;
+    WriteTxnMarkers = 27, 1 - 2, flexible 1, Control;
+    TxnOffsetCommit = 28, 0 - 5, flexible 3, Control;
     DescribeAcls = 29, 1 - 3, flexible 2, Control;
     CreateAcls = 30, 1 - 3, flexible 2, Control;
     DeleteAcls = 31, 1 - 3, flexible 2, Control;

@@ -11,8 +11,9 @@ use crate::api::ApiKey;
 /// The mappings follow KIP-112, KIP-207 and KIP-392, and Kafka's `KafkaApis` and
 /// `RPCProducerIdManager`.
 pub(crate) fn known_error_code(key: ApiKey, version: i16, code: i16) -> i16 {
-    use ApiKey::{DeleteRecords, Fetch, InitProducerId, ListOffsets, Metadata, Produce};
-    use ErrorCode::{KafkaStorageError, NotController, OffsetNotAvailable};
+    use ApiKey::{AddOffsetsToTxn, AddPartitionsToTxn, DeleteRecords, EndTxn, Fetch};
+    use ApiKey::{InitProducerId, ListOffsets, Metadata, Produce, TxnOffsetCommit};
+    use ErrorCode::{KafkaStorageError, NotController, OffsetNotAvailable, ProducerFenced};
 
     let Some(known) = ErrorCode::from_wire(code) else {
         return code;
@@ -28,6 +29,12 @@ pub(crate) fn known_error_code(key: ApiKey, version: i16, code: i16) -> i16 {
         (KafkaStorageError | NotController, InitProducerId, _) => {
             ErrorCode::CoordinatorLoadInProgress
         }
+        (ProducerFenced, InitProducerId, ..4)
+        | (ProducerFenced, AddPartitionsToTxn | AddOffsetsToTxn | EndTxn, ..2) => {
+            ErrorCode::InvalidProducerEpoch
+        }
+        (ErrorCode::TransactionAbortable, Produce, ..11)
+        | (ErrorCode::TransactionAbortable, TxnOffsetCommit, ..4) => ErrorCode::InvalidTxnState,
         _ => known,
     };
     known.code()

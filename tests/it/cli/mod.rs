@@ -12,3 +12,4 @@ mod quotas;
 mod reading;
 mod records;
 mod topics;
+mod transactions;

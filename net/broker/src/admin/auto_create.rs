@@ -12,7 +12,7 @@ use wire::messages::create_topics;
 
 use super::topics;
 use crate::api::Access;
-use crate::config::{NodeConfig, OFFSETS_TOPIC};
+use crate::config::{NodeConfig, OFFSETS_TOPIC, is_internal};
 use crate::controller::forwarding;
 use crate::shard::Shard;
 
@@ -26,11 +26,11 @@ pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 /// already created a topic. The caller must have checked that its client may cause this.
 pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
-    let (offsets, others): (Vec<&str>, Vec<&str>) =
-        names.iter().partition(|&&name| name == OFFSETS_TOPIC);
+    let (internal, others): (Vec<&str>, Vec<&str>) =
+        names.iter().partition(|&&name| is_internal(name));
     let request_topics_max = REQUEST_PARTITIONS_MAX / shard.config.num_partitions;
     let mut failures = Failures::new();
-    for names in offsets.chunks(1).chain(others.chunks(request_topics_max)) {
+    for names in internal.chunks(1).chain(others.chunks(request_topics_max)) {
         let body = create_topics::Request {
             topics: names.iter().map(|name| new_topic(shard, name)).collect(),
             timeout_ms: TIMEOUT_MS.into(),
@@ -57,8 +57,8 @@ pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
 }
 
 fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
-    if name == OFFSETS_TOPIC {
-        return new_offsets_topic(&shard.config, shard.is_clustered());
+    if is_internal(name) {
+        return new_internal_topic(name, &shard.config, shard.is_clustered());
     }
     create_topics::Topic {
         name: name.to_owned(),
@@ -69,10 +69,10 @@ fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
     }
 }
 
-/// The initial configs of the offsets topic. Clients may alter them, but cannot change its
+/// The initial configs of the internal topics. Clients may alter them, but cannot change their
 /// retention or durability that way (see [`crate::config::TopicConfig`]). Segments are small
 /// because the active segment is never compacted.
-const OFFSETS_TOPIC_CONFIGS: &[(&str, &str)] = &[
+const INTERNAL_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("segment.bytes", "4194304"),
     ("max.message.bytes", "3145728"),
@@ -80,20 +80,28 @@ const OFFSETS_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("durability", "group"),
 ];
 
-fn new_offsets_topic(config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
+fn new_internal_topic(name: &str, config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
     let owned = |&(name, value): &(&str, &str)| create_topics::Config {
         name: name.to_owned(),
         value: Some(value.to_owned()),
     };
+    let (partitions, replicas) = if name == OFFSETS_TOPIC {
+        (config.offsets_partitions, config.offsets_replication_factor)
+    } else {
+        (
+            config.transactions_partitions,
+            config.transactions_replication_factor(),
+        )
+    };
     create_topics::Topic {
-        name: OFFSETS_TOPIC.to_owned(),
-        num_partitions: i32::try_from(config.offsets_partitions).unwrap_or(i32::MAX),
+        name: name.to_owned(),
+        num_partitions: i32::try_from(partitions).unwrap_or(i32::MAX),
         replication_factor: if is_clustered {
-            i16::try_from(config.offsets_replication_factor).unwrap_or(i16::MAX)
+            i16::try_from(replicas).unwrap_or(i16::MAX)
         } else {
             1
         },
         assignments: Vec::new(),
-        configs: OFFSETS_TOPIC_CONFIGS.iter().map(owned).collect(),
+        configs: INTERNAL_TOPIC_CONFIGS.iter().map(owned).collect(),
     }
 }

@@ -14,7 +14,7 @@ use crate::api::{
     Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, on, op, outcome,
     refusal_text, respond,
 };
-use crate::config::OFFSETS_TOPIC;
+use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
 use crate::shard::Shard;
 
@@ -80,11 +80,11 @@ fn check_unique<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure>
     Ok(())
 }
 
-/// Fails if `topic` is the offsets topic. Deleting it or adding partitions would lose the offsets
-/// of all groups.
-fn protect_offsets_topic(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
-    if topic == Some(OFFSETS_TOPIC) {
-        let text = format!("{OFFSETS_TOPIC} {reason}");
+/// Fails if `topic` is internal. Deleting it or adding partitions would lose the state of all
+/// groups or transactions.
+fn protect_internal_topic(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
+    if let Some(topic) = topic.filter(|topic| is_internal(topic)) {
+        let text = format!("{topic} {reason}");
         return Err((ErrorCode::InvalidTopic, Some(text)));
     }
     Ok(())
@@ -323,9 +323,13 @@ fn deletable(
             .topic(op::Delete, &image, &topic)
             .map_err(not_deleted)?;
     }
-    protect_offsets_topic(
+    protect_internal_topic(
         name,
-        "contains the offsets of all groups; delete groups instead",
+        if name == Some(OFFSETS_TOPIC) {
+            "contains the offsets of all groups; delete groups instead"
+        } else {
+            "contains the state of all transactions"
+        },
     )?;
     Ok(reference)
 }
@@ -393,9 +397,9 @@ pub(crate) async fn create_partitions(
         let name = context
             .authorize(op::Alter, on::Topic(&topic.name))
             .map_err(forbidden)?;
-        protect_offsets_topic(
+        protect_internal_topic(
             Some(&topic.name),
-            "cannot get more partitions: their number determines where each group's offsets are",
+            "cannot get more partitions: their number determines which coordinator has each ID",
         )?;
         new_partitions(name, topic)
     };

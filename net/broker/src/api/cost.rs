@@ -59,7 +59,9 @@ fn described_size(shard: &Shard, request: &Request) -> usize {
         | ApiKey::DescribeGroups
         | ApiKey::DescribeProducers
         | ApiKey::DescribeTopicPartitions
+        | ApiKey::DescribeTransactions
         | ApiKey::ListGroups
+        | ApiKey::ListTransactions
         | ApiKey::ListPartitionReassignments
         | ApiKey::OffsetFetch => STATE_SIZE,
         _ => 0,

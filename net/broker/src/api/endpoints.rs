@@ -10,7 +10,6 @@ use wire::messages::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use wire::messages::topic::TopicRef;
 
 use super::partitions::resolve;
-use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// Collects the leaders that one response refers to.
@@ -98,18 +97,4 @@ fn local_address(session: &Session) -> Address {
         host: session.local().ip().to_canonical().to_string(),
         port: session.local().port(),
     }
-}
-
-/// Returns this broker's address for a client.
-pub(crate) fn own_address(shard: &Shard, session: &Session) -> Address {
-    let image = shard.image();
-    let Some(broker) = image.broker(shard.node()) else {
-        // An operator unregistered the broker while it was stalled. It will register again shortly.
-        assert!(
-            !is_on(Mutant::OwnRegistrationExpected),
-            "a broker registers before it serves"
-        );
-        return local_address(session);
-    };
-    address(shard, session, (shard.node(), broker))
 }

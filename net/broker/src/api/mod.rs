@@ -18,7 +18,7 @@ pub(crate) use access::{Access, Allowed, Caller, Op, audit, on, op, refusal_text
 pub(crate) use affinity::Requester;
 pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repeats};
 pub(crate) use context::{HandlerResult, RequestContext};
-pub(crate) use endpoints::{Address, LeaderHints, address, is_stale_leader_error, own_address};
+pub(crate) use endpoints::{Address, LeaderHints, address, is_stale_leader_error};
 pub(crate) use error::{error_text, partition_error_code};
 pub(crate) use message::{decode, outcome, respond, respond_later};
 #[cfg(test)]

@@ -39,7 +39,34 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "listener.name.",
         "only TLS and SASL can be set for one listener",
     ),
-    ("transaction", "there are no transactions yet"),
+    (
+        "transaction.state.log.min.isr",
+        "`min.insync.replicas` also applies to `__transaction_state`",
+    ),
+    (
+        "transaction.state.log.segment.bytes",
+        "set `segment.bytes` on the topic `__transaction_state`",
+    ),
+    (
+        "transaction.state.log.load.",
+        "the coordinator reads its log in small steps",
+    ),
+    (
+        "transaction.partition.verification.enable",
+        "every partition of a transaction is verified",
+    ),
+    (
+        "transaction.abort.timed.out.",
+        "each transaction is aborted at its timeout",
+    ),
+    (
+        "transaction.remove.expired.",
+        "each transactional ID is removed when it expires",
+    ),
+    (
+        "transaction.two.phase.commit.enable",
+        "there is no two-phase commit",
+    ),
     (
         "replica.",
         "followers receive records as soon as they are written",

@@ -64,7 +64,7 @@ pub use quantity::duration;
 pub(crate) use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
 pub use sources::ConfigText;
-pub use topic::OFFSETS_TOPIC;
+pub use topic::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub(crate) use topic::{TopicConfig, is_internal};
 pub use typed::kafka_text;
 pub use voters::{InvalidVoters, Voter};

@@ -361,6 +361,25 @@ node_keys! {
     /// partition of `__consumer_offsets`.
     group_members_memory_max: ByteCount = "group.members.memory.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("33554432");
+    /// The longest `transaction.timeout.ms` that a producer may request. An abandoned transaction
+    /// holds up `read_committed` consumers until its timeout.
+    transaction_timeout_max: Duration = "transaction.max.timeout.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("900000");
+    /// How long a transactional ID is kept after its last transaction.
+    transactional_id_expiration: Duration = "transactional.id.expiration.ms",
+        Kind::Integer { min: 1, max: COUNT_MAX }, Milliseconds, Some("604800000");
+    /// The maximum number of transactional IDs per partition of `__transaction_state`. At the
+    /// limit, IDs expire once they have been idle for `transaction.max.timeout.ms`.
+    transactional_ids_max: usize = "transactional.ids.max",
+        Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("100000");
+    /// The number of partitions that `__transaction_state` is created with. Transactional IDs are
+    /// spread over these partitions, and each partition has its own coordinator.
+    transactions_partitions: usize = "transaction.state.log.num.partitions",
+        Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("50");
+    /// The replication factor of `__transaction_state`. The default is the value of
+    /// `offsets.topic.replication.factor`, and the same rules apply.
+    transactions_replicas: Option<usize> = "transaction.state.log.replication.factor",
+        Kind::Integer { min: 1, max: REPLICAS_MAX }, None, None;
     /// The minimum severity of the messages that the node logs.
     log_level: &'static str = "logging.level", Kind::Choice(LOG_LEVELS), None, Some("info");
     /// The format of log messages: `human` for plain text, or `json` for one JSON object per line.
@@ -386,6 +405,11 @@ fn value(given: &BTreeMap<&'static str, String>, name: &str) -> Option<Value> {
 }
 
 impl NodeConfig {
+    pub(crate) fn transactions_replication_factor(&self) -> usize {
+        self.transactions_replicas
+            .unwrap_or(self.offsets_replication_factor)
+    }
+
     /// Returns the data directory that holds the metadata, and the remaining ones.
     ///
     /// Panics if there is no data directory, which `data.dir` does not allow.

@@ -240,8 +240,11 @@ impl Sources<'_> {
 /// The topic that stores consumer groups and their offsets, as in Kafka.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The topic in which the transaction coordinators keep their state.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
 /// Matches Kafka's `Topic.INTERNAL_TOPICS`.
-const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, "__transaction_state"];
+const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 
 /// Returns whether a topic is internal. Clients may not write to it or delete its records.
 pub(crate) fn is_internal(name: &str) -> bool {

@@ -25,7 +25,7 @@ use super::driver::ControllerDriver;
 use super::error::ControlError;
 use super::roster::{DesiredMembers, Roster};
 use crate::causes::with_causes;
-use crate::config::{NodeConfig, OFFSETS_TOPIC};
+use crate::config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
 
 /// The interval between checks for work that no event triggers.
@@ -60,8 +60,8 @@ pub(crate) struct ActiveController {
     min_isr: Option<String>,
     /// Whether the cluster-wide `min.insync.replicas` no longer needs to be committed.
     has_min_isr: Cell<bool>,
-    /// The target replication factor of the offsets topic.
-    offsets_factor: usize,
+    /// The target replication factor of each internal topic.
+    internal_factors: [(&'static str, usize); 2],
     /// The reported log ends of leaderless partitions.
     log_ends: RefCell<LogEnds>,
     roster: RefCell<Roster>,
@@ -92,7 +92,10 @@ impl ActiveController {
             checked_at: Cell::new(runtime::now()),
             min_isr: config.given(MIN_ISR_KEY).map(str::to_owned),
             has_min_isr: Cell::new(false),
-            offsets_factor: config.offsets_replication_factor,
+            internal_factors: [
+                (OFFSETS_TOPIC, config.offsets_replication_factor),
+                (TRANSACTIONS_TOPIC, config.transactions_replication_factor()),
+            ],
             log_ends: RefCell::default(),
             clocks: PeerWarnings::new("clock skew between this node and another"),
             tasks: TaskGroup::new(),
@@ -158,22 +161,21 @@ impl ActiveController {
         self.execute_internal(&alter).await;
     }
 
-    /// Adds the replicas that the offsets topic lacks because the cluster was smaller when it was
+    /// Adds the replicas that an internal topic lacks because the cluster was smaller when it was
     /// created.
-    async fn replicate_offsets(&self) {
+    async fn replicate_internal(&self, name: &str, replicas: usize) {
         let request = {
             let image = self.controller.image();
-            let topic = image.topic_named(OFFSETS_TOPIC);
-            topic.and_then(|it| raise_replication_factor(&image, it, self.offsets_factor))
+            let topic = image.topic_named(name);
+            topic.and_then(|it| raise_replication_factor(&image, it, replicas))
         };
         if let Some(request) = request
             && let Some(Reply::AlterPartitionReassignments(results)) =
                 self.execute_internal(&request).await
             && results.iter().any(Result::is_ok)
         {
-            let replicas = self.offsets_factor;
             tracing::info!(
-                topic = OFFSETS_TOPIC,
+                topic = name,
                 replicas,
                 "the cluster has grown: adding replicas"
             );
@@ -195,7 +197,9 @@ impl ActiveController {
         }
         self.update_members();
         self.commit_min_isr().await;
-        self.replicate_offsets().await;
+        for (name, replicas) in self.internal_factors {
+            self.replicate_internal(name, replicas).await;
+        }
         let since_balanced = runtime::now().since(self.balanced_at.get());
         if self.balance_interval.is_some_and(|it| since_balanced >= it) {
             self.balanced_at.set(runtime::now());

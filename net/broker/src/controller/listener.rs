@@ -118,7 +118,7 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                 peer::serve_calls(connected, Rc::clone(&self.service)).await;
                 self.service.disconnected(node).await;
             }
-            Purpose::Replication => self.shards.adopt(admitted).await,
+            Purpose::Replication | Purpose::Transactions => self.shards.adopt(admitted).await,
         }
         Ok(())
     }

@@ -121,7 +121,7 @@ async fn any_has_data(shard: &Shard, parts: &[WaitPart]) {
             return;
         };
         waits.push(Box::pin(async move {
-            partition.has_data(from, isolation).await
+            partition.has_data(from, isolation).await;
         }));
     }
     first_of(waits).await;

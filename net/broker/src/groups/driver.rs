@@ -10,6 +10,8 @@
 //! 1. Appends are executed in the order in which the coordinator issued them, each as one batch.
 //! 2. The coordinator gets their results in the same order, once the whole ISR has the batch or the
 //!    append has failed.
+//! 3. It gets the transaction markers that others append to its log once they are committed, in log
+//!    order with those results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,13 +21,14 @@ use std::time::Duration;
 
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Now, RecordBytes, Request,
-    RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
+    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Now, Producer,
+    RecordBytes, Request, RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
 };
 use record::Invalid;
 use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
 use storage::{AppendError, CompactionPause, FirstSequence};
-use types::{Latencies, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
+use transaction::Protocol;
+use types::{Latencies, Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
 use super::lag::Committed;
@@ -41,10 +44,10 @@ type Coordinator = coordinator::Coordinator<ImageCatalog>;
 /// A group's committed offsets for one topic.
 type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
 
-/// An append that is waiting to be committed.
-struct InFlight {
-    append_id: AppendId,
-    appended: Result<AppendedBatch, AppendFailure>,
+/// A batch that is waiting to be committed.
+enum InFlight {
+    Append(AppendId, Result<AppendedBatch, AppendFailure>),
+    Marker(Marker, AppendedBatch),
 }
 
 pub(super) struct CoordinatorDriver {
@@ -57,7 +60,7 @@ pub(super) struct CoordinatorDriver {
     state: Cell<State>,
     waiting: RefCell<BTreeMap<RequestId, Sender<Response>>>,
     request_id_next: Cell<u64>,
-    appending: AsyncQueue<(AppendId, Vec<RecordBytes>)>,
+    appending: AsyncQueue<(AppendId, Vec<RecordBytes>, Option<Producer>)>,
     syncing: AsyncQueue<InFlight>,
     /// Whether the most recently completed append succeeded.
     last_append_ok: Watch<bool>,
@@ -79,7 +82,7 @@ enum State {
 }
 
 /// A queue with an async reader. It needs no limit, because the coordinator bounds its outstanding
-/// appends.
+/// appends, and a transaction's marker is committed before the next one is sent.
 struct AsyncQueue<T> {
     items: RefCell<VecDeque<T>>,
     pushed: Watch<()>,
@@ -131,6 +134,18 @@ impl CoordinatorDriver {
             compaction_pause: RefCell::new(None),
             tasks: TaskGroup::new(),
         });
+        // A marker that the load also replays is applied twice. That has no effect, because its
+        // producer cannot commit offsets in between.
+        let listening = Rc::downgrade(&driver);
+        driver
+            .partition
+            .listen_for_markers(move |marker, appended| {
+                if let Some(driver) = listening.upgrade()
+                    && matches!(driver.state.get(), State::Loading | State::Serving)
+                {
+                    driver.syncing.push(InFlight::Marker(*marker, appended));
+                }
+            });
         let serving = Rc::clone(&driver);
         driver.tasks.spawn(Queue::Throughput, async move {
             serving.load(settings).await;
@@ -375,8 +390,10 @@ impl CoordinatorDriver {
         for action in actions {
             match action {
                 Action::Append {
-                    append_id, records, ..
-                } => self.appending.push((append_id, records)),
+                    append_id,
+                    records,
+                    producer,
+                } => self.appending.push((append_id, records, producer)),
                 Action::Reply {
                     request_id,
                     response,
@@ -423,21 +440,33 @@ impl CoordinatorDriver {
     /// Appends the coordinator's batches to the log (invariant 1).
     async fn append_in_order(self: Rc<Self>) {
         loop {
-            let (append_id, records) = self.appending.pop().await;
-            let appended = self.append(&records).await;
-            self.syncing.push(InFlight {
-                append_id,
-                appended,
-            });
+            let (append_id, records, producer) = self.appending.pop().await;
+            let appended = self.append(&records, producer).await;
+            self.syncing.push(InFlight::Append(append_id, appended));
         }
     }
 
-    async fn append(&self, records: &[RecordBytes]) -> Result<AppendedBatch, AppendFailure> {
+    async fn append(
+        &self,
+        records: &[RecordBytes],
+        producer: Option<Producer>,
+    ) -> Result<AppendedBatch, AppendFailure> {
         let now = runtime::wall_clock();
-        let batch = batch(records, now).map_err(|_| AppendFailure::TooLarge)?;
+        let batch = batch(records, producer, now).map_err(|_| AppendFailure::TooLarge)?;
         let enough = self.partition.check_min_isr();
         enough.map_err(|error| failure(&error))?;
-        let appended = self.partition.append(&batch, now, FirstSequence::Any).await;
+        let appended = match producer {
+            None => self.partition.append(&batch, now, FirstSequence::Any).await,
+            Some(Producer { id, epoch }) => {
+                // The handler has checked the request's own version. Every such batch has sequence
+                // zero, so a check of sequences would drop the second one as a duplicate.
+                let by = (transaction::Producer { id, epoch }, Protocol::V1);
+                let unchecked = FirstSequence::Unchecked;
+                self.partition
+                    .append_transactional(&batch, now, unchecked, by)
+                    .await
+            }
+        };
         appended.map_err(|error| failure(&error))
     }
 
@@ -457,13 +486,19 @@ impl CoordinatorDriver {
         }
     }
 
-    /// Reports the result of each append to the coordinator (invariant 2).
+    /// Reports the result of each append to the coordinator (invariants 2 and 3).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
-            let InFlight {
-                append_id,
-                appended,
-            } = self.syncing.pop().await;
+            let (append_id, appended) = match self.syncing.pop().await {
+                InFlight::Append(append_id, appended) => (append_id, appended),
+                InFlight::Marker(marker, appended) => {
+                    // This fails only if the leadership or the log is lost, and so do later appends.
+                    if self.partition.marker_committed(appended).await.is_ok() {
+                        self.step(|it, _| it.end_transaction(marker.producer, marker.result));
+                    }
+                    continue;
+                }
+            };
             let committed = match appended {
                 Ok(appended) => self.outcome(appended).await,
                 Err(failure) => Err(failure),
@@ -495,7 +530,11 @@ fn failure(error: &AppendRejection) -> AppendFailure {
         | AppendRejection::NotLeader
         | AppendRejection::LogOffline(_)
         | AppendRejection::Storage(AppendError::Offline(_)) => AppendFailure::NotOwner,
+        AppendRejection::Storage(AppendError::InvalidProducerEpoch { .. }) => {
+            AppendFailure::ProducerFenced
+        }
         AppendRejection::NotEnoughReplicas
+        | AppendRejection::Transaction(_)
         | AppendRejection::NotEnoughReplicasAfterAppend
         | AppendRejection::TimedOut
         | AppendRejection::Invalid(_)
@@ -507,8 +546,7 @@ fn failure(error: &AppendRejection) -> AppendFailure {
             | AppendError::LeaderEpoch { .. }
             | AppendError::OutOfOrderSequence { .. }
             | AppendError::TransactionOpen { .. }
-            | AppendError::TooManyTransactions
-            | AppendError::InvalidProducerEpoch { .. },
+            | AppendError::TooManyTransactions,
         ) => AppendFailure::Unavailable,
     }
 }

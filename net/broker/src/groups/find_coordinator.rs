@@ -2,18 +2,20 @@
 
 use std::rc::Rc;
 
+use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
 use server::{Request, Session};
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, NodeId, TopicPartition};
 use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_TRANSACTION};
 
 use super::error::parse;
 use super::routing::partition_of;
 use crate::admin::auto_create;
 use crate::api::{
-    Address, HandlerResult, RequestContext, address, decode, on, op, outcome, own_address, respond,
+    Address, HandlerResult, RequestContext, address, decode, on, op, outcome, respond,
 };
-use crate::config::OFFSETS_TOPIC;
+use crate::config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::controller::require_level;
 use crate::shard::Shard;
 
 /// The first version that takes several keys.
@@ -54,11 +56,14 @@ pub(crate) async fn find_coordinator(
                 return coordinator(key, Err((code, None)));
             }
             let found = prepared.clone().and_then(|()| {
-                let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
-                if body.key_type == KEY_TRANSACTION {
-                    return Ok((shard.node(), own_address(shard, session)));
-                }
-                leader(shard, session, &group)
+                let partition = if body.key_type == KEY_TRANSACTION {
+                    let id = key.parse().map_err(|_| (ErrorCode::InvalidRequest, None))?;
+                    crate::transactions::partition_of(&shard.image(), &id)
+                } else {
+                    let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
+                    partition_of(&shard.image(), &group)
+                };
+                leader(shard, session, partition)
             });
             coordinator(key, found)
         })
@@ -79,30 +84,38 @@ pub(crate) async fn find_coordinator(
 
 type Failure = (ErrorCode, Option<String>);
 
-/// Checks the key type, and creates the offsets topic if a group needs it.
+/// Checks the key type, and creates its coordinators' topic if necessary.
 async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
-    match key_type {
-        KEY_GROUP if shard.image().topic_named(OFFSETS_TOPIC).is_some() => Ok(()),
-        KEY_GROUP => match auto_create::create(shard, &[OFFSETS_TOPIC])
-            .await
-            .pop_first()
-        {
-            None => Ok(()),
-            Some((topic, (_, reason))) => {
-                let reason = format!("{topic} cannot be created: {}", reason.unwrap_or_default());
-                Err((ErrorCode::CoordinatorNotAvailable, Some(reason)))
-            }
-        },
-        // Transactions are not supported, but InitProducerId is the request that reports this.
-        KEY_TRANSACTION => Ok(()),
-        _ => Err((ErrorCode::InvalidRequest, None)),
+    let unavailable = |reason| (ErrorCode::CoordinatorNotAvailable, Some(reason));
+    let topic = match key_type {
+        KEY_GROUP => OFFSETS_TOPIC,
+        KEY_TRANSACTION => {
+            let raised = require_level(shard, LEVEL_TRANSACTIONS).await;
+            raised.map_err(|error| unavailable(error.to_string()))?;
+            TRANSACTIONS_TOPIC
+        }
+        _ => return Err((ErrorCode::InvalidRequest, None)),
+    };
+    if shard.image().topic_named(topic).is_some() {
+        return Ok(());
+    }
+    match auto_create::create(shard, &[topic]).await.pop_first() {
+        None => Ok(()),
+        Some((_, (_, reason))) => {
+            let reason = reason.unwrap_or_default();
+            Err(unavailable(format!("{topic} cannot be created: {reason}")))
+        }
     }
 }
 
-/// Finds the leader of a group's `__consumer_offsets` partition.
-fn leader(shard: &Shard, session: &Session, group: &GroupId) -> Result<(NodeId, Address), Failure> {
+/// Finds the leader of a coordinator's partition.
+fn leader(
+    shard: &Shard,
+    session: &Session,
+    partition: Option<TopicPartition>,
+) -> Result<(NodeId, Address), Failure> {
     let image = shard.image();
-    let entry = partition_of(&image, group).and_then(|id| image.partition(id));
+    let entry = partition.and_then(|id| image.partition(id));
     let leader = entry.and_then(|entry| entry.leader);
     let broker = leader.and_then(|node| Some((node, image.broker(node)?)));
     let (node, broker) = broker.ok_or((ErrorCode::CoordinatorNotAvailable, None))?;

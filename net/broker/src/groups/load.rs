@@ -23,7 +23,7 @@ use record::{BatchBuilder, BuildError, Compression, NewRecord};
 use runtime::{Chunk, LogRateLimiter};
 use storage::{AppendError, FirstBatch, FirstSequence, Log, ReadError, ReadLimits};
 use types::limits::INTERNAL_BATCH_SIZE_MAX;
-use types::{ByteCount, Offset, TimestampMs};
+use types::{ByteCount, Offset, Sequence, TimestampMs};
 
 use crate::causes::with_causes;
 use crate::partition::{AppendRejection, Partition};
@@ -126,7 +126,7 @@ async fn append_batch(partition: &Partition, pending: &[RecordBytes]) -> Result<
     loop {
         let now = runtime::wall_clock();
         match partition
-            .append(&batch(pending, now)?, now, FirstSequence::Any)
+            .append(&batch(pending, None, now)?, now, FirstSequence::Any)
             .await
         {
             Ok(_) => return Ok(()),
@@ -234,6 +234,16 @@ async fn apply(
         let Ok(batch) = record::check_stored(batch) else {
             return Err(damaged);
         };
+        let attributes = batch.header().attributes();
+        if attributes.is_control() {
+            if let Some(marker) = record::read_marker(&batch.batch()) {
+                coordinator.end_transaction(marker.producer, marker.result);
+            }
+            end = batch.end_offset();
+            continue;
+        }
+        let producer = batch.header().producer_id();
+        let producer = producer.filter(|_| attributes.is_transactional());
         let Ok(body) = record::decompress(&batch.batch(), INTERNAL_BATCH_SIZE_MAX) else {
             return Err(damaged);
         };
@@ -247,8 +257,10 @@ async fn apply(
             }
             let decoded = Record::decode(found.key, found.value);
             let decoded = decoded.map_err(|source| ReplayError::Record { offset, source })?;
-            if let Some(record) = decoded {
-                coordinator.apply(record);
+            match (decoded, producer) {
+                (Some(record), Some(producer)) => coordinator.apply_pending(producer, record),
+                (Some(record), None) => coordinator.apply(record),
+                (None, _) => {}
             }
             runtime::yield_if_due().await;
         }
@@ -257,9 +269,21 @@ async fn apply(
     Ok(())
 }
 
-/// Encodes records as one batch.
-pub(super) fn batch(records: &[RecordBytes], now: TimestampMs) -> Result<Bytes, BuildError> {
+/// Encodes records as one batch, which belongs to the transaction of `producer` if there is one.
+pub(super) fn batch(
+    records: &[RecordBytes],
+    producer: Option<coordinator::Producer>,
+    now: TimestampMs,
+) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new(Compression::None);
+    if let Some(coordinator::Producer { id, epoch }) = producer {
+        let producer = record::Producer {
+            id,
+            epoch,
+            base_sequence: Sequence::ZERO,
+        };
+        builder = builder.with_producer(producer).transactional();
+    }
     for record in records {
         builder.push(&NewRecord {
             timestamp: now,

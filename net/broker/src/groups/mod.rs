@@ -23,6 +23,7 @@ mod metrics;
 mod offset_commit;
 mod offset_fetch;
 mod routing;
+mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
 pub(crate) use consumer_describe::consumer_group_describe;
@@ -38,3 +39,4 @@ pub(crate) use metrics::{Census, write_census_metrics, write_group_metrics};
 pub(crate) use offset_commit::{offset_commit, offset_delete};
 pub(crate) use offset_fetch::offset_fetch;
 pub(crate) use routing::{census, serve_request};
+pub(crate) use txn_offset_commit::txn_offset_commit;

@@ -24,7 +24,7 @@ const TOPIC_ID_VERSION: i16 = 10;
 const MISSING_GROUP_VERSION: i16 = 9;
 
 /// The validation result of one partition. Only valid partitions are sent to the coordinator.
-type Validation = Result<(), ErrorCode>;
+pub(super) type Validation = Result<(), ErrorCode>;
 
 pub(crate) async fn offset_commit(
     context: &RequestContext<'_>,
@@ -83,7 +83,7 @@ fn requester(body: &offset_commit::Request) -> Requester {
     }
 }
 
-fn commit(
+pub(super) fn commit(
     body: &offset_commit::Request,
     offsets: Vec<NewOffset>,
     version: i16,
@@ -108,7 +108,7 @@ fn commit(
 }
 
 /// Resolves the partitions of a commit. Unknown and forbidden partitions never reach the coordinator.
-fn validate_commit(
+pub(super) fn validate_commit(
     access: &Access,
     image: &Image,
     body: &offset_commit::Request,
@@ -174,7 +174,7 @@ fn commit_response(
     }
 }
 
-fn codes(
+pub(super) fn codes(
     validations: Vec<Validation>,
     result: Result<Vec<Result<(), GroupError>>, GroupError>,
 ) -> Vec<i16> {

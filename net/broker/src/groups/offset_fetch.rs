@@ -3,7 +3,7 @@
 //! A request names one group up to version 7, and several from version 8. The handler converts the
 //! old form to the new one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use controller::Image;
@@ -222,26 +222,36 @@ fn whole_topic(image: &Image, topic: FetchedTopic, version: i16) -> Option<Group
     let is_stale = |committed: &CommittedOffset| {
         known.is_some_and(|known| !committed.topic_id.is_zero() && committed.topic_id != known)
     };
+    let unstable: BTreeSet<PartitionIndex> = topic.unstable.into_iter().collect();
+    let code = |index| {
+        if unstable.contains(&index) {
+            ErrorCode::UnstableOffsetCommit.code()
+        } else {
+            0
+        }
+    };
     let partitions = topic.partitions.into_iter();
     Some(GroupTopicResult {
         name: name.to_owned(),
         topic_id,
         partitions: partitions
             .filter(|(_, offset)| !offset.as_ref().is_some_and(is_stale))
-            .map(|(index, offset)| partition(index.get(), offset.as_ref(), 0))
+            .map(|(index, offset)| partition(index.get(), offset.as_ref(), code(index)))
             .collect(),
     })
 }
 
-/// The coordinator's results, by topic name and partition index.
-type OffsetsByTopic = BTreeMap<String, BTreeMap<i32, CommittedOffset>>;
+/// The coordinator's results, by topic name and partition index. A partition has `None` if an open
+/// transaction may still change its offset.
+type OffsetsByTopic = BTreeMap<String, BTreeMap<i32, Option<CommittedOffset>>>;
 
 fn known(fetched: Vec<FetchedTopic>) -> OffsetsByTopic {
     let mut known = OffsetsByTopic::new();
     for topic in fetched {
         let partitions = known.entry(topic.topic.as_str().to_owned()).or_default();
         let found = topic.partitions.into_iter();
-        partitions.extend(found.filter_map(|(index, offset)| Some((index.get(), offset?))));
+        partitions.extend(found.filter_map(|(index, offset)| Some((index.get(), Some(offset?)))));
+        partitions.extend(topic.unstable.iter().map(|index| (index.get(), None)));
     }
     known
 }
@@ -272,10 +282,12 @@ fn requested_topic(
     let partitions = topic.partition_indexes.into_iter();
     GroupTopicResult {
         partitions: partitions
-            .map(|index| {
-                let offset = offsets.and_then(|offsets| offsets.get(&index));
-                partition(index, offset, error_code)
-            })
+            .map(
+                |index| match offsets.and_then(|offsets| offsets.get(&index)) {
+                    Some(None) => partition(index, None, ErrorCode::UnstableOffsetCommit.code()),
+                    offset => partition(index, offset.and_then(Option::as_ref), error_code),
+                },
+            )
             .collect(),
         name: if version < TOPIC_ID_VERSION {
             name

@@ -45,6 +45,8 @@ pub enum ConsoleQuery {
     Group {
         name: String,
     },
+    /// The open transactions.
+    Transactions,
 }
 
 /// A search for the records that contain all of the given texts.
@@ -114,6 +116,7 @@ impl ConsoleQuery {
             }),
             "/api/nodes" => Self::Nodes,
             "/api/groups" => Self::Groups,
+            "/api/transactions" => Self::Transactions,
             "/api/group" => Self::Group {
                 name: value("name")?,
             },

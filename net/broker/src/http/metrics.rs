@@ -14,6 +14,7 @@ use crate::security::write_security_metrics;
 use crate::shard::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
 };
+use crate::transactions::{TransactionReport, write_transaction_metrics};
 
 /// Renders `/metrics`.
 ///
@@ -23,6 +24,7 @@ pub(super) async fn render(
     reports: &[ShardReport],
     lags: &[GroupLag],
     groups: &Census,
+    transactions: &TransactionReport,
     acceptor: AcceptorMetrics,
 ) -> String {
     let mut page = Exposition::default();
@@ -39,6 +41,7 @@ pub(super) async fn render(
     write_partition_metrics(&mut page, reports);
     write_replication_metrics(&mut page, reports);
     write_log_metrics(&mut page, reports).await;
+    write_transaction_metrics(&mut page, transactions);
     write_census_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
     page.finish()

@@ -15,6 +15,7 @@ use crate::metrics::{Family, NodeReport, PROCESS_METRICS};
 use crate::replication::REPLICATION_METRICS;
 use crate::security::SECURITY_METRICS;
 use crate::shard::SHARD_METRICS;
+use crate::transactions::{TRANSACTION_METRICS, TransactionReport};
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -96,6 +97,7 @@ fn empty_page() -> String {
         &[],
         &[],
         &crate::groups::Census::default(),
+        &TransactionReport::default(),
         AcceptorMetrics::default(),
     ))
 }
@@ -112,6 +114,7 @@ fn families() -> Vec<Family> {
         REPLICATION_METRICS,
         SECURITY_METRICS,
         SHARD_METRICS,
+        TRANSACTION_METRICS,
     ]
     .concat();
     all.sort_by_key(|family| page.find(&format!("# TYPE {} ", family.name)));

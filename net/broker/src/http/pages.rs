@@ -219,7 +219,16 @@ impl Pages {
         let lags = self.lags.measure(shard, &reports).await;
         let node = self.report().await;
         let groups = crate::groups::census(shard).await;
-        render(&node, &reports, &lags, &groups, self.acceptor.metrics()).await
+        let transactions = crate::transactions::TransactionReport::collect(shard).await;
+        render(
+            &node,
+            &reports,
+            &lags,
+            &groups,
+            &transactions,
+            self.acceptor.metrics(),
+        )
+        .await
     }
 
     /// Renders the metrics under the names that Kafka dashboards expect.

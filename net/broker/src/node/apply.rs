@@ -18,14 +18,16 @@ use crate::groups::Coordinators;
 use crate::partition::Partition;
 use crate::replication::{Replicas, announce_offline};
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
+use crate::transactions::{Transactions, start_sweeping};
 
-/// Applies metadata to one shard: first to its image, then to its partitions, replicas and group
+/// Applies metadata to one shard: first to its image, then to its partitions, replicas and
 /// coordinators.
 pub(super) struct Applier<'a> {
     shard: &'a Shard,
     image: Rc<RefCell<Image>>,
     replicas: Rc<Replicas>,
     coordinators: Rc<Coordinators>,
+    transactions: Rc<Transactions>,
 }
 
 impl<'a> Applier<'a> {
@@ -35,6 +37,7 @@ impl<'a> Applier<'a> {
             image: shard.shared_image(),
             replicas: shard.service(),
             coordinators: shard.service(),
+            transactions: shard.service(),
         }
     }
 
@@ -73,6 +76,7 @@ impl<'a> Applier<'a> {
             }
         }
         self.reconcile(touched, deleted);
+        start_sweeping(&self.transactions);
         self.coordinators
             .catalog_changed(&CatalogChange::Everything);
     }
@@ -95,6 +99,7 @@ impl<'a> Applier<'a> {
             applied.expect("the controller applied the same record to the same image");
         }
         self.reconcile(touched, deleted);
+        start_sweeping(&self.transactions);
         // ACLs decide which topics a group's pattern matches.
         let is_acl = |it: &Record| matches!(it, Record::AclsCreated(_) | Record::AclsDeleted(_));
         if records.iter().any(is_acl) {
@@ -226,6 +231,7 @@ impl<'a> Applier<'a> {
         }
         self.coordinators
             .follow(partition, &self.image, &self.shard.config);
+        self.transactions.follow(partition);
     }
 
     /// Removes a partition from this shard, if it is here, and deletes its log in the background.
@@ -236,6 +242,7 @@ impl<'a> Applier<'a> {
         partition.log().mark_removed();
         self.replicas.forget(id);
         self.coordinators.forget(&partition);
+        self.transactions.forget(&partition);
         self.shard.delete_log(stores, partition.log().id());
     }
 }
@@ -320,7 +327,7 @@ mod tests {
 
     /// The only shard of node 1, and the controller of a cluster of three.
     struct Fixture {
-        shard: Shard,
+        shard: Rc<Shard>,
         controller: Controller,
     }
 
@@ -329,7 +336,7 @@ mod tests {
             let config = Arc::new(NodeConfig::default());
             let schema = Box::new(Schema::new(Arc::clone(&config)));
             let mut fixture = Self {
-                shard: Shard::new(mesh, config),
+                shard: Rc::new(Shard::new(mesh, config)),
                 controller: Controller::new(Settings::default(), schema, Image::empty()),
             };
             // Logs in an offline directory need no disk.

@@ -112,6 +112,7 @@ impl Handlers {
 }
 
 /// Calls the handler of any API but Produce and Fetch.
+#[expect(clippy::too_many_lines, reason = "one arm for each API")]
 async fn execute(
     context: &RequestContext<'_>,
     services: &Services,
@@ -159,8 +160,12 @@ async fn execute(
         ApiKey::AlterUserScramCredentials => {
             security::alter_user_scram_credentials(context, request).await
         }
-        ApiKey::DescribeTransactions => transactions::describe_transactions(context, request),
-        ApiKey::ListTransactions => transactions::list_transactions(context, request),
+        ApiKey::AddPartitionsToTxn => transactions::add_partitions_to_txn(context, request).await,
+        ApiKey::AddOffsetsToTxn => transactions::add_offsets_to_txn(context, request).await,
+        ApiKey::EndTxn => transactions::end_txn(context, request).await,
+        ApiKey::WriteTxnMarkers => transactions::write_txn_markers(context, request).await,
+        ApiKey::DescribeTransactions => transactions::describe_transactions(context, request).await,
+        ApiKey::ListTransactions => transactions::list_transactions(context, request).await,
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
             types::ErrorCode::UnsupportedVersion,
         )),
@@ -176,6 +181,7 @@ async fn execute(
         }
         ApiKey::LeaveGroup => groups::leave_group(context, coordinators, request).await,
         ApiKey::OffsetCommit => groups::offset_commit(context, coordinators, request).await,
+        ApiKey::TxnOffsetCommit => groups::txn_offset_commit(context, request).await,
         ApiKey::OffsetFetch => groups::offset_fetch(context, coordinators, request).await,
         ApiKey::OffsetDelete => groups::offset_delete(context, coordinators, request).await,
         ApiKey::DescribeGroups => groups::describe_groups(context, coordinators, request).await,

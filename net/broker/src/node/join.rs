@@ -72,7 +72,7 @@ pub(super) struct BrokerStart<'a> {
     pub(super) newest_log: Option<Incarnation>,
 }
 
-/// Hands each replication connection to the shard that it requested.
+/// Hands each connection for replication or transactions to the shard that it requested.
 struct ShardSink(ShardMesh);
 
 impl ReplicationSink for ShardSink {
@@ -82,8 +82,12 @@ impl ReplicationSink for ShardSink {
             admitted.shard,
             Queue::Latency,
             |shard| async move {
-                if let Ok(connected) = admitted.into_connected() {
-                    shard.service::<Replicas>().serve(connected).await;
+                match (admitted.purpose, admitted.into_connected()) {
+                    (peer::Purpose::Transactions, Ok(connected)) => {
+                        crate::transactions::serve_peer(shard, connected).await;
+                    }
+                    (_, Ok(connected)) => shard.service::<Replicas>().serve(connected).await,
+                    (_, Err(_)) => {}
                 }
             },
         );

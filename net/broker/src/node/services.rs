@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use crate::api::Usage;
 use crate::config::Pool;
+use crate::controller::ProducerIds;
 use crate::fetch::FetchManager;
 use crate::groups::Coordinators;
 use crate::partition::Partition;
-use crate::produce::ProducerIds;
 use crate::replication::{Replicas, ThrottleSchedule};
 use crate::security::Logins;
 use crate::shard::Shard;
+use crate::transactions::{Peers, Transactions};
 
 /// The services of one shard. None of them holds the shard.
 ///
@@ -21,19 +22,26 @@ pub(super) struct Services {
     pub(super) replicas: Rc<Replicas>,
     pub(super) coordinators: Rc<Coordinators>,
     pub(super) fetches: Rc<FetchManager>,
-    pub(super) producer_ids: ProducerIds,
+    pub(super) producer_ids: Rc<ProducerIds>,
+    pub(super) transactions: Rc<Transactions>,
     /// The quota buckets that this shard keeps for the node.
     pub(super) usage: Rc<Usage>,
 }
 
 impl Services {
     /// Creates the services, and registers those that are looked up.
-    pub(super) fn register(shard: &Shard) -> Self {
+    pub(super) fn register(shard: &Rc<Shard>) -> Self {
         let coordinators = Rc::new(Coordinators::default());
+        let transactions = Rc::new(Transactions::new(shard));
+        let producer_ids = Rc::new(ProducerIds::new());
         let on_role_change = {
             let (image, config) = (shard.shared_image(), Arc::clone(&shard.config));
             let coordinators = Rc::clone(&coordinators);
-            move |partition: &Rc<Partition>| coordinators.follow(partition, &image, &config)
+            let transactions = Rc::clone(&transactions);
+            move |partition: &Rc<Partition>| {
+                coordinators.follow(partition, &image, &config);
+                transactions.follow(partition);
+            }
         };
         let config = &shard.config;
         let replicas = Replicas::new(
@@ -48,13 +56,17 @@ impl Services {
         shard.register(Rc::clone(&fetches));
         shard.register(Rc::clone(&replicas));
         shard.register(Rc::clone(&coordinators));
+        shard.register(Rc::clone(&transactions));
+        shard.register(Rc::clone(&producer_ids));
+        shard.register(Rc::new(Peers::default()));
         shard.register(Rc::new(ThrottleSchedule::new()));
         shard.register(Rc::new(Logins::new(shard)));
         Self {
             replicas,
             coordinators,
             fetches,
-            producer_ids: ProducerIds::new(),
+            producer_ids,
+            transactions,
             usage: Rc::default(),
         }
     }

@@ -209,6 +209,7 @@ impl Worker {
     pub(super) async fn stop(&self) -> Vec<Result<(), storage::Error>> {
         // Otherwise members waiting for a rebalance would hold up the shutdown until its timeout.
         self.services.coordinators.resign();
+        self.services.transactions.resign();
         self.shard.stop();
         let replicas = Rc::clone(&self.services.replicas);
         let resigning = runtime::spawn(Queue::Latency, async move {

@@ -15,7 +15,10 @@ use storage::{
     ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
     FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
 };
-use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
+use transaction::{Confirmations, TransactionError};
+use types::{
+    ByteCount, LeaderEpoch, Marker, Monotonic, NodeId, Offset, TimestampMs, TopicPartition,
+};
 
 use super::role::{Isolation, Role, Stall};
 use super::validator::{BatchValidator, ValidationError};
@@ -49,6 +52,10 @@ pub struct Partition {
     on_log_change: RefCell<Option<Box<dyn Fn()>>>,
     config: RefCell<Rc<TopicConfig>>,
     traffic: Cell<Traffic>,
+    /// The confirmed transactions, and the leader epoch for which they are confirmed.
+    pub(super) confirmations: RefCell<(LeaderEpoch, Confirmations)>,
+    /// Called when this leader appends a marker.
+    pub(super) on_marker: RefCell<Option<MarkerListener>>,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -58,6 +65,8 @@ pub(crate) struct Traffic {
     pub(crate) received: ByteCount,
     pub(crate) sent: ByteCount,
 }
+
+type MarkerListener = Box<dyn Fn(&Marker, AppendedBatch)>;
 
 pub(crate) type PartitionOffset = (TopicPartition, Offset);
 
@@ -119,6 +128,9 @@ pub enum AppendRejection {
     /// The log is offline. The message names the file and the cause.
     #[error("{0}")]
     LogOffline(String),
+    /// The coordinator has not confirmed the batch's transaction.
+    #[error(transparent)]
+    Transaction(TransactionError),
 }
 
 /// An operation on a partition other than an append or a fetch.
@@ -224,6 +236,8 @@ impl Partition {
             on_log_change: RefCell::new(None),
             config: RefCell::new(config),
             traffic: Cell::default(),
+            confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
+            on_marker: RefCell::new(None),
         }
     }
 
@@ -351,11 +365,24 @@ impl Partition {
     ///
     /// Waits while the shard's tail memory is exhausted, and while a large batch is decompressed.
     /// To preserve order, await each call before making the next.
-    pub(crate) async fn append(
+    ///
+    /// A batch of a transaction is rejected, because it needs [`Self::append_transactional`].
+    pub(crate) fn append(
         &self,
         records: &Bytes,
         now: TimestampMs,
         first_sequence: FirstSequence,
+    ) -> impl Future<Output = Result<AppendedBatch, AppendRejection>> {
+        self.append_if(records, now, first_sequence, || false)
+    }
+
+    /// Appends a batch. If it is transactional, `is_confirmed` must hold immediately before.
+    pub(super) async fn append_if(
+        &self,
+        records: &Bytes,
+        now: TimestampMs,
+        first_sequence: FirstSequence,
+        is_confirmed: impl Fn() -> bool,
     ) -> Result<AppendedBatch, AppendRejection> {
         let config = Rc::clone(&self.config.borrow());
         let rules = Rules {
@@ -383,27 +410,38 @@ impl Partition {
                 leader_epoch,
                 first_sequence,
             };
+            if batch.header().attributes().is_transactional() && !is_confirmed() {
+                // The retry asks the coordinator, which knows why the transaction has ended.
+                return Err(AppendRejection::Transaction(TransactionError::NotAvailable));
+            }
             match self.log.append(&batch, context) {
                 Ok(appended) => {
                     self.count(ByteCount::from(records.len()), ByteCount::ZERO);
                     self.notify_log_change();
                     return Ok(self.appended_batch(appended, leader_epoch));
                 }
-                Err(AppendError::Busy) => {
-                    let writable = self.log.until_writable().await;
-                    writable.map_err(|why| self.append_error(why.into()))?;
-                }
-                // The log must record a new leader epoch before the first batch of that epoch.
-                Err(AppendError::LeaderEpoch { got, current }) if got > current => {
-                    let started = self.log.start_epoch(got).await;
-                    started.map_err(|_| self.append_error(Offline::Failed.into()))?;
-                }
-                Err(error) => return Err(self.append_error(error)),
+                Err(error) => self.prepare_retry(error).await?,
             }
         }
     }
 
-    fn notify_log_change(&self) {
+    /// Waits until a failed append can be retried, or fails if it cannot.
+    pub(super) async fn prepare_retry(&self, error: AppendError) -> Result<(), AppendRejection> {
+        match error {
+            AppendError::Busy => {
+                let writable = self.log.until_writable().await;
+                writable.map_err(|why| self.append_error(why.into()))
+            }
+            // The log must record a new leader epoch before the first batch of that epoch.
+            AppendError::LeaderEpoch { got, current } if got > current => {
+                let started = self.log.start_epoch(got).await;
+                started.map_err(|_| self.append_error(Offline::Failed.into()))
+            }
+            error => Err(self.append_error(error)),
+        }
+    }
+
+    pub(super) fn notify_log_change(&self) {
         if let Some(on_log_change) = &*self.on_log_change.borrow() {
             on_log_change();
         }
@@ -444,7 +482,11 @@ impl Partition {
         }
     }
 
-    fn appended_batch(&self, appended: Appended, leader_epoch: LeaderEpoch) -> AppendedBatch {
+    pub(super) fn appended_batch(
+        &self,
+        appended: Appended,
+        leader_epoch: LeaderEpoch,
+    ) -> AppendedBatch {
         AppendedBatch {
             first: appended.first,
             end: appended.end,

@@ -5,6 +5,7 @@ mod read;
 mod role;
 #[cfg(test)]
 mod tests;
+mod transactional;
 mod validator;
 
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};

@@ -6,6 +6,7 @@ use storage::AppendError;
 use types::ErrorCode;
 
 use crate::partition::AppendRejection;
+use crate::transactions::unconfirmed_code;
 
 /// Returns the Kafka error code of a failed append.
 pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
@@ -18,6 +19,9 @@ pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
         AppendRejection::Invalid(invalid) => invalid_code(invalid),
         AppendRejection::Recompress(_) => ErrorCode::InvalidRecord,
         AppendRejection::LogOffline(_) => ErrorCode::KafkaStorageError,
+        AppendRejection::Transaction(error) => {
+            unconfirmed_code(*error, ErrorCode::NotEnoughReplicas)
+        }
         AppendRejection::Storage(error) => match error {
             AppendError::Busy | AppendError::LeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
             AppendError::Full | AppendError::Repairing | AppendError::Offline(_) => {

@@ -21,14 +21,14 @@ use wire::messages::topic::TopicRef;
 
 use super::append::{acknowledge_each, append_each};
 use super::error::{append_code, record_errors};
-use super::sequences;
+use super::{sequences, transactional};
 use crate::api::{
     Access, Budget, ByOwner, Group, HandlerResult, LeaderHints, RequestContext, affinity,
     check_leader, error_text, on, op, outcome, throttle_ms,
 };
 use crate::config::is_internal;
 use crate::partition::{Acks, AppendRejection, AppendedBatch};
-use crate::shard::{AppendAck, AppendPart, Shard, ShardRequest, ShardResponse};
+use crate::shard::{AppendAck, AppendPart, Pending, Shard, ShardRequest, ShardResponse};
 
 /// The first version that allows zstd.
 const ZSTD_VERSION: i16 = 7;
@@ -51,6 +51,7 @@ enum PendingAppend {
         appended: Vec<Result<AppendedBatch, AppendRejection>>,
     },
     Remote(runtime::Reply<ShardResponse>),
+    Transactional(Pending<transactional::Results>),
 }
 
 /// Handles a Produce request.
@@ -82,7 +83,17 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
         parts,
     } in by_owner.into_groups()
     {
-        appends.push((slots, start_append(shard, owner, parts, ack).await));
+        let pending = match view.transactional_id().and_then(|id| id.parse().ok()) {
+            None => start_append(shard, owner, parts, ack).await,
+            Some(id) => {
+                // A commit must never follow a batch that can still be lost.
+                let acks = acks_all(shard, &view, request.received);
+                let id = (id, view.version());
+                let started = Box::pin(transactional::start(shard, owner, id, parts, acks));
+                PendingAppend::Transactional(started.await)
+            }
+        };
+        appends.push((slots, pending));
     }
     // Charge the quota now rather than with the response, so that throttling applies before the
     // next request is read.
@@ -255,8 +266,9 @@ fn request_error(view: &RequestView) -> Option<ErrorCode> {
     if !matches!(view.acks(), -1..=1) {
         return Some(ErrorCode::InvalidRequiredAcks);
     }
-    // Transactions are not supported, so no transaction can be open.
-    view.transactional_id().map(|_| ErrorCode::InvalidTxnState)
+    let is_invalid = |id: &str| id.parse::<transaction::TransactionalId>().is_err();
+    let invalid = view.transactional_id().filter(|id| is_invalid(id));
+    invalid.map(|_| ErrorCode::InvalidRequest)
 }
 
 /// Runs the checks that need only the metadata and the batch header.
@@ -276,12 +288,13 @@ fn checked_records(
         {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        if attributes.is_transactional() {
+        if attributes.is_transactional() && view.transactional_id().is_none() {
             // A transactional batch requires a transactional ID in the request.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
     }
-    if view.acks() == -1 && !has_min_isr(shard, id) {
+    let waits_for_isr = view.acks() == -1 || view.transactional_id().is_some();
+    if waits_for_isr && !has_min_isr(shard, id) {
         return Err(ErrorCode::NotEnoughReplicas);
     }
     Ok(records)
@@ -332,6 +345,9 @@ async fn finish(
             AppendAck::Appended => appended,
             AppendAck::Acknowledged(acks) => acknowledge_each(shard, &group, appended, acks).await,
         }),
+        PendingAppend::Transactional(results) => {
+            results.await.map_err(|_| ErrorCode::NotLeaderOrFollower)
+        }
         PendingAppend::Remote(reply) => {
             let reply = match ack {
                 AppendAck::Acknowledged(Acks::InSyncBy(deadline)) => {

@@ -52,6 +52,9 @@ pub(crate) async fn forward_to_new_leader(
     if view.acks() == 0 {
         return None; // There is no response that could name the leader.
     }
+    if view.transactional_id().is_some() {
+        return None; // It could overtake an earlier batch that is waiting for its confirmation.
+    }
     let is_allowed = |topic: produce::Topic<'_>| {
         context
             .topic(op::Write, &shard.image(), &topic.topic)

@@ -6,8 +6,9 @@ mod handler;
 mod handover;
 mod producers;
 mod sequences;
+mod transactional;
 
 pub(crate) use append::AppendQueue;
 pub(crate) use handler::produce;
 pub(crate) use handover::forward_to_new_leader;
-pub(crate) use producers::{ProducerIds, describe_producers, init_producer_id};
+pub(crate) use producers::{describe_producers, init_producer_id};

@@ -1,30 +1,23 @@
 //! InitProducerId (22) and DescribeProducers (61).
-//!
-//! Producer IDs are allocated in blocks. The controller makes a block durable before its first ID
-//! is used, so no ID is ever issued twice.
 
-use std::cell::Cell;
-
-use controller::request::ProducerIdBlock;
-use controller::{Reply as Controlled, Request as Control};
-use runtime::Semaphore;
 use server::{Outcome, Request};
-use types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicPartition};
+use transaction::Producer;
+use types::{ErrorCode, PartitionIndex, TopicPartition};
 use wire::messages::{describe_producers, init_producer_id};
 
 use crate::api::{
     Budget, HandlerResult, PlannedOp, RequestContext, decode, execute_all,
     limit_repeated_partitions, on, op, outcome, respond,
 };
-use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
+use crate::controller::{ProducerIds, control_code};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::ShardMesh;
+use crate::transactions::init_producer;
 
 /// The producer ID that a client sends when it has none yet.
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// Assigns an ID to an idempotent producer. Transactional producers are rejected.
+/// Assigns an ID and an epoch to an idempotent or transactional producer.
 pub(crate) async fn init_producer_id(
     context: &RequestContext<'_>,
     ids: &ProducerIds,
@@ -43,19 +36,10 @@ pub(crate) async fn init_producer_id(
     } else if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
-        // The response has no error message, so the reason is logged. This is the only code that
-        // mentions transactions and is fatal in every client. librdkafka retries most others
-        // forever.
-        let client_id = request.client_id.as_str();
-        tracing::warn!(
-            client_id,
-            transactional_id,
-            "refused a transactional producer: there are no transactions yet"
-        );
-        Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        init_producer(context, transactional_id, &body).await
     } else {
         match ids.take(&shard.mesh, shard.node()).await {
-            Ok(id) => Ok(id),
+            Ok(id) => Ok(Producer::new(id.0, 0)),
             Err(error) => Err(match control_code(&error) {
                 // Like Kafka, return a retriable code. Older clients treat these two as fatal here.
                 ErrorCode::NotController | ErrorCode::RequestTimedOut => {
@@ -66,9 +50,10 @@ pub(crate) async fn init_producer_id(
         }
     };
     let (response, outcome) = match allocated {
-        Ok(id) => {
+        Ok(producer) => {
             let response = init_producer_id::Response {
-                producer_id: id.0,
+                producer_id: producer.id.0,
+                producer_epoch: producer.epoch.0,
                 ..Default::default()
             };
             (response, Outcome::Served)
@@ -194,51 +179,4 @@ fn described(
         Err(code) => result.error_code = code.code(),
     }
     result
-}
-
-/// The unused part of this shard's block of producer IDs.
-pub(crate) struct ProducerIds {
-    next: Cell<i64>,
-    end: Cell<i64>,
-    /// Limits the shard to one block request at a time.
-    refill: Semaphore,
-}
-
-impl Default for ProducerIds {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl ProducerIds {
-    pub(crate) fn new() -> Self {
-        Self {
-            next: Cell::new(0),
-            end: Cell::new(0),
-            refill: Semaphore::new(1),
-        }
-    }
-
-    /// Returns a producer ID that has never been issued.
-    pub(crate) async fn take(
-        &self,
-        mesh: &ShardMesh,
-        node: NodeId,
-    ) -> Result<ProducerId, ControlError> {
-        // Compute the deadline before waiting for the permit, so that the timeouts of queued
-        // producers do not add up.
-        let deadline = runtime::now().after(CONTROLLER_WAIT);
-        let _permit = self.refill.acquire(1).await;
-        if self.next.get() == self.end.get() {
-            let reply = control_until(mesh, Control::AllocateProducerIds(node), deadline).await?;
-            let Controlled::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {
-                return Err(ControlError::Stopping);
-            };
-            self.next.set(first.0);
-            self.end.set(first.0 + i64::from(count));
-        }
-        let id = self.next.get();
-        self.next.set(id + 1);
-        Ok(ProducerId(id))
-    }
 }

@@ -117,7 +117,7 @@ pub struct ReadBudget {
 }
 
 /// A partition, and the offset at which a consumer waits for data.
-pub(crate) type WaitPart = (TopicPartition, Offset, Isolation);
+pub type WaitPart = (TopicPartition, Offset, Isolation);
 
 /// One partition to read from.
 #[derive(Clone, Copy, Debug)]

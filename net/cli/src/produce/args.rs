@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use clap::builder::NonEmptyStringValueParser;
 
 use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
 use crate::duration;

@@ -19,6 +19,7 @@ use super::{groups, nodes, records, search, topics};
 use crate::cluster::{describe, health, quorum};
 use crate::config::source;
 use crate::failure::Failure;
+use crate::txn;
 
 /// The number of queries that run concurrently. The first page has three that can wait for a
 /// failed node.
@@ -122,6 +123,7 @@ pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Resul
         ConsoleQuery::Nodes => nodes::counters(&mut cluster),
         ConsoleQuery::Groups => groups::list(&mut cluster),
         ConsoleQuery::Group { name } => groups::describe(cluster, name),
+        ConsoleQuery::Transactions => Ok(txn::list(&mut cluster, true)?.json),
     }
 }
 

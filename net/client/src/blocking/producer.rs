@@ -97,7 +97,7 @@ impl Producer {
             // The failed batch has left a gap in the sequence numbers.
             (Some(_), TransactionResult::Abort) => session.bump_epoch(&mut self.cluster)?,
             (None, _) if self.machine.is_in_transaction() => {
-                session.end(&mut self.cluster, result)?
+                session.end(&mut self.cluster, result)?;
             }
             (None, _) => {}
         }

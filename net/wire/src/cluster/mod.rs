@@ -6,6 +6,7 @@
 pub mod calls;
 mod handshake;
 pub mod replication;
+pub mod transactions;
 
 pub use calls::{decode, encode};
 pub use handshake::{Challenge, Hello, Proof, Verdict};

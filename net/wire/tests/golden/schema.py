@@ -19,7 +19,7 @@ import re
 import sys
 import zipfile
 
-SERVED = {*range(4), *range(8, 24), *range(29, 38), *range(42, 52)}
+SERVED = {*range(4), *range(8, 38), *range(42, 52)}
 SERVED |= {55, 57, 60, 61, 64, 65, 66, 68, 69, 74, 75, 80, 81}
 HEADERS = ["RequestHeader", "ResponseHeader"]
 EMBEDDED = ["ConsumerProtocolAssignment", "ConsumerProtocolSubscription"]

@@ -63,6 +63,11 @@ fn oracle_of(message: &Served) -> Oracle {
         ApiKey::DeleteRecords => pair::<theirs::DeleteRecordsRequest>(),
         ApiKey::InitProducerId => pair::<theirs::InitProducerIdRequest>(),
         ApiKey::OffsetForLeaderEpoch => pair::<theirs::OffsetForLeaderEpochRequest>(),
+        ApiKey::AddPartitionsToTxn => pair::<theirs::AddPartitionsToTxnRequest>(),
+        ApiKey::AddOffsetsToTxn => pair::<theirs::AddOffsetsToTxnRequest>(),
+        ApiKey::EndTxn => pair::<theirs::EndTxnRequest>(),
+        ApiKey::WriteTxnMarkers => pair::<theirs::WriteTxnMarkersRequest>(),
+        ApiKey::TxnOffsetCommit => pair::<theirs::TxnOffsetCommitRequest>(),
         ApiKey::SaslHandshake => pair::<theirs::SaslHandshakeRequest>(),
         ApiKey::SaslAuthenticate => pair::<theirs::SaslAuthenticateRequest>(),
         ApiKey::DescribeAcls => pair::<theirs::DescribeAclsRequest>(),
@@ -160,7 +165,7 @@ fn compare_values(kind: Kind, version: i16, ours: &Tree, theirs: &Tree, path: &s
 }
 
 #[test]
-fn the_oracle_supports_all_but_five_of_our_versions() {
+fn the_oracle_supports_all_but_six_of_our_versions() {
     let mut unknown = Vec::new();
     for message in served::all() {
         let versions = oracle_of(&message).versions;
@@ -176,6 +181,8 @@ fn the_oracle_supports_all_but_five_of_our_versions() {
         "ListOffsetsResponse v11",
         "OffsetCommitRequest v10",
         "OffsetFetchRequest v10",
+        "WriteTxnMarkersRequest v2",
+        "WriteTxnMarkersResponse v2",
         "DescribeLogDirsRequest v5",
         "DescribeLogDirsResponse v5",
         "AddRaftVoterRequest v1",

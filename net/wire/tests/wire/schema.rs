@@ -69,6 +69,10 @@ fn version_ranges_and_flexible_versions_match_kafkas_definitions() {
         if request.line.ends_with(" unstable") {
             versions.max -= 1;
         }
+        if message.api.key == wire::api::ApiKey::AddPartitionsToTxn {
+            // Kafka uses the later versions only between its brokers.
+            versions.max = 3;
+        }
         assert_eq!(served_versions(&message), versions, "{}", message.name);
         let flexible = match definition.attribute("flexible") {
             "none" => None,

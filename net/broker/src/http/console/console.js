@@ -185,6 +185,30 @@ const pages = {
     },
   },
 
+  transactions: {
+    path: () => "transactions",
+    draw(view) {
+      const columns = [
+        { name: "Transactional ID", kind: "name", value: (it) => it.transactional_id },
+        { name: "State", value: (it) => it.state },
+        { name: "Open for", kind: "number", value: (it) => (it.open_ms === null ? null : seconds(it.open_ms / 1000)) },
+        { name: "Producer ID", kind: "number wide", value: (it) => String(it.producer_id) },
+      ];
+      const rows = [...view.data].sort((one, other) => (other.open_ms ?? 0) - (one.open_ms ?? 0));
+      return [
+        el("h1", {}, "Transactions"),
+        el(
+          "p",
+          { class: "quiet" },
+          "An open transaction holds up read_committed consumers. To end one, run ",
+          el("span", { class: "mono" }, "riverrun txn abort ID"),
+          ".",
+        ),
+        searchable(view, "open transactions", columns, rows, (it) => it.transactional_id),
+      ];
+    },
+  },
+
   nodes: {
     path: () => "cluster",
     draw(view) {

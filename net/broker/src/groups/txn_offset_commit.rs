@@ -1,0 +1,159 @@
+//! TxnOffsetCommit (28): commits offsets that take effect when the producer's transaction commits.
+
+use std::rc::Rc;
+
+use coordinator::{GroupError, OffsetCommit, Request as GroupRequest, Response as GroupResponse};
+use runtime::Queue;
+use server::Request;
+use transaction::{Claim, Producer, Protocol};
+use types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use wire::messages::{offset_commit as plain, txn_offset_commit as message};
+
+use super::coordinators::Coordinators;
+use super::offset_commit::{codes, commit, validate_commit};
+use super::routing::{allowed_group, partition_of};
+use crate::api::{HandlerResult, RequestContext, decode, op, outcome, respond};
+use crate::partition::AppendRejection;
+use crate::shard::Shard;
+use crate::transactions::{allowed_id, confirm, unconfirmed_code};
+
+/// The first version that adds the group's partition to the transaction (KIP-890).
+const ADDING_VERSION: i16 = 5;
+
+/// The version of OffsetCommit whose rules apply: topics have names, and a member of an unknown
+/// group gets `ILLEGAL_GENERATION`.
+const PLAIN_VERSION: i16 = 8;
+
+type Committed = Result<Vec<Result<(), GroupError>>, GroupError>;
+
+pub(crate) async fn txn_offset_commit(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: message::Request = decode(request)?;
+    let codes = match execute(context, &body, request.version).await {
+        Ok(codes) => codes,
+        Err(code) => vec![code.code(); body.topics.iter().map(|it| it.partitions.len()).sum()],
+    };
+    let mut rest = codes.iter();
+    let result = |(partition, &error_code): (&message::Partition, _)| message::PartitionResult {
+        partition_index: partition.partition_index,
+        error_code,
+    };
+    let topics = body.topics.into_iter().map(|topic| message::TopicResult {
+        partitions: topic.partitions.iter().zip(&mut rest).map(result).collect(),
+        name: topic.name,
+    });
+    let response = message::Response {
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+/// Returns the error code of each partition, or one code for all of them.
+async fn execute(
+    context: &RequestContext<'_>,
+    body: &message::Request,
+    version: i16,
+) -> Result<Vec<i16>, ErrorCode> {
+    let shard = context.shard;
+    let claim = Claim {
+        id: allowed_id(context, op::Write, &body.transactional_id)?.into_inner(),
+        producer: ProducerId(body.producer_id),
+        epoch: ProducerEpoch(body.producer_epoch),
+        protocol: if version >= ADDING_VERSION {
+            Protocol::V2
+        } else {
+            Protocol::V1
+        },
+    };
+    let group = allowed_group(context, op::Read, &body.group_id)?;
+    let plain = as_plain(body);
+    let (validations, offsets) = validate_commit(context, &shard.image(), &plain, PLAIN_VERSION);
+    if offsets.is_empty() {
+        return Ok(codes(validations, Ok(Vec::new())));
+    }
+    let commit = OffsetCommit {
+        producer: Some(coordinator::Producer {
+            id: claim.producer,
+            epoch: claim.epoch,
+        }),
+        ..commit(&plain, offsets, PLAIN_VERSION)?
+    };
+    let partition = partition_of(&shard.image(), &group);
+    let committed = async {
+        let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
+        let work = move |shard| commit_here(shard, partition, claim, commit);
+        let owner = shard.router.owner(partition);
+        let pending = shard.run_on(owner, Queue::Latency, work).await;
+        pending.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+    };
+    Ok(match committed.await {
+        Ok(committed) => codes(validations, committed),
+        Err(code) => validations
+            .iter()
+            .map(|it| it.err().unwrap_or(code).code())
+            .collect(),
+    })
+}
+
+/// Converts the request to an OffsetCommit, so that both are validated alike.
+fn as_plain(body: &message::Request) -> plain::Request {
+    let partition = |it: &message::Partition| plain::Partition {
+        partition_index: it.partition_index,
+        committed_offset: it.committed_offset,
+        committed_leader_epoch: it.committed_leader_epoch,
+        committed_metadata: it.committed_metadata.clone(),
+    };
+    let topic = |it: &message::Topic| plain::Topic {
+        name: it.name.clone(),
+        partitions: it.partitions.iter().map(partition).collect(),
+        ..Default::default()
+    };
+    plain::Request {
+        group_id: body.group_id.clone(),
+        generation_id_or_member_epoch: body.generation_id,
+        member_id: body.member_id.clone(),
+        group_instance_id: body.group_instance_id.clone(),
+        retention_time_ms: plain::RETENTION_DEFAULT,
+        topics: body.topics.iter().map(topic).collect(),
+    }
+}
+
+/// Has the group's partition of `__consumer_offsets` confirmed for the transaction, and submits the
+/// commit. Runs on the shard that owns the partition.
+async fn commit_here(
+    shard: Rc<Shard>,
+    id: TopicPartition,
+    claim: Claim,
+    commit: OffsetCommit,
+) -> Result<Committed, ErrorCode> {
+    let partition = shard.partition(id).ok_or(ErrorCode::NotCoordinator)?;
+    let producer = Producer {
+        id: claim.producer,
+        epoch: claim.epoch,
+    };
+    if !partition.is_confirmed(producer, claim.protocol) {
+        match confirm(&shard, &claim, &[partition]).await.pop() {
+            Some(Ok(())) => {}
+            Some(Err(AppendRejection::Transaction(error))) => {
+                return Err(unconfirmed_code(error, ErrorCode::CoordinatorNotAvailable));
+            }
+            Some(Err(_)) | None => return Err(ErrorCode::NotCoordinator),
+        }
+    }
+    let request = GroupRequest::OffsetCommit(commit);
+    Ok(
+        match shard
+            .service::<Coordinators>()
+            .submit(id.partition, request)
+        {
+            Ok(response) => match response.await {
+                Ok(GroupResponse::OffsetCommit(committed)) => committed,
+                Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
+            },
+            Err(error) => Err(error),
+        },
+    )
+}

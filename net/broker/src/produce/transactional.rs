@@ -1,0 +1,137 @@
+//! Appends the batches of a Produce request with a transactional ID.
+//!
+//! They may wait for a confirmation, so they bypass the shard's queue of appends. Only later
+//! requests of the same transactional ID wait behind them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use record::BatchHeader;
+use runtime::Queue;
+use transaction::{Claim, Producer, Protocol, TransactionalId};
+use types::{ShardId, TopicPartition};
+
+use super::append::{acknowledge_each, append_each};
+use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
+use crate::shard::{AppendPart, Pending, Shard};
+use crate::transactions::{Transactions, confirm};
+
+/// The first version of Produce that adds its partitions to the transaction (KIP-890).
+const ADDING_VERSION: i16 = 12;
+
+pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
+
+/// Sends batches to the shard that owns their partitions. On return, they are ordered after this
+/// connection's earlier ones.
+pub(super) async fn start(
+    shard: &Shard,
+    owner: ShardId,
+    (id, version): (TransactionalId, i16),
+    parts: Vec<AppendPart>,
+    acks: Acks,
+) -> Pending<Results> {
+    let protocol = if version >= ADDING_VERSION {
+        Protocol::V2
+    } else {
+        Protocol::V1
+    };
+    let work = move |shard: Rc<Shard>| {
+        let mut turn = shard.service::<Transactions>().turns.take(&id);
+        async move {
+            let has_waited = turn.begin().await;
+            // Without this, retries would pile up while the coordinator is unreachable.
+            if has_waited && matches!(acks, Acks::InSyncBy(deadline) if deadline < runtime::now()) {
+                return parts
+                    .iter()
+                    .map(|_| Err(AppendRejection::TimedOut))
+                    .collect();
+            }
+            let appended = append(&shard, &id, protocol, &parts).await;
+            drop(turn);
+            let partitions: Vec<TopicPartition> = parts.iter().map(|it| it.partition).collect();
+            acknowledge_each(&shard, &partitions, appended, acks).await
+        }
+    };
+    shard.run_on(owner, Queue::Latency, work).await
+}
+
+async fn append(
+    shard: &Rc<Shard>,
+    id: &TransactionalId,
+    protocol: Protocol,
+    parts: &[AppendPart],
+) -> Results {
+    shard.ready().await;
+    let targets: Vec<Option<(Producer, Rc<Partition>)>> = parts
+        .iter()
+        .map(|part| producer_of(part).zip(shard.partition(part.partition)))
+        .collect();
+    let mut refusals = confirm_all(shard, id, protocol, &targets).await;
+    let now = runtime::wall_clock();
+    let mut results = Vec::with_capacity(parts.len());
+    for (slot, (part, target)) in parts.iter().zip(targets).enumerate() {
+        match (target, refusals.remove(&slot)) {
+            (_, Some(refusal)) => results.push(Err(refusal)),
+            (Some((producer, partition)), None) => {
+                let first = match protocol {
+                    Protocol::V1 => part.first_sequence,
+                    Protocol::V2 => storage::FirstSequence::Zero,
+                };
+                let by = (producer, protocol);
+                results.push(
+                    partition
+                        .append_transactional(&part.records, now, first, by)
+                        .await,
+                );
+            }
+            // `Partition::append` rejects a transactional batch, should the partition appear now.
+            (None, None) => results.extend(append_each(shard, std::slice::from_ref(part)).await),
+        }
+        runtime::yield_if_due().await;
+    }
+    results
+}
+
+/// Obtains the missing confirmations, and returns the refusals by the index of their batch.
+async fn confirm_all(
+    shard: &Rc<Shard>,
+    id: &TransactionalId,
+    protocol: Protocol,
+    targets: &[Option<(Producer, Rc<Partition>)>],
+) -> BTreeMap<usize, AppendRejection> {
+    let mut missing: BTreeMap<Producer, (Vec<usize>, Vec<Rc<Partition>>)> = BTreeMap::new();
+    for (slot, target) in targets.iter().enumerate() {
+        if let Some((producer, partition)) = target
+            && !partition.is_confirmed(*producer, protocol)
+        {
+            let (slots, partitions) = missing.entry(*producer).or_default();
+            slots.push(slot);
+            partitions.push(Rc::clone(partition));
+        }
+    }
+    let mut refusals = BTreeMap::new();
+    for (producer, (slots, partitions)) in missing {
+        let claim = Claim {
+            id: id.clone(),
+            producer: producer.id,
+            epoch: producer.epoch,
+            protocol,
+        };
+        let results = slots
+            .into_iter()
+            .zip(confirm(shard, &claim, &partitions).await);
+        refusals.extend(results.filter_map(|(slot, result)| Some((slot, result.err()?))));
+    }
+    refusals
+}
+
+/// Returns the producer of a transactional batch, or `None` for any other.
+fn producer_of(part: &AppendPart) -> Option<Producer> {
+    let header = BatchHeader::read(&part.records).ok()?;
+    let producer = record::Producer::of(header)?;
+    let is_transactional = header.attributes().is_transactional();
+    is_transactional.then_some(Producer {
+        id: producer.id,
+        epoch: producer.epoch,
+    })
+}

@@ -1,0 +1,264 @@
+//! DescribeTransactions (65), ListTransactions (66) and WriteTxnMarkers (27).
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use coordinator::Pattern;
+use runtime::Queue;
+use server::Request;
+use transaction::{
+    Description, Listed, PartitionName, Producer, Request as Coordinated, Response,
+    TransactionError, TransactionState, TransactionalId,
+};
+use types::{ErrorCode, PartitionIndex, TimestampMs, TopicPartition};
+use wire::messages::{describe_transactions, list_transactions, write_txn_markers};
+
+use super::error::coordinator_code;
+use super::leader::resolve;
+use super::producer_apis::allowed_id;
+use super::routing::submit;
+use super::service::Transactions;
+use crate::api::{
+    Access, HandlerResult, RequestContext, decode, limit_repeats, on, op, outcome, respond,
+};
+use crate::partition::{AppendRejection, Role};
+use crate::shard::Shard;
+
+/// Kafka's states that are valid in a filter, although no transaction here is ever in them.
+const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+/// Handles DescribeTransactions.
+pub(crate) async fn describe_transactions(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: describe_transactions::Request = decode(request)?;
+    let mut response = describe_transactions::Response::default();
+    for transactional_id in limit_repeats(body.transactional_ids, String::clone) {
+        let described = match describe(context, &transactional_id).await {
+            Ok(description) => described(context, &description),
+            Err(code) => describe_transactions::Transaction {
+                error_code: code.code(),
+                ..Default::default()
+            },
+        };
+        response
+            .transaction_states
+            .push(describe_transactions::Transaction {
+                transactional_id,
+                ..described
+            });
+    }
+    let codes = outcome(response.transaction_states.iter().map(|it| it.error_code));
+    respond(&response, request.version, codes)
+}
+
+async fn describe(context: &RequestContext<'_>, id: &str) -> Result<Description, ErrorCode> {
+    let allowed = allowed_id(context, op::Describe, id)?;
+    let id = TransactionalId::clone(&allowed);
+    match submit(context.shard, &allowed, Coordinated::Describe { id }).await {
+        Ok(Response::Described(description)) => Ok(description),
+        Ok(other) => unreachable!("{other:?} is not a description"),
+        Err(error) => Err(coordinator_code(error)),
+    }
+}
+
+fn described(access: &Access, description: &Description) -> describe_transactions::Transaction {
+    let partitions: Vec<&PartitionName> = description.partitions.iter().collect();
+    let topics = partitions
+        .chunk_by(|one, other| one.topic == other.topic)
+        .filter(|it| access.permits(op::Describe, on::Topic(it[0].topic.as_str())))
+        .map(|it| describe_transactions::Topic {
+            topic: it[0].topic.as_str().to_owned(),
+            partitions: it.iter().map(|name| name.index.get()).collect(),
+        });
+    describe_transactions::Transaction {
+        transaction_state: description.state.name().to_owned(),
+        transaction_timeout_ms: i32::try_from(description.timeout.as_millis()).unwrap_or(i32::MAX),
+        transaction_start_time_ms: description.started.unwrap_or(TimestampMs::NONE).0,
+        producer_id: description.producer.id.0,
+        producer_epoch: description.producer.epoch.0,
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+/// The filters of a ListTransactions request. An empty set matches everything.
+struct Filter {
+    states: BTreeSet<String>,
+    producers: BTreeSet<i64>,
+    started_before: Option<TimestampMs>,
+    pattern: Option<Pattern>,
+}
+
+impl Filter {
+    fn matches(&self, it: &Listed) -> bool {
+        (self.states.is_empty() || self.states.contains(it.state.name()))
+            && (self.producers.is_empty() || self.producers.contains(&it.producer.0))
+            && self
+                .started_before
+                .is_none_or(|limit| it.started < Some(limit))
+            && (self.pattern.as_ref()).is_none_or(|pattern| pattern.matches(it.id.as_str()))
+    }
+}
+
+/// Handles ListTransactions.
+pub(crate) async fn list_transactions(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: list_transactions::Request = decode(request)?;
+    let states: BTreeSet<String> = body.state_filters.into_iter().collect();
+    let is_known = |name: &str| {
+        UNUSED_STATES.contains(&name) || TransactionState::ALL.iter().any(|it| it.name() == name)
+    };
+    let mut response = list_transactions::Response {
+        unknown_state_filters: states.iter().filter(|it| !is_known(it)).cloned().collect(),
+        ..Default::default()
+    };
+    let pattern = body.transactional_id_pattern.filter(|it| !it.is_empty());
+    let listed = match pattern.map(|it| Pattern::new(&it)).transpose() {
+        Ok(pattern) => {
+            let limit =
+                || TimestampMs(runtime::wall_clock().0.saturating_sub(body.duration_filter));
+            let filter = Filter {
+                states,
+                producers: body.producer_id_filters.into_iter().collect(),
+                started_before: (body.duration_filter >= 0).then(limit),
+                pattern,
+            };
+            list(context.shard, Arc::new(filter))
+                .await
+                .map_err(coordinator_code)
+        }
+        Err(_) => Err(ErrorCode::InvalidRegularExpression),
+    };
+    match listed {
+        Ok(listed) => {
+            let is_visible =
+                |it: &Listed| context.permits(op::Describe, on::TransactionalId(it.id.as_str()));
+            let entry = |it: Listed| list_transactions::Transaction {
+                transactional_id: it.id.as_str().to_owned(),
+                producer_id: it.producer.0,
+                transaction_state: it.state.name().to_owned(),
+            };
+            response.transaction_states =
+                listed.into_iter().filter(is_visible).map(entry).collect();
+        }
+        Err(code) => response.error_code = code.code(),
+    }
+    respond(&response, request.version, outcome([response.error_code]))
+}
+
+async fn list(shard: &Shard, filter: Arc<Filter>) -> Result<Vec<Listed>, TransactionError> {
+    let replies = shard.run_on_all(Queue::Latency, |shard| async move {
+        let mut listed = Vec::new();
+        for driver in shard.service::<Transactions>().drivers() {
+            match driver.list(|it| filter.matches(it), &mut listed).await {
+                Ok(()) | Err(TransactionError::NotCoordinator) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(listed)
+    });
+    let mut all = Vec::new();
+    for reply in replies.await {
+        all.extend(reply.await.map_err(|_| TransactionError::NotAvailable)??);
+    }
+    Ok(all)
+}
+
+/// Handles WriteTxnMarkers, which can only abort, and never aborts just a part of a transaction
+/// that a coordinator knows.
+pub(crate) async fn write_txn_markers(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: write_txn_markers::Request = decode(request)?;
+    let allowed = if context.permits(op::ClusterAction, on::Cluster) {
+        Ok(())
+    } else {
+        context.authorize(op::Alter, on::Cluster).map(drop)
+    };
+    let (mut response, mut codes) = (write_txn_markers::Response::default(), Vec::new());
+    for marker in body.markers {
+        let producer = Producer::new(marker.producer_id, marker.producer_epoch);
+        let mut topics = Vec::new();
+        for topic in marker.topics {
+            let mut partitions = Vec::new();
+            for partition_index in topic.partition_indexes {
+                let result = match allowed {
+                    Ok(()) if marker.transaction_result => Err(ErrorCode::InvalidRequest),
+                    Ok(()) => abort(context, producer, &topic.name, partition_index).await,
+                    Err(code) => Err(code),
+                };
+                let error_code = result.err().unwrap_or(ErrorCode::None).code();
+                codes.push(error_code);
+                partitions.push(write_txn_markers::PartitionResult {
+                    partition_index,
+                    error_code,
+                });
+            }
+            let name = topic.name;
+            topics.push(write_txn_markers::TopicResult { name, partitions });
+        }
+        response.markers.push(write_txn_markers::MarkerResult {
+            producer_id: marker.producer_id,
+            topics,
+        });
+    }
+    respond(&response, request.version, outcome(codes))
+}
+
+async fn abort(
+    context: &RequestContext<'_>,
+    producer: Producer,
+    topic: &str,
+    index: i32,
+) -> Result<(), ErrorCode> {
+    let shard = context.shard;
+    let find = || {
+        let image = shard.image();
+        let (topic, partition) = (image.topic_named(topic)?, PartitionIndex::new(index)?);
+        topic.partition(partition).map(|_| TopicPartition {
+            topic: topic.id,
+            partition,
+        })
+    };
+    let id = find().ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let work = move |shard| abort_here(shard, id, producer);
+    let pending = shard
+        .run_on(shard.router.owner(id), Queue::Latency, work)
+        .await;
+    pending
+        .await
+        .unwrap_or(Err(ErrorCode::NotLeaderOrFollower))?;
+    let change = format_args!(
+        "aborted the transaction of producer {} in {topic}-{index}",
+        producer.id
+    );
+    context.audit_change(op::Alter, on::Cluster, change);
+    Ok(())
+}
+
+async fn abort_here(shard: Rc<Shard>, id: TopicPartition, by: Producer) -> Result<(), ErrorCode> {
+    let partition = shard.partition(id).filter(|it| it.role() != Role::Follower);
+    let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let log = partition.log();
+    let loaded = log.load_transactions().await;
+    loaded.map_err(|_| ErrorCode::KafkaStorageError)?;
+    let mut open = log.open_transactions().into_iter();
+    let Some(open) = open.find(|it| it.producer == by.id) else {
+        return Ok(());
+    };
+    if open.epoch != by.epoch {
+        return Err(ErrorCode::InvalidProducerEpoch);
+    }
+    let mut hint = PartitionIndex::ZERO;
+    let resolved = resolve(&shard, &partition, open, true, &mut hint).await;
+    resolved.map_err(|rejection| match rejection {
+        AppendRejection::Transaction(_) => ErrorCode::CoordinatorNotAvailable,
+        _ => ErrorCode::NotLeaderOrFollower,
+    })
+}

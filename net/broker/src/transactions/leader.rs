@@ -1,0 +1,179 @@
+//! What the leader of a partition asks of coordinators: to confirm a transaction's first batch, and
+//! to account for a transaction that stays open.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use storage::OpenTransaction;
+use transaction::{Claim, PartitionName, Producer, Resolution, TransactionError};
+use types::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition};
+
+use super::routing::{request_confirmations, request_resolution};
+use super::service::Transactions;
+use crate::config::TRANSACTIONS_TOPIC;
+use crate::partition::{AppendRejection, Partition, Role};
+use crate::shard::Shard;
+
+/// The interval between checks for open transactions that no coordinator will end.
+const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Has partitions of this shard confirmed for a transaction, and returns the result for each.
+pub(crate) async fn confirm(
+    shard: &Rc<Shard>,
+    claim: &Claim,
+    partitions: &[Rc<Partition>],
+) -> Vec<Result<(), AppendRejection>> {
+    // A confirmation is valid only in the leader epoch in which it was requested.
+    let led: Vec<_> = partitions.iter().map(|it| leadership(shard, it)).collect();
+    let names: Vec<_> = led.iter().flatten().map(|(name, _)| name.clone()).collect();
+    let confirmed = if names.is_empty() {
+        Ok(Vec::new())
+    } else {
+        request_confirmations(shard, claim, names).await
+    };
+    let mut confirmed = confirmed.map(Vec::into_iter);
+    let mut results = Vec::with_capacity(partitions.len());
+    for (partition, led) in partitions.iter().zip(led) {
+        let Some((name, epoch)) = led else {
+            results.push(Err(AppendRejection::NotLeader));
+            continue;
+        };
+        let confirmation = match &mut confirmed {
+            Ok(all) => all.next().flatten().ok_or(TransactionError::NotAdded),
+            Err(error) => Err(*error),
+        };
+        let accepted = match confirmation {
+            Ok(it) => partition.accept_confirmation(epoch, claim, it).await,
+            Err(error) => Err(AppendRejection::Transaction(error)),
+        };
+        if matches!(accepted, Ok(true)) {
+            report_orphan(shard, &name, claim.producer);
+        }
+        results.push(accepted.map(drop));
+    }
+    results
+}
+
+/// Returns a partition's name and leader epoch, if this node leads it.
+fn leadership(shard: &Shard, partition: &Partition) -> Option<(PartitionName, LeaderEpoch)> {
+    let Role::Leader(epoch) = partition.role() else {
+        return None;
+    };
+    let id = partition.id();
+    let name = PartitionName {
+        topic: shard.image().topic(id.topic)?.name.clone(),
+        index: id.partition,
+    };
+    Some((name, epoch))
+}
+
+fn report_orphan(shard: &Shard, partition: &PartitionName, producer: ProducerId) {
+    let transactions = shard.service::<Transactions>();
+    transactions.orphans_aborted.update(|count| count + 1);
+    tracing::error!(%partition, %producer, "aborted a transaction that no coordinator knows: records were lost");
+}
+
+/// Starts the checks for abandoned transactions, once the cluster uses transactions. Call this after
+/// every change of the metadata.
+pub(crate) fn start_sweeping(transactions: &Transactions) {
+    if let Some(shard) = transactions.take_first_use() {
+        let sweeping = sweep(Rc::clone(&shard));
+        shard.tasks.spawn(runtime::Queue::Background, sweeping);
+    }
+}
+
+/// Resolves the transactions that were already open one interval ago. Never returns.
+async fn sweep(shard: Rc<Shard>) {
+    shard.ready().await;
+    let mut seen = BTreeSet::new();
+    // One transaction is often open in many partitions, so its coordinator is asked first.
+    let mut hint = PartitionIndex::ZERO;
+    loop {
+        runtime::sleep(SWEEP_INTERVAL).await;
+        let before = std::mem::take(&mut seen);
+        let mut old = Vec::new();
+        for partition in shard.partitions() {
+            let log = partition.log();
+            if partition.role() == Role::Follower || log.load_transactions().await.is_err() {
+                continue;
+            }
+            for open in log.open_transactions() {
+                let key = (partition.id(), open.first);
+                seen.insert(key);
+                if before.contains(&key) {
+                    old.push((open, Rc::clone(&partition)));
+                }
+            }
+            runtime::yield_if_due().await;
+        }
+        old.sort_by_key(|(open, _)| open.producer);
+        for (open, partition) in old {
+            // The next sweep tries again.
+            let _failed = resolve(&shard, &partition, open, false, &mut hint).await;
+        }
+    }
+}
+
+/// Asks all coordinators about an open transaction, starting at `hint`. Applies a decision that the
+/// partition lacks, and aborts the transaction if all of them respond and none has it.
+///
+/// With `aborts`, a coordinator that has the transaction aborts all of it.
+pub(super) async fn resolve(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    open: OpenTransaction,
+    aborts: bool,
+    hint: &mut PartitionIndex,
+) -> Result<(), AppendRejection> {
+    let (name, epoch) = leadership(shard, partition).ok_or(AppendRejection::NotLeader)?;
+    let producer = Producer {
+        id: open.producer,
+        epoch: open.epoch,
+    };
+    let mut failure = None;
+    for coordinator in coordinators(shard, *hint) {
+        match request_resolution(shard, coordinator, (producer, name.clone()), aborts).await {
+            Ok(Resolution::Unknown) => {}
+            Ok(Resolution::Ongoing) => {
+                *hint = coordinator.partition;
+                return Ok(());
+            }
+            Ok(Resolution::Decided(marker)) => {
+                let written = partition.write_marker(epoch, &marker).await?;
+                partition.marker_committed(written).await?;
+                // A producer ID has only one coordinator, so the others do not matter.
+                failure = None;
+                break;
+            }
+            Err(error) => failure = Some(error),
+        }
+    }
+    if let Some(error) = failure {
+        return Err(AppendRejection::Transaction(error));
+    }
+    if let Some(written) = partition.abort_orphan(epoch, producer, open.first).await? {
+        report_orphan(shard, &name, producer.id);
+        partition.marker_committed(written).await?;
+    }
+    Ok(())
+}
+
+/// Returns the partitions of `__transaction_state`, starting at `first`.
+fn coordinators(shard: &Shard, first: PartitionIndex) -> Vec<TopicPartition> {
+    let image = shard.image();
+    let Some(topic) = image.topic_named(TRANSACTIONS_TOPIC) else {
+        return Vec::new();
+    };
+    let indexes = (0..).map_while(PartitionIndex::new);
+    let mut all: Vec<_> = indexes
+        .take(topic.partitions.len())
+        .map(|partition| TopicPartition {
+            topic: topic.id,
+            partition,
+        })
+        .collect();
+    let count = all.len();
+    all.rotate_left(first.index().min(count));
+    all
+}

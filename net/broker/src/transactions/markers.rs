@@ -1,0 +1,166 @@
+//! Delivers a decision's markers to the leaders of its partitions, on any shard or node.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::Queue;
+use transaction::{PartitionName, Partitions};
+use types::{Marker, NodeId, ShardId, TopicPartition};
+use wire::cluster::transactions::{LedPartition, WriteMarkers};
+
+use super::peers::{Lane, Peers, Target, marker_to_wire};
+use crate::partition::Acks;
+use crate::shard::Shard;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// The time that a local leader gets. A partition without enough replicas must not hold up retries
+/// for the others.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The partitions that one shard of one node leads.
+type Groups = BTreeMap<(NodeId, ShardId), (Vec<PartitionName>, Vec<Target>)>;
+
+/// Retries until the marker is committed in every partition that still exists. Each partition is
+/// passed to `report` once.
+pub(super) async fn deliver(
+    shard: &Rc<Shard>,
+    marker: Marker,
+    mut pending: Partitions,
+    report: impl Fn(&[PartitionName]),
+) {
+    let peers = shard.service::<Peers>();
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        let changed = shard.metadata_changed();
+        let (groups, deleted) = group(shard, &peers, &pending);
+        let mut finish = |done: Vec<PartitionName>| {
+            for name in &done {
+                pending.remove(name);
+            }
+            report(&done);
+        };
+        finish(deleted);
+        let start = |(to, (names, targets))| {
+            let sent = send(Rc::clone(shard), to, marker, targets);
+            (names, runtime::spawn(Queue::Latency, sent))
+        };
+        let sends: Vec<(Vec<PartitionName>, _)> = groups.into_iter().map(start).collect();
+        for (names, sent) in sends {
+            let results = names.into_iter().zip(sent.await);
+            finish(
+                results
+                    .filter_map(|(name, ok)| ok.then_some(name))
+                    .collect(),
+            );
+        }
+        if pending.is_empty() {
+            return;
+        }
+        runtime::race(changed, runtime::sleep(backoff)).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+/// Groups partitions by their leader, and returns those that no longer exist. Partitions without a
+/// leader are in neither result.
+fn group(shard: &Shard, peers: &Peers, pending: &Partitions) -> (Groups, Vec<PartitionName>) {
+    let image = shard.image();
+    let (mut groups, mut deleted) = (Groups::new(), Vec::new());
+    for name in pending {
+        let topic = image.topic_named(name.topic.as_str());
+        let Some((topic, entry)) = topic.and_then(|it| Some((it.id, it.partition(name.index)?)))
+        else {
+            deleted.push(name.clone());
+            continue;
+        };
+        let Some(node) = entry.leader else {
+            continue;
+        };
+        let id = TopicPartition {
+            topic,
+            partition: name.index,
+        };
+        let owner = if node == shard.node() {
+            shard.router.owner(id)
+        } else {
+            peers.owner(node, id)
+        };
+        let (names, targets) = groups.entry((node, owner)).or_default();
+        names.push(name.clone());
+        targets.push((id, entry.leader_epoch));
+    }
+    (groups, deleted)
+}
+
+/// Returns whether the marker is committed in each target. Missing results count as failures.
+async fn send(
+    shard: Rc<Shard>,
+    (node, owner): (NodeId, ShardId),
+    marker: Marker,
+    targets: Vec<Target>,
+) -> Vec<bool> {
+    if node == shard.node() {
+        return write_on(&shard, owner, marker, targets).await;
+    }
+    let led = |&(id, epoch): &Target| LedPartition {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        leader_epoch: epoch.get(),
+    };
+    let call = WriteMarkers {
+        marker: marker_to_wire(marker),
+        partitions: targets.iter().map(led).collect(),
+    };
+    let peers = shard.service::<Peers>();
+    let written = peers
+        .call(&shard, (node, owner, Lane::Markers), &targets, &call)
+        .await;
+    let errors = written.map(|it| it.errors).unwrap_or_default();
+    errors.into_iter().map(|code| code == 0).collect()
+}
+
+/// Writes a marker to partitions that one shard of this node owns.
+pub(super) async fn write_on(
+    shard: &Rc<Shard>,
+    owner: ShardId,
+    marker: Marker,
+    targets: Vec<Target>,
+) -> Vec<bool> {
+    if owner == shard.id() {
+        return write_here(Rc::clone(shard), marker, targets).await;
+    }
+    let work = move |shard| write_here(shard, marker, targets);
+    let pending = shard.run_on(owner, Queue::Latency, work).await;
+    pending.await.unwrap_or_default()
+}
+
+async fn write_here(shard: Rc<Shard>, marker: Marker, targets: Vec<Target>) -> Vec<bool> {
+    shard.ready().await;
+    // All markers are appended before the first wait, so that one sync covers them.
+    let mut written = Vec::with_capacity(targets.len());
+    for (id, epoch) in targets {
+        written.push(match shard.partition(id) {
+            Some(partition) => {
+                let batch = partition.write_marker(epoch, &marker).await;
+                batch.ok().map(|batch| (partition, batch))
+            }
+            None => None,
+        });
+        runtime::yield_if_due().await;
+    }
+    let deadline = runtime::now().after(COMMIT_TIMEOUT);
+    let mut results = Vec::with_capacity(written.len());
+    for written in written {
+        results.push(match written {
+            Some((partition, batch)) => {
+                let acks = Acks::InSyncBy(deadline);
+                partition.acknowledged(batch, acks).await.is_ok()
+            }
+            None => false,
+        });
+    }
+    results
+}

@@ -1,0 +1,149 @@
+//! Serves the transaction RPCs of other nodes, on the shard that they connect to.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use peer::{Connected, Identity};
+use runtime::Chunk;
+use transaction::{
+    Claim, Confirmation, Producer, Protocol, Request, Resolution, Response, TransactionError,
+};
+use types::{
+    ErrorCode, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicPartition,
+};
+use wire::cluster::calls::{CallRejection, NodeCall, decode, encode_response, kind_of};
+use wire::cluster::transactions as calls;
+
+use super::error::coordinator_code;
+use super::markers::write_on;
+use super::peers::{Target, marker_from_wire, marker_to_wire, name_from_wire};
+use super::routing::{partition_of, submit_to};
+use crate::config::TRANSACTIONS_TOPIC;
+use crate::shard::Shard;
+
+/// Serves a connection until it closes.
+pub(crate) async fn serve_peer(shard: Rc<Shard>, connected: Connected) {
+    shard.ready().await;
+    peer::serve_calls(connected, Rc::new(Service(shard))).await;
+}
+
+struct Service(Rc<Shard>);
+
+impl peer::Service for Service {
+    async fn call(&self, _: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
+        let shard = &self.0;
+        let (kind, body) = kind_of(&request).unwrap_or_default();
+        let response = match kind {
+            calls::Confirm::KIND => {
+                serve(&body, version, async |it| confirm(shard, it).await).await
+            }
+            calls::Resolve::KIND => {
+                serve(&body, version, async |it| resolve(shard, it).await).await
+            }
+            calls::WriteMarkers::KIND => {
+                serve(&body, version, async |it| write_markers(shard, it).await).await
+            }
+            _ => serve(&body, version, async |_: calls::Resolve| None).await,
+        };
+        vec![Chunk::Memory(response)]
+    }
+}
+
+/// Decodes a request and encodes its response. The handler returns `None` for an invalid request.
+async fn serve<C: NodeCall>(
+    body: &Bytes,
+    version: i16,
+    handler: impl AsyncFnOnce(C) -> Option<C::Response>,
+) -> Bytes {
+    let response = match decode(body, version) {
+        Ok((request, _)) => handler(request).await,
+        Err(_) => None,
+    };
+    let response = response.ok_or_else(|| CallRejection::Refused("invalid request".to_owned()));
+    encode_response(&response, version).unwrap_or_default()
+}
+
+async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Confirmed> {
+    let claim = Claim {
+        id: request.transactional_id.parse().ok()?,
+        producer: ProducerId(request.producer_id),
+        epoch: ProducerEpoch(request.producer_epoch),
+        protocol: if request.adds {
+            Protocol::V2
+        } else {
+            Protocol::V1
+        },
+    };
+    let partitions = request.partitions.iter().map(name_from_wire);
+    let partitions = partitions.collect::<Option<_>>()?;
+    let coordinator = partition_of(&shard.image(), &claim.id)?;
+    let result = |confirmation: Option<Confirmation>| match confirmation {
+        Some(Confirmation { at, previous }) => calls::Confirmation {
+            error: 0,
+            record_epoch: at.epoch.get(),
+            record_offset: at.offset.get(),
+            previous: previous.into_iter().map(marker_to_wire).collect(),
+        },
+        None => calls::Confirmation {
+            error: coordinator_code(TransactionError::NotAdded).code(),
+            ..Default::default()
+        },
+    };
+    let mut response = calls::Confirmed::default();
+    match submit_to(shard, coordinator, Request::Confirm { claim, partitions }).await {
+        Ok(Response::Confirmed(all)) => response.results = all.into_iter().map(result).collect(),
+        Ok(other) => unreachable!("{other:?} is not a confirmation"),
+        Err(error) => response.error = coordinator_code(error).code(),
+    }
+    Some(response)
+}
+
+async fn resolve(shard: &Rc<Shard>, request: calls::Resolve) -> Option<calls::Resolved> {
+    let coordinator = TopicPartition {
+        topic: shard.image().topic_named(TRANSACTIONS_TOPIC)?.id,
+        partition: PartitionIndex::new(request.coordinator)?,
+    };
+    let request = Request::Resolve {
+        producer: Producer::new(request.producer_id, request.producer_epoch),
+        partition: name_from_wire(&request.partition)?,
+        aborts: request.aborts,
+    };
+    let mut response = calls::Resolved::default();
+    match submit_to(shard, coordinator, request).await {
+        Ok(Response::Resolved(Resolution::Ongoing)) => response.is_open = true,
+        Ok(Response::Resolved(Resolution::Decided(marker))) => {
+            response.decided.push(marker_to_wire(marker));
+        }
+        Ok(Response::Resolved(Resolution::Unknown)) => {}
+        Ok(other) => unreachable!("{other:?} is not a resolution"),
+        Err(error) => response.error = coordinator_code(error).code(),
+    }
+    Some(response)
+}
+
+async fn write_markers(
+    shard: &Rc<Shard>,
+    request: calls::WriteMarkers,
+) -> Option<calls::MarkersWritten> {
+    let marker = marker_from_wire(&request.marker)?;
+    // There is only one group, unless the sender did not know this node's number of shards.
+    let mut groups: BTreeMap<ShardId, (Vec<usize>, Vec<Target>)> = BTreeMap::new();
+    for (slot, led) in request.partitions.iter().enumerate() {
+        let id = TopicPartition {
+            topic: led.topic_id,
+            partition: PartitionIndex::new(led.partition)?,
+        };
+        let (slots, targets) = groups.entry(shard.router.owner(id)).or_default();
+        slots.push(slot);
+        targets.push((id, LeaderEpoch::new(led.leader_epoch)?));
+    }
+    let mut errors = vec![ErrorCode::NotLeaderOrFollower.code(); request.partitions.len()];
+    for (owner, (slots, targets)) in groups {
+        let results = write_on(shard, owner, marker, targets).await;
+        for (slot, _) in slots.into_iter().zip(results).filter(|(_, ok)| *ok) {
+            errors[slot] = 0;
+        }
+    }
+    Some(calls::MarkersWritten { errors })
+}

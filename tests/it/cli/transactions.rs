@@ -1,0 +1,85 @@
+//! Tests of `txn`, `produce --transactional-id` and `consume --isolation`.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use serde_json::json;
+
+use super::fixture::{Fixture, error_line, spawn_consumer};
+
+const COMMITTED: &str = "orders --isolation read-committed";
+
+#[test]
+fn an_open_transaction_can_be_found_and_aborted() {
+    let fixture = Fixture::new("cli-txn");
+    fixture.run_ok("topic create orders --partitions 1");
+    assert_eq!(fixture.run_ok("txn list"), "no transactional IDs\n");
+    let mut committed = spawn_consumer(&fixture, COMMITTED);
+    let mut uncommitted = spawn_consumer(&fixture, "orders");
+    fixture.produce("orders --transactional-id whole", b"a\nb\n");
+    assert_eq!([committed.line(), committed.line()], ["a", "b"]);
+
+    let mut command = fixture.command("produce orders --transactional-id stuck");
+    let mut stuck = command.stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = stuck.stdin.take().unwrap();
+    input.write_all(b"open\n").unwrap();
+    assert_eq!([(); 3].map(|()| uncommitted.line()), ["a", "b", "open"]);
+    fixture.produce("orders", b"behind\n");
+    assert_eq!(fixture.consumed(COMMITTED), b"a\nb\n");
+
+    let described = fixture.json("txn describe stuck -o json");
+    assert_eq!(described["state"], "Ongoing");
+    assert_eq!(
+        described["partitions"],
+        json!([{ "topic": "orders", "partition": 0 }])
+    );
+    let open = json!([{
+        "partition": 0,
+        "first_offset": 3,
+        "producer_id": described["producer_id"],
+        "transactional_id": "stuck",
+    }]);
+    assert_eq!(fixture.json("txn list --topic orders -o json"), open);
+    let listed = fixture.run_ok("txn list --open");
+    assert!(
+        listed.contains("stuck") && !listed.contains("whole"),
+        "{listed}"
+    );
+
+    fixture.run_ok("txn abort stuck");
+    assert_eq!(committed.line(), "behind");
+    drop(input);
+    let refused = error_line(&stuck.wait_with_output().unwrap());
+    assert!(
+        refused.contains("the commit was not confirmed"),
+        "{refused}"
+    );
+    assert_eq!(fixture.consumed(COMMITTED), b"a\nb\nbehind\n");
+    assert!(
+        fixture
+            .run_failing("txn abort whole")
+            .contains("no transaction to abort")
+    );
+    assert!(
+        fixture
+            .run_failing("txn describe other")
+            .contains("does not exist")
+    );
+    committed.interrupt();
+    assert_eq!(uncommitted.line(), "behind");
+    uncommitted.interrupt();
+}
+
+#[test]
+fn a_bad_line_aborts_the_transaction() {
+    let fixture = Fixture::new("cli-txn-bad-line");
+    fixture.run_ok("topic create orders --partitions 1");
+    let args = "produce orders --transactional-id import -f json";
+    let failed = error_line(&fixture.run_with_input(args, b"{\"value\":\"a\"}\nnonsense\n"));
+    assert!(
+        failed.contains("the transaction was not committed"),
+        "{failed}"
+    );
+    assert_eq!(fixture.consumed(COMMITTED), b"");
+    fixture.produce("orders --transactional-id import", b"");
+}

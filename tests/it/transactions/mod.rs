@@ -1,0 +1,5 @@
+//! Transactions and `read_committed`, in both versions of the protocol.
+
+mod cluster;
+mod lone;
+mod producer;
