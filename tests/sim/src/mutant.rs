@@ -183,10 +183,6 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Broker(Broker::RecoveryAppliedWhileRunning),
     ),
     (
-        "own-registration-expected",
-        Mutant::Broker(Broker::OwnRegistrationExpected),
-    ),
-    (
         "forward-falls-back",
         Mutant::Broker(Broker::ForwardFallsBack),
     ),

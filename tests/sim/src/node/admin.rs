@@ -170,7 +170,7 @@ impl Admin {
         found.map(|topic| topic.topic_id)
     }
 
-    /// Lists all topics except internal ones.
+    /// Lists all topics except internal ones and those of transactions, which have their own audit.
     pub(super) async fn topics(&mut self) -> Vec<metadata::Topic> {
         let request = metadata::Request {
             topics: None,
@@ -178,7 +178,8 @@ impl Admin {
             ..metadata::Request::default()
         };
         let mut topics = self.call(&request).await.topics;
-        topics.retain(|topic| !topic.is_internal);
+        let is_audited = |name: &str| !super::transactions::TOPICS.contains(&name);
+        topics.retain(|it| !it.is_internal && it.name.as_deref().is_none_or(is_audited));
         topics
     }
 

@@ -264,6 +264,11 @@ pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
         "log.cleaner.backoff.ms=50",
         "log.cleaner.min.cleanable.ratio=0",
         "log.cleaner.delete.retention.ms=0",
+        "transaction.state.log.num.partitions=2",
+        "group.consumer.min.session.timeout.ms=600",
+        "group.consumer.session.timeout.ms=600",
+        "group.consumer.min.heartbeat.interval.ms=100",
+        "group.consumer.heartbeat.interval.ms=100",
     ];
     let settings = settings.into_iter().chain(own.iter().map(String::as_str));
     let settings: Vec<&str> = settings.collect();

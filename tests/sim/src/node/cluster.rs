@@ -130,7 +130,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         reassigner: None,
         topic: TopicId::ZERO,
         may_damage: !is_durability_os,
-        transactions: Workload::draw(&context, seed),
+        transactions: Workload::draw(&context, seed, 2),
     };
     if let Err(error) = driver.run() {
         context.unexpected(error.to_string());
@@ -261,7 +261,7 @@ impl Driver<'_> {
         };
         self.simulation.spawn_node("consumer", 1, main);
         self.start_group(&topic_of_group);
-        if let Some(transactions) = &mut self.transactions {
+        if let Some(transactions) = &self.transactions {
             transactions.start(self.simulation);
         }
         Ok(())
@@ -512,8 +512,9 @@ impl Driver<'_> {
         finished.map_err(|_| RunError::ClientsDoNotFinish)?;
         self.heal()?;
         self.audit()?;
-        if let Some(transactions) = &mut self.transactions {
-            let audited = transactions.audit(self.simulation);
+        if let Some(transactions) = self.transactions.clone() {
+            let audit = runtime::timeout(FINISH_TIMEOUT, async move { transactions.audit().await });
+            let audited = self.simulation.block_on(Box::pin(audit));
             audited.map_err(|_| RunError::AuditDoesNotFinish)?;
         }
         if let Some(leader) = self.view.leader.get() {

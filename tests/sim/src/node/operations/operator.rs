@@ -478,17 +478,12 @@ impl Operator {
     /// acceptable as long as the node does not abort.
     pub(super) async fn query(&mut self, node: NodeId) {
         let timeout = Duration::from_millis(100);
-        for key_type in [
-            find_coordinator::KEY_TRANSACTION,
-            find_coordinator::KEY_SHARE,
-        ] {
-            let request = find_coordinator::Request {
-                key_type,
-                coordinator_keys: vec!["any".to_owned()],
-                ..Default::default()
-            };
-            self.caller.call(node, &request, timeout).await;
-        }
+        let request = find_coordinator::Request {
+            key_type: find_coordinator::KEY_SHARE,
+            coordinator_keys: vec!["any".to_owned()],
+            ..Default::default()
+        };
+        self.caller.call(node, &request, timeout).await;
         self.caller
             .call(node, &client::metadata::request(None, false), timeout)
             .await;

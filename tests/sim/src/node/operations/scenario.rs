@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use runtime::sim::Simulation;
+use runtime::sim::{NodeHandle, Simulation};
 use types::NodeId;
 
 use super::fleet::Fleet;
@@ -16,6 +16,7 @@ use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
 use crate::node::group::Group;
 use crate::node::topic::Topic;
+use crate::node::transactions::Workload;
 use crate::node::{committer, offsets};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -36,7 +37,10 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     let state = Rc::new(State::new(plan, Rc::clone(&context)));
     let mut run = Run::new(&simulation, &state, fleet, rng);
     run.trace(&format!("{:?}", state.plan));
-    if run.execute().is_err() {
+    // A recovery of the quorum may lose topics, and the workload has no ACLs.
+    let is_suitable = !state.plan.has_acls && !state.plan.steps.contains(&Step::RecoverQuorum);
+    let transactions = Workload::draw(&context, seed, 4).filter(|_| is_suitable);
+    if run.execute(transactions).is_err() {
         run.trace("a guarantee is violated");
     }
     let history = context.take_history();
@@ -52,7 +56,7 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
 }
 
 impl Run<'_> {
-    fn execute(&mut self) -> Checked {
+    fn execute(&mut self, transactions: Option<Workload>) -> Checked {
         self.add_latency();
         for node in self.fleet.members() {
             self.start(node);
@@ -63,6 +67,9 @@ impl Run<'_> {
         let load = self.spawn(|it| workload::run(Rc::clone(&it.caller.state), it.caller.rng));
         self.start_group();
         self.start_security();
+        let copiers = transactions
+            .clone()
+            .map(|it| self.spawn(async move |_| it.run().await));
         for _ in 0..2 {
             self.spawn(Operator::run);
         }
@@ -85,14 +92,25 @@ impl Run<'_> {
         }
         self.audit_configs()?;
         self.state.context.finish();
-        if !self.wait_until(HEALING_TIMEOUT, |_| !load.is_running())? {
-            return self.fail(
-                "healing",
-                "a producer gets no acknowledgement from a healthy cluster".to_owned(),
-            );
+        self.await_client(
+            &load,
+            "a producer gets no acknowledgement from a healthy cluster",
+        )?;
+        if let (Some(transactions), Some(copiers)) = (transactions, copiers) {
+            self.await_client(&copiers, "transactions or a group do not finish")?;
+            let audit = self.spawn(async move |_| transactions.audit().await);
+            self.await_client(&audit, "the audit of transactions does not finish")?;
         }
         self.audit()?;
         self.audit_group()
+    }
+
+    /// Waits for a client that must finish in a healthy cluster.
+    fn await_client(&mut self, client: &NodeHandle, failure: &str) -> Checked {
+        if self.wait_until(HEALING_TIMEOUT, |_| !client.is_running())? {
+            return Ok(());
+        }
+        self.fail("healing", failure.to_owned())
     }
 
     /// Adds latency to all links of one node, and to a few other links.
@@ -182,12 +200,6 @@ impl Run<'_> {
         let audit = self.spawn(async |mut it| {
             offsets::observe_all(&it.caller.state.context, &mut it.caller.rng).await;
         });
-        if !self.wait_until(HEALING_TIMEOUT, |_| !audit.is_running())? {
-            return self.fail(
-                "healing",
-                "no coordinator returns the committed offsets".to_owned(),
-            );
-        }
-        Ok(())
+        self.await_client(&audit, "no coordinator returns the committed offsets")
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use client::admin;
 use client::consumer::AbortedFilter;
 use record::{Batches, Records};
-use types::ErrorCode;
+use types::{ErrorCode, TopicId};
 use wire::Call;
-use wire::messages::{fetch, find_coordinator, metadata, offset_fetch};
+use wire::messages::{create_topics, fetch, find_coordinator, metadata, offset_fetch};
 
 use super::ledger::{Copied, Ledger, PLAIN, Partition};
 use crate::node::context::{ClientContext, error_name};
@@ -38,7 +38,7 @@ pub(super) enum Target {
 
 /// Returns a copier's transactional ID, which is also the name of its group.
 pub(super) fn name(copier: u32) -> String {
-    format!("copier-{copier}")
+    format!("client-{copier}")
 }
 
 /// The result of one `read_committed` fetch.
@@ -122,7 +122,9 @@ impl Caller {
 
     async fn dial(&self, node: i32) -> Option<Link> {
         let address = self.context.brokers.get(usize::try_from(node - 1).ok()?);
-        let address = address.copied().unwrap_or(self.context.address.get());
+        let address = address
+            .copied()
+            .unwrap_or_else(|| self.context.address.get());
         let dialled = Box::pin(Link::dial_at(&self.context, address, i16::MAX));
         let mut link = runtime::timeout(REQUEST_TIMEOUT, dialled)
             .await
@@ -167,6 +169,41 @@ impl Caller {
         let node = self.any_node();
         let found = admin::coordinator_found(self.call_node(node, &request, i16::MAX).await?);
         Some(found.ok()?.0)
+    }
+
+    /// Creates a topic, however long that takes, and returns its ID.
+    pub(super) async fn create_topic(
+        &mut self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> TopicId {
+        let config = |&(name, value): &(&str, &str)| create_topics::Config {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let create = create_topics::Request {
+            topics: vec![create_topics::Topic {
+                name: topic.to_owned(),
+                num_partitions: partitions,
+                replication_factor: -1,
+                assignments: Vec::new(),
+                configs: configs.iter().map(config).collect(),
+            }],
+            timeout_ms: 1_000,
+            validate_only: false,
+        };
+        let describe = client::metadata::request(Some(&[topic]), false);
+        loop {
+            let node = self.any_node();
+            self.call_node(node, &create, i16::MAX).await;
+            let described = self.call_node(node, &describe, NAMES_VERSION_MAX).await;
+            let mut topics = described.into_iter().flat_map(|it| it.topics);
+            if let Some(found) = topics.find(|it| it.error_code == 0) {
+                return found.topic_id;
+            }
+            pause(&mut self.rng, 5, 100).await;
+        }
     }
 
     /// Asks a random broker for a partition's metadata.
@@ -260,7 +297,7 @@ impl Caller {
         read.map_err(|what| {
             self.violation(&format!(
                 "{topic}-{partition} from {from} on {target:?}: {what}"
-            ))
+            ));
         })
         .ok()
     }
