@@ -147,7 +147,12 @@ allowed! {
     ApiVersions "supported_features" Shared "riverrun does not support all of Kafka's features";
     ApiVersions "supported_features.min_version" Instead(Number(7), Number(30)) "riverrun does not support older metadata versions";
     ApiVersions "finalized_features" Shared "riverrun does not support all of Kafka's features";
-    ListTransactions "error_code" Instead(Number(128), Number(0)) "no transactions: the pattern is not evaluated";
+    ListTransactions "transaction_states" Ours "other transactional IDs may exist";
+    DescribeTransactions "transaction_states.transaction_start_time_ms" Clock "from the broker's clock";
+    DescribeTransactions "transaction_states.topics" Without(&["__consumer_offsets"]) "the partition depends on the group ID, which differs between runs";
+    AddPartitionsToTxn "results_by_topic_v3_and_below.results_by_partition" AnyOrder "Kafka's order is that of a hash map";
+    WriteTxnMarkers "markers.topics.partitions" AnyOrder "Kafka's order is that of a hash map";
+    TxnOffsetCommit "topics.partitions" AnyOrder "Kafka returns refused items first";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
 }

@@ -42,6 +42,10 @@ const TRANSACTIONS: VersionedApi = VersionedApi {
     key: ApiKey::DescribeTransactions,
     version: 0,
 };
+const LIST_TRANSACTIONS: VersionedApi = VersionedApi {
+    key: ApiKey::ListTransactions,
+    version: 0,
+};
 const DELETE_GROUPS: VersionedApi = VersionedApi {
     key: ApiKey::DeleteGroups,
     version: 0,
@@ -218,6 +222,17 @@ pub(crate) fn await_transactions(probe: &mut Connection, run: &str) -> Result<()
         let error = response.int_at("transaction_states.0.error_code");
         error == Some(ErrorCode::TransactionalIdNotFound.code().into())
     })
+}
+
+/// Waits until every decided transaction is complete.
+pub(crate) fn await_markers(probe: &mut Connection) -> Result<(), String> {
+    let states = vec!["PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+    poll_until(
+        probe,
+        LIST_TRANSACTIONS,
+        &body! { state_filters: states },
+        |response| response.list_at("transaction_states").is_empty(),
+    )
 }
 
 /// Waits until a group is in PreparingRebalance with `members` members, or `is_refused` holds.

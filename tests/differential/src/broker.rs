@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use types::ErrorCode;
 use wire::api::{ApiKey, VersionRange};
 
 use crate::acls;
@@ -22,6 +23,7 @@ use crate::barrier::{self, Barrier};
 use crate::connection::{CallError, Connection};
 use crate::messages::VersionedApi;
 use crate::script::{CONNECTIONS, Due, Nodes, RUN, Script, Step, unknown_id};
+use crate::transactional;
 use crate::tree::{ResponseRef, Tree, body, replace_bytes};
 
 /// The result of one step.
@@ -171,6 +173,7 @@ impl Run {
         for &id in &step.releases {
             self.collect(id);
         }
+        self.settle_transaction(step);
         if barrier::is_needed_after(step.api.key)
             && self
                 .responses
@@ -180,6 +183,32 @@ impl Run {
         {
             let reason = format!("the change did not become visible: {reason}");
             self.outcomes.insert(step.id, Outcome::Failed(reason));
+        }
+    }
+
+    /// Waits for the markers of a transaction that the step has ended. Like a client, repeats an
+    /// InitProducerId with which Kafka only began to abort the open transaction.
+    fn settle_transaction(&mut self, step: &Step) {
+        let is_init = step.api.key == ApiKey::InitProducerId;
+        let code = self
+            .responses
+            .get(&step.id)
+            .and_then(|it| it.int_at("error_code"));
+        let is_retried = is_init && code == Some(ErrorCode::ConcurrentTransactions.code().into());
+        if !is_retried && !matches!(step.api.key, ApiKey::EndTxn | ApiKey::WriteTxnMarkers) {
+            return;
+        }
+        if let Err(reason) = barrier::await_markers(&mut self.probe) {
+            self.outcomes.insert(step.id, Outcome::Failed(reason));
+        } else if is_retried {
+            let body = self.bind(&step.body);
+            match self.connections[step.connection].send(step.api, &body) {
+                Ok(()) => {
+                    self.parked.insert(step.id, (step.connection, step.api));
+                    self.collect(step.id);
+                }
+                Err(error) => self.fail_step(step.id, step.connection, &error),
+            }
         }
     }
 
@@ -249,7 +278,10 @@ impl Run {
     fn bind(&self, body: &Tree) -> Tree {
         body.map(&mut |leaf| match leaf {
             Tree::Text(text) => Tree::Text(text.replace(RUN, &self.name)),
-            Tree::Bytes(bytes) => Tree::Bytes(replace_bytes(bytes, RUN, &self.name)),
+            Tree::Bytes(bytes) => {
+                let batch = transactional::bind(bytes, |step| self.responses.get(&step));
+                Tree::Bytes(batch.unwrap_or_else(|| replace_bytes(bytes, RUN, &self.name)))
+            }
             Tree::ResponseRef(ResponseRef { step, path }) => {
                 let response = self.responses.get(step);
                 match response.and_then(|response| response.at(path)) {

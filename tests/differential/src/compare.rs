@@ -263,14 +263,14 @@ mod tests {
     #[test]
     fn an_instead_rule_allows_only_its_own_pair() {
         let differ = |left: i16, right: i16| {
-            let side = |error: i16| body! { error_code: error };
+            let side = |min: i16| body! { supported_features: vec![body! { min_version: min }] };
             let mut found = Vec::new();
-            let key = ApiKey::ListTransactions;
+            let key = ApiKey::ApiVersions;
             diff(key, "", &side(left), &side(right), &mut found);
             !found.is_empty()
         };
-        assert!(!differ(128, 0) && !differ(58, 58));
-        assert!(differ(0, 128) && differ(128, 58) && differ(58, 0));
+        assert!(!differ(7, 30) && !differ(58, 58));
+        assert!(differ(30, 7) && differ(7, 58) && differ(58, 30));
     }
 
     #[test]

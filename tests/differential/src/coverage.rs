@@ -65,7 +65,7 @@ fn versions(api: &Api) -> impl Iterator<Item = i16> + use<> {
 fn has_error(response: &Tree) -> bool {
     match response {
         Tree::Fields(fields) => fields.iter().any(|(name, value)| match value {
-            Tree::Int(error) => *name == "error_code" && *error != 0,
+            Tree::Int(error) => name.ends_with("error_code") && *error != 0,
             below => has_error(below),
         }),
         Tree::List(elements) => elements.iter().any(has_error),

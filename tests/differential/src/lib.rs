@@ -27,6 +27,7 @@ mod generator;
 mod messages;
 mod normalize;
 mod script;
+mod transactional;
 mod tree;
 
 pub use command::run;

@@ -200,7 +200,8 @@ impl Normalizer {
 }
 
 /// Decompresses record batches and strips their length and checksum. Bytes that are not valid
-/// batches are left unchanged.
+/// batches are left unchanged. Transactional batches contain generated IDs and times, so only their
+/// offset, epoch and result are kept.
 fn decompressed(bytes: &Bytes) -> Bytes {
     let mut plain = Vec::with_capacity(bytes.len());
     let mut batches = Batches::new(bytes);
@@ -209,6 +210,15 @@ fn decompressed(bytes: &Bytes) -> Bytes {
             return bytes.clone();
         };
         let header = &batch.bytes()[..BATCH_HEADER_SIZE];
+        if batch.header().attributes().is_transactional() {
+            let (offset, epoch) = (
+                batch.header().base_offset(),
+                batch.header().producer_epoch(),
+            );
+            let result = record::read_marker(&batch).map(|marker| marker.result);
+            plain.extend(format!("[{offset} {epoch:?} {result:?}]").into_bytes());
+            continue;
+        }
         plain.extend_from_slice(&header[..LENGTH_AT]);
         plain.extend_from_slice(&header[LENGTH_END..CRC_AT]);
         plain.extend_from_slice(&header[CRC_END..]);
@@ -227,7 +237,7 @@ fn without(list: Tree, names: &[&str]) -> Tree {
     let Tree::List(mut elements) = list else {
         return list;
     };
-    let is_named = |element: &Tree| matches!(element.at("name"), Some(Tree::Text(name)) if names.contains(&name.as_str()));
+    let is_named = |element: &Tree| matches!(element.at("name").or_else(|| element.at("topic")), Some(Tree::Text(name)) if names.contains(&name.as_str()));
     elements.retain(|element| !is_named(element));
     Tree::List(elements)
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use wire::api::ApiKey;
 
 use super::state::Generator;
+use super::transactions::UNKNOWN_PRODUCER;
 use crate::script::{Nodes, RUN};
 use crate::tree::{Tree, body};
 
@@ -181,13 +182,13 @@ impl Generator {
             Vec::new()
         };
         let producers = if self.rng.once_in(2) {
-            vec![-1_i64, 5]
+            vec![-1, UNKNOWN_PRODUCER]
         } else {
             Vec::new()
         };
         let body = body! {
             state_filters: states, producer_id_filters: producers,
-            duration_filter: self.rng.choose(&[-1_i64, 0, 1000]), transactional_id_pattern: pattern,
+            duration_filter: self.rng.choose(&[-1_i64, 86_400_000]), transactional_id_pattern: pattern,
         };
         self.send_admin(ApiKey::ListTransactions, body);
     }

@@ -17,6 +17,7 @@ mod routing;
 mod security;
 mod state;
 mod topics;
+mod transactions;
 mod walk;
 
 pub(crate) use walk::{Theme, script};

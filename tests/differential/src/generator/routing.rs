@@ -44,12 +44,14 @@ pub(super) fn route(rng: &mut Rng, api: VersionedApi, request: &Tree, stable: &s
         | ApiKey::AlterPartitionReassignments
         | ApiKey::ElectLeaders
         | ApiKey::AlterClientQuotas => Route::Instead(connection),
-        // These refer to node 1 or to values that only it returned. riverrun has no transaction
-        // coordinator.
+        // These refer to node 1 or to values that only it returned.
         ApiKey::AlterConfigs
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::AlterReplicaLogDirs
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::WriteTxnMarkers
         | ApiKey::DescribeTransactions => Route::First,
+        _ if matches!(request.at("transactional_id"), Some(Tree::Text(_))) => Route::First,
         ApiKey::FindCoordinator if request.int_at("key_type") == Some(KEY_TRANSACTION.into()) => {
             Route::First
         }

@@ -13,7 +13,7 @@ use crate::tree::body;
 pub(crate) enum Theme {
     /// Group membership and group queries.
     Groups,
-    /// Committed offsets.
+    /// Committed offsets and transactions.
     Offsets,
     /// Topics, partitions and configs.
     Topics,
@@ -54,6 +54,7 @@ pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) ->
     while generator.steps.len() < steps {
         match generator.rng.choose(themes) {
             Theme::Groups => generator.group_step(),
+            Theme::Offsets if generator.rng.once_in(60) => generator.transaction_step(),
             Theme::Offsets => generator.offset_step(),
             Theme::Topics if generator.rng.once_in(3) => generator.config_step(),
             Theme::Topics => generator.topic_step(),
