@@ -41,9 +41,10 @@ TOOLS = {
     "connect-distributed": "org.apache.kafka.connect.cli.ConnectDistributed",
     "connect-standalone": "org.apache.kafka.connect.cli.ConnectStandalone",
     "streams-smoke-test": "org.apache.kafka.streams.tests.StreamsSmokeTest",
+    "transactional-copier": "org.apache.kafka.tools.TransactionalMessageCopier",
 }
 # The tools that do not take --bootstrap-server.
-OWN_BOOTSTRAP = {"connect-distributed", "connect-standalone", "streams-smoke-test"}
+OWN_BOOTSTRAP = {"connect-distributed", "connect-standalone", "streams-smoke-test", "transactional-copier"}
 # Logs go to standard error, to keep standard output clean. Log4j's shutdown hook would silence a stopping tool.
 LOG_CONFIGURATION = """
 <Configuration shutdownHook="disable"><Appenders>

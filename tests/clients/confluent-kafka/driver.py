@@ -113,16 +113,19 @@ class Client:
 class Member:
     def __init__(self, common, group, topic, assignor, instance, session_ms):
         static = {"group.instance.id": instance} if instance else {}
+        classic = {
+            "partition.assignment.strategy": assignor,
+            "session.timeout.ms": session_ms,
+            "heartbeat.interval.ms": 300,
+        }
         self.topic = topic
         self.assignment = Assignment()
         self.consumer = Consumer(
             common
             | static
+            | ({"group.protocol": "consumer"} if assignor == "broker" else classic)
             | {
                 "group.id": group,
-                "partition.assignment.strategy": assignor,
-                "session.timeout.ms": session_ms,
-                "heartbeat.interval.ms": 300,
                 "auto.offset.reset": "earliest",
                 "enable.auto.commit": False,
                 "fetch.wait.max.ms": 100,

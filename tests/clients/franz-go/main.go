@@ -31,6 +31,7 @@ var assignors = map[string]kgo.GroupBalancer{
 	"range":              kgo.RangeBalancer(),
 	"roundrobin":         kgo.RoundRobinBalancer(),
 	"cooperative-sticky": kgo.CooperativeStickyBalancer(),
+	"broker":             kgo.CooperativeStickyBalancer(),
 }
 
 type client struct{ bootstrap string }
@@ -246,6 +247,9 @@ func (c client) Join(request contract.Request) (contract.Member, error) {
 		}),
 		kgo.OnPartitionsRevoked(lose),
 		kgo.OnPartitionsLost(lose),
+	}
+	if request.Assignor == "broker" {
+		options = append(options, kgo.ServerSideBalancer())
 	}
 	if request.Instance != nil {
 		options = append(options, kgo.InstanceID(*request.Instance))

@@ -74,14 +74,14 @@ class Group:
     def state(self):
         return "; ".join(str(member) for member in self.members) or "no member"
 
-    def join(self, client=None, instance=None):
+    def join(self, client=None, instance=None, assignor=None):
         driver = self.bench.drivers[client or self.bench.client.name].take()
         member = Member(driver, self.changed, instance)
         driver.call(
             "join",
             group=self.name,
             topic=self.topic,
-            assignor=self.assignor,
+            assignor=assignor or self.assignor,
             instance=instance,
             session_ms=self.session_ms,
         )

@@ -1,14 +1,12 @@
 """The cases without a group. Each client reads back the records that it wrote."""
 
 import itertools
-import time
 
 from . import compacted, wire
 from .bench import record, same
-from .driver import Failed, expect
+from .driver import expect
 
 FIRST_TIMESTAMP = 1_700_000_000_000
-REFUSED_SECONDS = 10
 
 
 def values(records):
@@ -120,17 +118,10 @@ def compaction(bench):
 
 
 def transaction(bench):
-    """A transaction is committed; a broker without transactions refuses it within seconds."""
-    topic, (line,) = bench.topic(), bench.lines(1)
-    served = wire.serves(bench.bootstrap, wire.ADD_PARTITIONS_TO_TXN)
-    began = time.monotonic()
-    try:
-        bench.call("transact", topic=topic, transactional_id=bench.name("transactional"), value=line)
-    except Failed as refused:
-        seconds = time.monotonic() - began
-        expect(not served, refused)
-        expect(seconds < REFUSED_SECONDS, f"refused after {seconds:.1f} s: {refused}")
-        expect("transactional" in str(refused).lower(), f"the error does not mention transactions: {refused}")
-        return
-    expect(served, "a transaction was committed although the broker does not support them")
-    same([line], values(bench.fetch(topic, (0, 1))[0]), "value")
+    """Two instances of a transactional producer each commit a transaction."""
+    topic, name, lines = bench.topic(), bench.name("transactional"), bench.lines(2)
+    for line in lines:
+        bench.call("transact", topic=topic, transactional_id=name, value=line)
+    (read,) = bench.fetch(topic, (0, 2))
+    same(lines, values(read), "value")
+    same([0, 2], [one["offset"] for one in read], "offset")

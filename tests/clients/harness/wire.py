@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-FETCH, METADATA, API_VERSIONS, CREATE_TOPICS, ADD_PARTITIONS_TO_TXN = 1, 3, 18, 19, 24
+FETCH, METADATA, CREATE_TOPICS = 1, 3, 19
 NOT_LEADER = 6
 
 
@@ -47,13 +47,6 @@ def call(bootstrap, key, version, body):
         file = connection.makefile("rb")
         (size,) = struct.unpack(">i", file.read(4))
         return Reader(file.read(size)[4:])
-
-
-def serves(bootstrap, key):
-    """Returns whether the broker advertises an API."""
-    response = call(bootstrap, API_VERSIONS, 0, b"")
-    _, count = response.take("hi")
-    return key in [response.take("hhh")[0] for _ in range(count)]
 
 
 def create_topic(bootstrap, name, partitions, configs=None):

@@ -261,9 +261,14 @@ public final class Driver {
             if (!request.get("instance").isNull()) {
                 settings.put("group.instance.id", request.get("instance").asText());
             }
-            settings.put("partition.assignment.strategy", ASSIGNORS.get(request.get("assignor").asText()).getName());
-            settings.put("session.timeout.ms", request.get("session_ms").asInt());
-            settings.put("heartbeat.interval.ms", 300);
+            String assignor = request.get("assignor").asText();
+            if (assignor.equals("broker")) {
+                settings.put("group.protocol", "consumer");
+            } else {
+                settings.put("partition.assignment.strategy", ASSIGNORS.get(assignor).getName());
+                settings.put("session.timeout.ms", request.get("session_ms").asInt());
+                settings.put("heartbeat.interval.ms", 300);
+            }
             settings.put("auto.offset.reset", "earliest");
             settings.put("enable.auto.commit", false);
             settings.put("fetch.max.wait.ms", 100);

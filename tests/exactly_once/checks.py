@@ -1,0 +1,240 @@
+"""The checks. Each gets Kafka's tools and the nodes, and kills a node at least once."""
+
+import json
+import os
+import subprocess
+import threading
+from pathlib import Path
+
+from connect import CONVERTER, Worker
+from harness.bench import Bench, same
+from harness.clients import all_clients
+from harness.driver import expect
+from harness.groups import Group
+from kafka import Running
+from nodes import until
+from programs import SMOKE_PARTITIONS, SMOKE_TOPICS
+from rest import free_port
+
+HERE = Path(__file__).resolve().parent
+
+
+def numbers(count, first=0):
+    return [str(number) for number in range(first, first + count)]
+
+
+def text(lines):
+    return "".join(f"{line}\n" for line in lines)
+
+
+def kill(running):
+    running.process.kill()
+    running.process.wait()
+
+
+def copier(kafka, nodes, _):
+    """Kafka's TransactionalMessageCopier, with random aborts, is killed together with a node."""
+    source, sink, lines = nodes.topic("input"), nodes.topic("output", 3), numbers(1_000)
+    nodes.run_ok("produce", source, given=text(lines))
+    arguments = [
+        *("--broker-list", nodes.bootstrap, "--transactional-id", "copier", "--consumer-group", "copier"),
+        *("--input-topic", source, "--input-partition", 0, "--output-topic", sink),
+        *("--transaction-size", 50, "--enable-random-aborts"),
+    ]
+    running = kafka.start("transactional-copier", *arguments)
+
+    def has_copied(count):
+        nonlocal running
+        # The copier exits after some of the errors that a killed node causes.
+        if running.process.poll() is not None:
+            running = kafka.start("transactional-copier", *arguments)
+        return len(nodes.committed(sink)) >= count
+
+    try:
+        until(lambda: has_copied(1), "the copier commits")
+        nodes.crash()
+        until(lambda: has_copied(len(lines) // 2), "the copier continues")
+        kill(running)
+        nodes.crash()
+        until(lambda: has_copied(len(lines)), "the copier finishes")
+    finally:
+        kill(running)
+    same(lines, sorted(nodes.committed(sink), key=int), "copied")
+
+
+def streams(kafka, nodes, _):
+    """Streams' smoke test with `exactly_once_v2`: its driver writes for 90 s and then verifies every aggregate."""
+    for topic in SMOKE_TOPICS:
+        nodes.topic(topic, SMOKE_PARTITIONS)
+    settings = [("bootstrap.servers", nodes.bootstrap), ("processing.guarantee", "exactly_once_v2")]
+    properties = kafka.file([*settings, ("state.dir", kafka.scratch)])
+    app = kafka.start("streams-smoke-test", properties, "process")
+    driver = kafka.start("streams-smoke-test", properties, "run")
+
+    def echoed():
+        return nodes.run("consume", "echo", "--isolation", "read-committed", "--exit", "-f", "x").stdout.count("x")
+
+    try:
+        for count in (1_000, 2_500):
+            app.until(lambda: echoed() >= count, f"{count} records are processed")
+            nodes.crash()
+        driver.process.wait(400)
+    finally:
+        kill(app)
+        kill(driver)
+    words = driver.text().split()
+    has_passed = "ALL-RECORDS-DELIVERED" in words and "SUCCESS" in words
+    expect(has_passed and "PROCESSED-MORE-THAN-GENERATED" not in words, driver.text()[-2000:])
+
+
+def connect(kafka, nodes, _):
+    """Connect's file source has each line once, although its worker is killed in the middle of the file."""
+    topic, source, port, lines = nodes.topic("lines"), kafka.file(""), free_port(), []
+    kinds = ("config", "offset", "status")
+    properties = kafka.file(
+        [
+            *(("bootstrap.servers", nodes.bootstrap), ("key.converter", CONVERTER), ("value.converter", CONVERTER)),
+            *(("group.id", "connect"), ("listeners", f"HTTP://127.0.0.1:{port}"), ("plugin.discovery", "only_scan")),
+            *(("exactly.once.source.support", "enabled"), ("scheduled.rebalance.max.delay.ms", 0)),
+            *(("offset.storage.partitions", 2), ("status.storage.partitions", 1)),
+            *((f"{kind}.storage.topic", f"connect-{kind}") for kind in kinds),
+            *((f"{kind}.storage.replication.factor", nodes.count) for kind in kinds),
+        ]
+    )
+
+    def append(worker, wait_for):
+        before, new = len(lines), numbers(10_000, len(lines))
+        with open(source, "a") as file:
+            file.write(text(new))
+        lines.extend(new)
+        worker.running.until(lambda: len(nodes.committed(topic)) >= before + wait_for, "lines arrive")
+
+    worker = Worker(kafka, properties, port)
+    try:
+        connector = {"connector.class": "FileStreamSource", "topic": topic, "file": str(source), "batch.size": 50}
+        worker.do("PUT", "/connectors/lines/config", connector | {"exactly.once.support": "required"})
+        append(worker, 1)
+        nodes.crash()
+        append(worker, 1)
+        kill(worker.running)
+        worker = Worker(kafka, properties, port)
+        append(worker, 10_000)
+    finally:
+        kill(worker.running)
+    same(lines, nodes.committed(topic), "through Connect")
+
+
+def flink(kafka, nodes, tools):
+    """Flink's exactly-once sink recovers from a checkpoint, with both ways to name its transactions."""
+    libraries, stamp = tools.parent / "flink", tools.parent / "flink.made"
+    pom = HERE / "flink/pom.xml"
+    if not stamp.exists() or stamp.read_text() != pom.read_text():
+        subprocess.run(["rm", "-rf", libraries], check=True)
+        copy = ["dependency:copy-dependencies", f"-DoutputDirectory={libraries}"]
+        subprocess.run(["mvn", "-q", "-B", "-f", pom, *copy], check=True)
+        stamp.write_text(pom.read_text())
+    for naming in ("INCREMENTING", "POOLING"):
+        topic, lines, log = nodes.topic(naming.lower(), 2), numbers(6_000), kafka.scratch / f"{naming}.log"
+        command = [*kafka.java[:4], "-cp", f"{libraries}/*", HERE / "flink/Job.java"]
+        command += [nodes.bootstrap, topic, naming, str(len(lines))]
+        with open(log, "wb") as file:
+            job = Running("Flink", subprocess.Popen(command, stdout=file, stderr=file, cwd=kafka.scratch), log)
+        try:
+            job.until(lambda: nodes.committed(topic), "the job commits")
+            nodes.crash()
+            expect(job.process.wait(300) == 0 and "failing once" in job.text(), job.text()[-2000:])
+        finally:
+            kill(job)
+        until(lambda: len(nodes.committed(topic)) >= len(lines), "the last transaction is visible")
+        same(lines, sorted(nodes.committed(topic), key=int), f"through Flink, {naming}")
+
+
+def franz_go(kafka, nodes, _):
+    """franz-go's own tests of chains of transactional and plain consumer groups."""
+    binary = kafka.scratch / "kgo.test"
+    package = "github.com/twmb/franz-go/pkg/kgo"
+    subprocess.run(["go", "test", "-c", "-vet=off", "-o", binary, package], cwd=HERE.parent / "clients", check=True)
+    settings = {"KGO_SEEDS": nodes.bootstrap, "KGO_TEST_RF": str(nodes.count), "KGO_TEST_RECORDS": "5000"}
+    log = kafka.scratch / "kgo.log"
+    with open(log, "wb") as file:
+        command = [binary, "-test.v", "-test.run", "TestTxnEtl|TestGroupETL", "-test.timeout", "10m"]
+        environment = os.environ | settings | {"KGO_LOG_LEVEL": "none"}
+        tests = Running("kgo", subprocess.Popen(command, stdout=file, stderr=file, env=environment), log)
+    try:
+        tests.until(lambda: json.loads(nodes.run_ok("txn", "list", "--open", "-o", "json")), "a transaction is open")
+        nodes.crash()
+        expect(tests.process.wait() == 0 and "--- PASS: TestTxnEtl" in tests.text(), tests.text()[-3000:])
+    finally:
+        kill(tests)
+
+
+def group_protocols(kafka, nodes, tools):
+    """Java, librdkafka and franz-go consumers of one group restart with the consumer protocol, and then without."""
+    clients = [it for it in all_clients(tools) if it.name in ("confluent-kafka", "franz-go", "java")]
+    bench = Bench(clients, nodes.addresses[1], kafka.text, kafka.scratch, kafka.run_id)
+    try:
+        group = Group(bench, "range", session_ms=20_000)
+        for client in clients:
+            group.join(client.name)
+        group.await_stable()
+        group.wave()
+        for assignor, kind in (("broker", "consumer"), ("range", "classic")):
+            for member in list(group.members):
+                group.leave(member)
+                group.join(member.driver.client.name, assignor=assignor)
+                group.await_stable()
+                group.wave()
+            (listed,) = json.loads(nodes.run_ok("group", "list", "-o", "json"))
+            expect(listed["type"].lower() == kind, f"the group is not of the type {kind}: {listed}")
+            nodes.crash()
+            group.await_stable()
+            group.wave()
+        group.close()
+        group.check()
+    finally:
+        bench.stop()
+
+
+def upgrade(nodes, earlier):
+    """Nodes of an earlier release are upgraded under load, go back, are upgraded again, and then run transactions."""
+    topic, written, is_over = nodes.topic("load", 3), [], threading.Event()
+
+    def produce():
+        first = 0
+        while not is_over.wait(0.05):
+            lines, first = numbers(100, first), first + 100
+            if nodes.run("produce", topic, given=text(lines)).returncode == 0:
+                written.extend(lines)
+
+    def roll(binary, which):
+        for node in which:
+            before = len(written)
+            nodes.restart(node, binary)
+            nodes.await_health()
+            until(lambda: len(written) > before + 100, "records are written")
+
+    def transact(value):
+        return nodes.run("produce", topic, "--transactional-id", "first", given=value)
+
+    load = threading.Thread(target=produce)
+    load.start()
+    try:
+        roll(None, nodes.addresses)
+        nodes.run_ok("txn", "list")
+        roll(earlier, nodes.addresses)
+        roll(None, list(nodes.addresses)[:-1])
+        expect(transact("too early").returncode != 0, "a transaction was committed with a node of the earlier release")
+        roll(None, [nodes.count])
+        committed = transact("committed")
+        expect(committed.returncode == 0, committed.stderr)
+        nodes.crash()
+    finally:
+        is_over.set()
+        load.join()
+    read = nodes.committed(topic)
+    expect(read.count("committed") == 1 and "too early" not in read, "the transactions are not as they ended")
+    expect(set(written) <= set(read), f"{len(set(written) - set(read))} acknowledged records are lost")
+    nodes.restart(1, earlier)
+    expect(nodes.processes[1].wait(60) != 0, "the earlier release opened data with transactions")
+    nodes.start(1)
+    nodes.await_health()

@@ -1,0 +1,67 @@
+"""Runs each check against new nodes, and prints the results."""
+
+import argparse
+import os
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+import checks
+from harness.bench import text_lines
+from kafka import Kafka
+from nodes import Nodes
+
+ROOT = Path(__file__).resolve().parents[2]
+CHECKS = {
+    "copier": checks.copier,
+    "groups": checks.group_protocols,
+    "connect": checks.connect,
+    "franz-go": checks.franz_go,
+    "flink": checks.flink,
+    "streams": checks.streams,
+}
+
+
+def arguments():
+    parser = argparse.ArgumentParser(prog="tests/exactly_once/run", description="Exactly-once programs of others.")
+    parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="number of nodes (1)")
+    parser.add_argument("--only", nargs="+", choices=CHECKS, default=list(CHECKS), help="the checks to run (all)")
+    parser.add_argument("--quick", action="store_true", help="run only the copier")
+    parser.add_argument("--upgrade-from", metavar="BINARY", help="test only an upgrade from this absolute path")
+    return parser.parse_args()
+
+
+def run(name, options):
+    """Returns whether the check passes."""
+    target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
+    riverrun = ROOT / os.environ.get("RIVERRUN", f"{target}/release/riverrun")
+    began = time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="exactly-once-") as folder:
+        scratch = Path(folder)
+        nodes = Nodes(riverrun, scratch, options.nodes, options.upgrade_from)
+        try:
+            nodes.await_health()
+            if options.upgrade_from:
+                checks.upgrade(nodes, options.upgrade_from)
+            else:
+                CHECKS[name](Kafka(nodes.bootstrap, options.tools, scratch, text_lines(ROOT)), nodes, options.tools)
+            nodes.check_alive()
+            outcome = "yes"
+        except Exception:
+            outcome = f"FAILED: {traceback.format_exc()}"
+        finally:
+            nodes.stop()
+    print(f"  {name:10} {options.nodes} node(s) {time.monotonic() - began:5.1f} s  {outcome}", flush=True)
+    return outcome == "yes"
+
+
+def main():
+    options = arguments()
+    names = ["upgrade"] if options.upgrade_from else ["copier"] if options.quick else options.only
+    sys.exit(0 if all([run(name, options) for name in names]) else 1)
+
+
+main()
