@@ -92,3 +92,21 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+      # Keep the threshold above the longest transaction of your applications, such as Flink's checkpoint interval.
+      - alert: RiverrunTransactionOpen
+        expr: riverrun_transaction_oldest_age_seconds > 600
+        labels: { severity: ticket }
+        annotations:
+          summary: "a transaction on {{ $labels.instance }} has held up read_committed consumers for {{ $value | humanizeDuration }}"
+      - alert: RiverrunMarkersPending
+        expr: >-
+          min_over_time(riverrun_transaction_markers_pending[5m]) > 0
+          and on () (max(riverrun_partitions_without_leader) > 0 or sum(riverrun_partitions_under_min_in_sync) > 0)
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot complete transactions, because partitions are unavailable"
+      - alert: RiverrunTransactionsLost
+        expr: increase(riverrun_transaction_orphans_aborted_total[1h]) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} aborted transactions that no coordinator knew: records were lost"
