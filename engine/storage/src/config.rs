@@ -125,7 +125,7 @@ impl Default for StoreOptions {
             reserve_size: ByteCount::mib(16),
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
-            write_path_window: Duration::from_millis(250),
+            write_path_window: Duration::from_millis(500),
         }
     }
 }

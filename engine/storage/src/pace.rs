@@ -32,6 +32,9 @@ const SMOOTHING: u32 = 16;
 /// A round starts without lingering once this many bytes are waiting.
 pub(crate) const LINGER_BYTES_MAX: u64 = 128 * 1024;
 
+/// The longest that the frame of a direct write waits for those of others.
+const DIRECT_LINGER: Duration = Duration::from_millis(2);
+
 /// Paces the rounds of one journal.
 #[derive(Clone, Debug)]
 pub(crate) struct RoundPacer {
@@ -50,6 +53,16 @@ pub(crate) struct Linger {
     pub(crate) until: Monotonic,
     /// The number of waiting appends.
     pub(crate) count: u64,
+}
+
+impl Linger {
+    /// Waits for the direct writes in progress. The last one ends the wait.
+    pub(crate) fn for_direct_writes(now: Monotonic) -> Self {
+        Self {
+            until: now.after(DIRECT_LINGER),
+            count: u32::MAX.into(),
+        }
+    }
 }
 
 impl RoundPacer {
@@ -135,6 +148,11 @@ impl Backlog {
 
     pub(crate) fn count(&self) -> u64 {
         self.count.get()
+    }
+
+    /// Returns whether any batch is waiting, as opposed to only frames without a payload.
+    pub(crate) fn has_payload(&self) -> bool {
+        self.bytes.get() > 0
     }
 
     /// Returns the count and resets it, at the start of a round.

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 use std::rc::Rc;
 
-use runtime::{AlignedBuffer, BlockingWork, File, Receiver, Semaphore, Synced, Watch, oneshot};
+use runtime::{BlockingWork, Receiver, Semaphore, Watch, oneshot};
 use types::{ByteCount, Incarnation, Monotonic, ShardId};
 
 use crate::config::StoreOptions;
@@ -209,21 +209,6 @@ impl Shared {
         self.map_io_error(core, what, done)
     }
 
-    /// Writes to one of a log's segments, retrying like [`Shared::retry_while_full`].
-    pub(crate) async fn write(
-        &self,
-        core: &LogCore,
-        file: &File,
-        buffer: AlignedBuffer,
-        position: u64,
-    ) -> Result<(), Offline> {
-        let should_abort = || self.should_abort(core);
-        let written = self
-            .space
-            .write(should_abort, file, buffer, position, Synced::No);
-        self.map_io_error(core, "segment write", written.await)
-    }
-
     /// Measures a write of `size` bytes of batches.
     pub(crate) fn measure_write(&self, pass: Pass, size: u64) -> MeasuredWrite<'_> {
         self.write_path.borrow_mut().begin(runtime::now());
@@ -340,7 +325,18 @@ impl Shared {
         core.state.borrow_mut().direct.is_writing = false;
         self.direct_count.set(self.direct_count.get() - 1);
         self.record_direct_progress();
-        self.enqueue_pending(core, LINGER_BYTES_MAX);
+        let urgency = if self.expects_direct_frames() {
+            0
+        } else {
+            LINGER_BYTES_MAX
+        };
+        self.enqueue_pending(core, urgency);
+    }
+
+    /// Returns whether a saturated disk is about to complete further direct writes. Their frames
+    /// should share a round, because such a disk has few operations to spare.
+    pub(crate) fn expects_direct_frames(&self) -> bool {
+        self.direct_count.get() > 0 && self.write_path.borrow().is_lowered()
     }
 
     pub(crate) fn record_direct_progress(&self) {

@@ -10,18 +10,11 @@ use crate::index::Indexed;
 /// The memory overhead of a batch: its slot in the tail, its reference count and its index entry.
 const BATCH_OVERHEAD: u64 = 160;
 
-/// Copies the pieces of one batch into a new allocation. This is the only copy of a produced byte.
-///
-/// Batches do not share an allocation, because a small batch held by an idle log or a slow consumer
-/// would pin all of it.
-pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
-    [head, body].concat().into()
-}
-
 /// A batch in the tail, with its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct TailBatch {
-    /// The batch in its stored form.
+    /// The batch in its stored form. Batches do not share an allocation, because a small batch held
+    /// by an idle log or a slow consumer would pin all of it.
     pub(crate) bytes: Bytes,
     /// The base offset of the batch's segment.
     pub(crate) segment: Offset,
@@ -44,7 +37,8 @@ pub(crate) struct TailBatch {
 pub(crate) struct TailSize {
     pub(crate) journalled: u64,
     pub(crate) direct: u64,
-    pub(crate) batches: u64,
+    /// The memory that the batches use in addition to their size.
+    pub(crate) overhead: u64,
 }
 
 impl TailSize {
@@ -55,7 +49,7 @@ impl TailSize {
 
     /// Returns the memory that counts against the limit of journalled batches.
     pub(crate) fn journalled_memory(self) -> u64 {
-        self.journalled + self.batches * BATCH_OVERHEAD
+        self.journalled + self.overhead
     }
 
     /// Returns the memory of all batches.
@@ -67,7 +61,7 @@ impl TailSize {
         Self {
             journalled: self.journalled + other.journalled,
             direct: self.direct + other.direct,
-            batches: self.batches + other.batches,
+            overhead: self.overhead + other.overhead,
         }
     }
 
@@ -76,7 +70,7 @@ impl TailSize {
         Some(Self {
             journalled: self.journalled.checked_sub(other.journalled)?,
             direct: self.direct.checked_sub(other.direct)?,
-            batches: self.batches.checked_sub(other.batches)?,
+            overhead: self.overhead.checked_sub(other.overhead)?,
         })
     }
 }
@@ -97,7 +91,7 @@ impl TailBatch {
         TailSize {
             journalled,
             direct,
-            batches: 1,
+            overhead: BATCH_OVERHEAD + runtime::padding_for(self.size()),
         }
     }
 
@@ -271,7 +265,7 @@ mod tests {
         let journalled = TailSize {
             journalled: 10,
             direct: 0,
-            batches: 1,
+            overhead: BATCH_OVERHEAD,
         };
         assert_eq!(tail.truncate(Offset::new(5).unwrap()), journalled);
         assert_eq!(tail.release_below(Offset::new(3).unwrap()), journalled);
@@ -279,14 +273,14 @@ mod tests {
         let direct = TailSize {
             journalled: 0,
             direct: 10,
-            batches: 1,
+            overhead: BATCH_OVERHEAD,
         };
         assert_eq!(tail.truncate(Offset::ZERO), direct);
     }
 
     #[test]
     fn a_small_batch_keeps_only_its_own_memory() {
-        let (small, _neighbour) = (copy_batch(b"he", b"ad"), copy_batch(b"x", b""));
+        let small = runtime::copy_for_position(b"he", b"ad", 100);
         let own = small.try_into_mut().expect("nothing shares it");
         assert_eq!((&own[..], own.capacity()), (&b"head"[..], 4));
     }

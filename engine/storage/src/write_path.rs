@@ -4,16 +4,21 @@
 //! opposite. Which is faster depends on whether the disk runs out of bandwidth or of operations
 //! first, and a cloud volume reveals that only under load. So when the disk is saturated, the store
 //! tries a lower threshold, and keeps it only if clearly more data gets through.
+//!
+//! All shards share the disk, and one that tries alone gains little, because the others take the
+//! bandwidth that it saves. Windows and trials therefore begin at multiples of their period on the
+//! node's clock, which keeps the shards in step without any messages.
 
 use std::time::Duration;
 
 use types::{ByteCount, Monotonic};
 
-/// The disk is saturated if a write was in flight for this percentage of a window.
-const SATURATED_PERCENT: u128 = 90;
+/// The disk is saturated if a write was in flight for this percentage of a window. Producers that
+/// wait for their responses leave even a saturated disk idle for part of the time.
+const SATURATED_PERCENT: u64 = 75;
 
-/// On a saturated disk, direct writes must reach this percentage of the journal's rate. They cost
-/// more CPU, and a limit on bandwidth gives nearly 200.
+/// Direct writes must reach this percentage of the journal's rate or capacity. They cost more CPU,
+/// and a limit on bandwidth gives nearly 200.
 const GAIN_PERCENT: u64 = 130;
 
 /// Below this percentage of the journal's rate, the journal can carry the load again.
@@ -24,14 +29,17 @@ const BASELINE: u32 = 2;
 
 /// Direct writes that have not paid off for this long are given up, during a trial and after it.
 const TRIAL_PATIENCE: u32 = 2;
-const PATIENCE: u32 = 8;
+const PATIENCE: u32 = 4;
 
 /// The wait after a failed trial, which doubles with each failure.
-const BACKOFF_MIN: u32 = 32;
-const BACKOFF_MAX: u32 = 512;
+const BACKOFF_MIN: u32 = 8;
+const BACKOFF_MAX: u32 = 256;
 
 /// A saturated disk has its baseline measured again after this long, because its limits may change.
 const BASELINE_AGE_MAX: u32 = 256;
+
+/// That slows producers down for a moment, so it is left out unless the disk is this busy.
+const REMEASURED_PERCENT: u64 = 90;
 
 /// The kinds of write that carry batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,31 +55,70 @@ pub(crate) enum Pass {
 pub(crate) struct WritePath {
     window: Duration,
     began: Monotonic,
-    /// The time in this window during which a write was in flight.
-    busy: Duration,
-    /// The time up to which `busy` has been counted.
+    sample: Sample,
+    /// The time up to which the sample has been counted.
     counted_to: Monotonic,
     in_flight: u32,
-    /// Twice the bytes stored in this window, so that each pass adds a whole number.
-    half_bytes: u64,
     mode: Mode,
     backoff: u32,
+}
+
+/// The measurements of one window or of several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sample {
+    length: Duration,
+    /// The time during which a write was in flight.
+    busy: Duration,
+    /// Twice the bytes stored, so that each pass adds a whole number.
+    half_bytes: u64,
+}
+
+impl Sample {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            length: self.length + other.length,
+            busy: self.busy + other.busy,
+            half_bytes: self.half_bytes + other.half_bytes,
+        }
+    }
+
+    fn is_busy(self, percent: u64) -> bool {
+        self.busy.as_micros() * 100 >= self.length.as_micros() * u128::from(percent)
+    }
+
+    /// Returns whether this sample stored more than `percent` of the baseline's bytes, per unit of
+    /// the given kind of time.
+    fn exceeds(self, baseline: Self, percent: u64, time: fn(Self) -> Duration) -> bool {
+        let scaled = |sample: Self, other: Self, percent: u64| {
+            u128::from(sample.half_bytes) * time(other).as_micros() * u128::from(percent)
+        };
+        scaled(self, baseline, 100) > scaled(baseline, self, percent)
+    }
+
+    /// Returns whether direct writes paid off: they stored clearly more than the journal did, or
+    /// at least `load_percent` as much with clearly less of the disk's time.
+    fn has_paid(self, baseline: Self, load_percent: u64) -> bool {
+        let has_rate = |percent| self.exceeds(baseline, percent, |it| it.length);
+        let has_capacity = self.exceeds(baseline, GAIN_PERCENT, |it| it.busy);
+        has_rate(GAIN_PERCENT) || (has_capacity && has_rate(load_percent))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Journal {
-        /// The number of consecutive saturated windows, and their best rate.
+        /// The number of consecutive saturated windows, and their sum. A single window says little,
+        /// because a throttled disk allows a burst after each pause.
         saturated: u32,
-        rate: u64,
+        sum: Sample,
         trial_at: Monotonic,
     },
     Direct {
-        /// The journal's rate on the saturated disk.
-        baseline: u64,
+        /// The journal on the saturated disk.
+        baseline: Sample,
         since: Monotonic,
-        /// The end of the last window in which direct writes paid off.
-        paid_at: Monotonic,
+        /// The number of windows since direct writes last paid off.
+        unpaid: u32,
         paid_count: u32,
     },
 }
@@ -80,7 +127,7 @@ impl Mode {
     fn journal(trial_at: Monotonic) -> Self {
         Self::Journal {
             saturated: 0,
-            rate: 0,
+            sum: Sample::default(),
             trial_at,
         }
     }
@@ -91,10 +138,9 @@ impl WritePath {
         Self {
             window,
             began: Monotonic::ZERO,
-            busy: Duration::ZERO,
+            sample: Sample::default(),
             counted_to: Monotonic::ZERO,
             in_flight: 0,
-            half_bytes: 0,
             mode: Mode::journal(Monotonic::ZERO),
             backoff: BACKOFF_MIN,
         }
@@ -109,6 +155,11 @@ impl WritePath {
         }
     }
 
+    /// Returns whether the threshold is lowered because the disk is saturated.
+    pub(crate) fn is_lowered(&self) -> bool {
+        matches!(self.mode, Mode::Direct { .. })
+    }
+
     /// Records the start of a write.
     pub(crate) fn begin(&mut self, now: Monotonic) {
         self.advance(now);
@@ -117,7 +168,7 @@ impl WritePath {
 
     /// Records that a write in flight has stored `size` bytes of batches.
     pub(crate) fn add(&mut self, now: Monotonic, pass: Pass, size: u64) {
-        self.half_bytes += match pass {
+        self.sample.half_bytes += match pass {
             Pass::OneOfTwo => size,
             Pass::Direct => 2 * size,
         };
@@ -131,69 +182,70 @@ impl WritePath {
 
     fn advance(&mut self, now: Monotonic) {
         if self.in_flight > 0 {
-            self.busy += now.since(self.counted_to);
+            self.sample.busy += now.since(self.counted_to);
         }
         self.counted_to = now;
-        let length = now.since(self.began);
-        if length < self.window {
+        self.sample.length = now.since(self.began);
+        if now < next_period(self.began, self.window) {
             return;
         }
-        let micros = length.as_micros().max(1);
-        let is_saturated = self.busy.as_micros() * 100 >= micros * SATURATED_PERCENT;
-        let rate = u128::from(self.half_bytes) * 500_000 / micros;
-        (self.began, self.busy, self.half_bytes) = (now, Duration::ZERO, 0);
-        self.mode = self.next_mode(now, is_saturated, u64::try_from(rate).unwrap_or(u64::MAX));
+        self.began = now;
+        let sample = std::mem::take(&mut self.sample);
+        self.mode = self.next_mode(now, sample);
     }
 
-    /// Judges a window in which `rate` bytes per second were stored.
-    fn next_mode(&mut self, now: Monotonic, is_saturated: bool, rate: u64) -> Mode {
+    /// Judges the window that has just ended.
+    fn next_mode(&mut self, now: Monotonic, sample: Sample) -> Mode {
+        let is_saturated = sample.is_busy(SATURATED_PERCENT);
         match self.mode {
             Mode::Journal { trial_at, .. } if !is_saturated || now < trial_at => {
                 Mode::journal(trial_at)
             }
             Mode::Journal {
                 saturated,
-                rate: best,
+                sum,
                 trial_at,
             } if saturated + 1 < BASELINE => Mode::Journal {
                 saturated: saturated + 1,
-                rate: best.max(rate),
+                sum: sum.plus(sample),
                 trial_at,
             },
-            Mode::Journal { rate: best, .. } => Mode::Direct {
-                baseline: best.max(rate),
+            Mode::Journal { sum, .. } => Mode::Direct {
+                baseline: sum.plus(sample),
                 since: now,
-                paid_at: now,
+                unpaid: 0,
                 paid_count: 0,
             },
             Mode::Direct {
                 baseline,
                 since,
-                paid_at,
+                unpaid,
                 paid_count,
             } => {
                 let is_trial = paid_count < TRIAL_PATIENCE;
-                let needed = match (is_saturated, is_trial) {
-                    (true, _) => GAIN_PERCENT,
-                    (false, true) => 100,
-                    (false, false) => LIGHT_LOAD_PERCENT,
-                };
+                let load = if is_trial { 100 } else { LIGHT_LOAD_PERCENT };
                 let patience = if is_trial { TRIAL_PATIENCE } else { PATIENCE };
-                if is_saturated && now.since(since) >= self.window * BASELINE_AGE_MAX {
+                let is_old = now >= next_period(since, self.window * BASELINE_AGE_MAX);
+                if is_old && sample.is_busy(REMEASURED_PERCENT) {
                     Mode::journal(now)
-                } else if rate > baseline.saturating_mul(needed) / 100 {
+                } else if sample.has_paid(baseline, load) {
                     Mode::Direct {
                         baseline,
                         since,
-                        paid_at: now,
+                        unpaid: 0,
                         paid_count: paid_count.saturating_add(1),
                     }
-                } else if now.since(paid_at) < self.window * patience {
-                    self.mode
+                } else if unpaid + 1 < patience && sample.length < self.window * patience {
+                    Mode::Direct {
+                        baseline,
+                        since,
+                        unpaid: unpaid + 1,
+                        paid_count,
+                    }
                 } else if is_trial {
                     let wait = self.window * self.backoff;
                     self.backoff = BACKOFF_MAX.min(2 * self.backoff);
-                    Mode::journal(now.after(wait))
+                    Mode::journal(next_period(now, wait))
                 } else {
                     self.backoff = BACKOFF_MIN;
                     Mode::journal(now)
@@ -203,11 +255,20 @@ impl WritePath {
     }
 }
 
+/// Returns the first multiple of `period` that is at least half a period after `from`.
+fn next_period(from: Monotonic, period: Duration) -> Monotonic {
+    let earliest = from.after(period / 2).since_start().as_micros();
+    let micros = earliest.next_multiple_of(period.as_micros().max(1));
+    Monotonic::from_start(Duration::from_micros(
+        u64::try_from(micros).unwrap_or(u64::MAX),
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const WINDOW: Duration = Duration::from_millis(250);
+    const WINDOW: Duration = Duration::from_millis(500);
     const STEP: Duration = Duration::from_millis(10);
     const FILE: ByteCount = ByteCount::mib(4);
 
@@ -259,11 +320,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_lacks_bandwidth_is_written_directly_within_a_second() {
+    fn a_disk_that_lacks_bandwidth_is_written_directly_within_two_seconds() {
         let mut disk = Disk::new(65, 125);
-        assert_eq!(disk.run(1_000, 1).1, 1);
+        assert_eq!(disk.run(1_000, 2).1, 1);
         assert_eq!(disk.run(1_000, 60), (100, 0));
-        // The baseline is measured again about once a minute.
+        // The baseline is measured again about every two minutes.
         assert_eq!(disk.run(1_000, 600).0, 99);
     }
 
@@ -272,14 +333,14 @@ mod tests {
         for direct in [27, 70, 80] {
             let mut disk = Disk::new(65, direct);
             let (percent, switches) = disk.run(1_000, 600);
-            assert_eq!(percent, 0, "{direct}");
-            assert!((2..=18).contains(&switches), "{direct}: {switches}");
+            assert!(percent <= 1, "{direct}: {percent}");
+            assert!((2..=24).contains(&switches), "{direct}: {switches}");
         }
     }
 
     #[test]
     fn a_load_that_the_journal_can_carry_is_never_written_directly() {
-        assert_eq!(Disk::new(65, 125).run(55, 600), (0, 0));
+        assert_eq!(Disk::new(65, 125).run(45, 600), (0, 0));
     }
 
     #[test]
@@ -299,5 +360,20 @@ mod tests {
         disk.direct = 27;
         disk.run(1_000, 4);
         assert!(!disk.is_direct());
+    }
+
+    #[test]
+    fn shards_that_became_saturated_at_different_times_soon_try_together() {
+        let (mut early, mut late) = (Disk::new(65, 70), Disk::new(65, 70));
+        late.run(1, 3);
+        early.run(1_000, 30);
+        late.run(1_000, 27);
+        let mut trials = 0;
+        for _ in 0..600 {
+            trials += early.run(1_000, 1).1;
+            late.run(1_000, 1);
+            assert_eq!(early.is_direct(), late.is_direct(), "{:?}", early.now);
+        }
+        assert!(trials > 0);
     }
 }

@@ -39,6 +39,7 @@ mod dir;
 mod direct;
 mod disk;
 mod file;
+mod gather;
 mod io_polls;
 mod load;
 mod mesh;

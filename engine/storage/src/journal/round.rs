@@ -18,7 +18,7 @@ use crate::config::journalled_size_max;
 use crate::error::Offline;
 use crate::frame::frame_size;
 use crate::mutants::{self, Mutant};
-use crate::pace::RoundPacer;
+use crate::pace::{Linger, RoundPacer};
 use crate::shared::Shared;
 use crate::write_path::Pass;
 
@@ -117,7 +117,10 @@ impl Rounds {
         if self.shared.is_closing() {
             return;
         }
-        if let Some(linger) = self.pacer.linger(runtime::now(), backlog.count()) {
+        if self.shared.expects_direct_frames() && !backlog.has_payload() {
+            let linger = Linger::for_direct_writes(runtime::now());
+            backlog.linger(linger).await;
+        } else if let Some(linger) = self.pacer.linger(runtime::now(), backlog.count()) {
             backlog.linger(linger).await;
         }
     }

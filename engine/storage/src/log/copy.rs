@@ -16,7 +16,6 @@ use super::handle::Log;
 use crate::error::{CopyError, Offline};
 use crate::log_core::LoadState;
 use crate::mutants::{self, Mutant};
-use crate::tail::copy_batch;
 use crate::transactions::Event;
 
 impl Log {
@@ -114,7 +113,8 @@ impl Log {
             // Copying such a large batch would stall the shard.
             all.slice_ref(batch.bytes())
         } else {
-            copy_batch(batch.bytes(), &[])
+            let position = self.core.state.borrow().active.at.position;
+            runtime::copy_for_position(batch.bytes(), &[], position)
         };
         let mut new = NewBatch {
             bytes,

@@ -13,11 +13,14 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use runtime::{AlignedBuffer, Queue, Semaphore, TaskGroup};
-use types::size::{block_ceil, block_floor};
+use bytes::Bytes;
+use runtime::{Queue, Semaphore, TaskGroup};
+use types::size::block_floor;
 use types::{ByteCount, Offset};
 
-use super::write::{PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_out};
+use super::write::{
+    PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_blocks, write_out,
+};
 use crate::config::journalled_size_max;
 use crate::error::Offline;
 use crate::frame::Entry;
@@ -120,7 +123,7 @@ fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     state.unstaged_run().take_while(fits).cloned().collect()
 }
 
-/// Writes a run in pieces, so that only one piece is in memory besides the batches themselves.
+/// Writes a run in pieces, so that at most one piece is copied at a time.
 async fn write_run(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -136,23 +139,20 @@ async fn write_run(
     // Until the run is journaled, the log's last block is still the old one.
     core.state.borrow_mut().partial = Some(before.clone());
     let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
-    let mut rest: VecDeque<&[u8]> = std::iter::once(&before[..]).chain(bodies()).collect();
+    let shared_bodies = batches.iter().map(|batch| batch.bytes.clone());
+    let mut rest: VecDeque<Bytes> = std::iter::once(before.into())
+        .chain(shared_bodies)
+        .collect();
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
     let measured = shared.measure_write(Pass::Direct, size);
     while position < end {
         core.check_online()?;
-        let used = PIECE_SIZE_MAX.min(end - position);
-        let [whole, used, padded] = [block_floor(used), used, block_ceil(used)].map(ByteCount);
-        let buffer = AlignedBuffer::filled(padded.as_usize(), |buffer| fill(buffer, &mut rest));
-        let last_block = buffer.get(whole.as_usize()..used.as_usize());
-        partial = last_block.map_or_else(Vec::new, <[u8]>::to_vec);
-        shared.write(core, &file.file, buffer, position).await?;
+        let size = PIECE_SIZE_MAX.min(end - position);
+        let pieces = take_front(&mut rest, ByteCount(size).as_usize());
+        partial = write_blocks(shared, core, &file, &pieces, position).await?;
         shared.record_direct_progress();
-        shared
-            .counters
-            .count(|counters| counters.segment_written_bytes += padded.0);
-        position += used.0;
+        position += size;
     }
     if !mutants::is_on(Mutant::DirectFrameBeforeSync) {
         let synced = file.file.sync_data().await;
@@ -167,18 +167,13 @@ async fn write_run(
     })
 }
 
-/// Moves as many bytes as fit from the front of `sources` into `buffer`, and returns their number.
-fn fill(buffer: &mut [u8], sources: &mut VecDeque<&[u8]>) -> usize {
-    let mut used = 0;
-    while let Some(source) = sources.pop_front() {
-        let (_, free) = buffer.split_at_mut(used);
-        let (fitting, left) = source.split_at(source.len().min(free.len()));
-        free.split_at_mut(fitting.len()).0.copy_from_slice(fitting);
-        used += fitting.len();
-        if !left.is_empty() {
-            sources.push_front(left);
-            break;
-        }
+/// Removes `size` bytes from the front of `sources`.
+fn take_front(sources: &mut VecDeque<Bytes>, mut size: usize) -> Vec<Bytes> {
+    let mut taken = Vec::new();
+    while let Some(source) = sources.pop_front_if(|source| source.len() <= size) {
+        size -= source.len();
+        taken.push(source);
     }
-    used
+    taken.extend(sources.front_mut().map(|source| source.split_to(size)));
+    taken
 }

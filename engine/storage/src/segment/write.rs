@@ -6,7 +6,6 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use runtime::AlignedBuffer;
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
@@ -215,39 +214,47 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
     let SegmentPosition { segment, position } = piece.at;
     let (file, partial) = prepare(shared, core, piece.at, piece.size).await?;
     let end = position + piece.size;
-    let floor = block_floor(position);
-    let size = block_ceil(end) - floor;
-    let used = ByteCount(end - floor).as_usize();
-    let buffer = AlignedBuffer::filled(ByteCount(size).as_usize(), |buffer| {
-        let mut target = buffer;
-        let batches = piece.batches.iter().map(|bytes| &bytes[..]);
-        for bytes in std::iter::once(&partial[..]).chain(batches) {
-            let (dest, rest) = target
-                .split_at_mut_checked(bytes.len())
-                .expect("the buffer was sized for all batches");
-            dest.copy_from_slice(bytes);
-            target = rest;
-        }
-        used
-    });
-    let last_block = ByteCount(block_floor(end) - floor).as_usize();
-    let rest = buffer.get(last_block..used).map(<[u8]>::to_vec);
+    let mut pieces = piece.batches;
+    pieces.insert(0, partial.into());
     let measured = shared.measure_write(Pass::OneOfTwo, piece.size);
-    shared.write(core, &file.file, buffer, floor).await?;
+    let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
     measured.finish();
-    shared
-        .counters
-        .count(|counters| counters.segment_written_bytes += size);
     let released = {
         let mut state = core.state.borrow_mut();
         state.written_at.position = end;
-        state.partial = rest;
+        state.partial = Some(rest);
         state.unsynced.insert(segment);
         state.mark_verified(piece.at, piece.size);
         state.release_written(piece.next)
     };
     shared.release_tail(released);
     Ok(())
+}
+
+/// Writes `pieces` at the start of a block, and waits while the disk is full. Returns the bytes in
+/// the last block, unless they fill it.
+pub(super) async fn write_blocks(
+    shared: &Shared,
+    core: &LogCore,
+    file: &SegmentFile,
+    pieces: &[Bytes],
+    position: u64,
+) -> Result<Vec<u8>, Offline> {
+    let write = async || file.file.write_gathered_at(pieces, position).await;
+    let written = shared.retry_while_full(core, "segment write", write);
+    written.await?;
+    let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();
+    shared
+        .counters
+        .count(|counters| counters.segment_written_bytes += block_ceil(size));
+    let mut skipped = ByteCount(block_floor(size)).as_usize();
+    let mut last_block = Vec::with_capacity(ByteCount(size % BLOCK_SIZE).as_usize());
+    for piece in pieces {
+        let (before, within) = piece.split_at(skipped.min(piece.len()));
+        skipped -= before.len();
+        last_block.extend_from_slice(within);
+    }
+    Ok(last_block)
 }
 
 /// Returns the bytes that precede `position` in its block.
