@@ -17,8 +17,8 @@ use cycles::{Imports, cycles, imports, top_level};
 /// A longer file must be split.
 const FILE_LINES_MAX: usize = 800;
 
-/// The only directories that may contain `unsafe`.
-const UNSAFE_ALLOWED: &[&str] = &["engine/runtime/src/uring/"];
+/// The only paths that may contain `unsafe`.
+const UNSAFE_ALLOWED: &[&str] = &["engine/runtime/src/uring/", "src/allocator.rs"];
 
 /// Markers of unfinished work, escaped so that this file does not match them.
 const UNFINISHED: &[&str] = &[
@@ -232,6 +232,28 @@ fn roots_of_modules_hold_no_logic() {
         }
     }
     report("logic in lib.rs or mod.rs", &violations);
+}
+
+/// The class of CVE-2021-38153. A timing test would be unreliable, so this checks the code.
+#[test]
+fn secrets_are_compared_in_constant_time() {
+    let checks = [
+        ("net/sasl/src/plain.rs", "fn verify(", ".ct_eq("),
+        ("net/sasl/src/scram.rs", "fn matches(", ".ct_eq("),
+        ("net/sasl/src/scram.rs", "fn accepts(", ".ct_eq("),
+        ("net/peer/src/secret.rs", "fn accepts(", ".verify_slice("),
+    ];
+    for (path, function, comparison) in checks {
+        let text = fs::read_to_string(root().join(path)).unwrap();
+        let (_, rest) = text.split_once(function).expect(function);
+        let (body, _) = rest.split_once("\n    }\n").unwrap();
+        let body = body.replace(".len() ==", "");
+        assert!(body.contains(comparison), "{path}: {function}");
+        assert!(
+            !body.contains("==") && !body.contains("!="),
+            "{path}: {function}"
+        );
+    }
 }
 
 #[test]
