@@ -9,7 +9,7 @@ use std::time::Duration;
 use peer::{Connected, Purpose, queue_frame};
 use replica::{Fetch, FetchResponse};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
-use types::{ByteCount, NodeId, ShardId, TopicPartition};
+use types::{ByteCount, Monotonic, NodeId, ShardId, TopicPartition};
 use wire::cluster::replication::{FetchResponses, Fetches};
 use wire::cluster::{decode, encode};
 
@@ -26,6 +26,9 @@ const FETCHES_MAX: usize = 1_000;
 
 /// The largest response frame accepted. It can hold at least one batch each from many partitions.
 const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
+
+/// A response with more records than this suggests that the leader has further ones waiting.
+const LIGHT_RESPONSE_SIZE_MAX: usize = 16 * 1024;
 
 /// Callbacks from a fetcher to the shard's follower replicas.
 pub(super) trait Followers {
@@ -64,6 +67,50 @@ struct Link {
     /// numbers a late response to a previous replica could be mistaken for a response to the
     /// current one.
     sent_count: Cell<u64>,
+    pace: RefCell<Pace>,
+    /// Whether all queued fetches are waiting for a sync.
+    is_held: Cell<bool>,
+}
+
+/// Decides whether the fetch after a response waits for the sync of that response's records.
+///
+/// The fetch and the acknowledgement then share a message. Records that arrive during the sync are
+/// sent later, so this is only done while responses are small and far apart.
+#[derive(Debug, Default)]
+struct Pace {
+    received_at: Option<Monotonic>,
+    /// The arrival of the oldest records that have not been reported as persisted.
+    unsynced_since: Option<Monotonic>,
+    /// The time from the arrival of records to their report, the last time it was measured.
+    sync_time: Option<Duration>,
+    may_hold: bool,
+}
+
+impl Pace {
+    /// Records a response with `size` bytes of records.
+    fn receive(&mut self, now: Monotonic, size: usize) {
+        self.may_hold = false;
+        if size == 0 {
+            return;
+        }
+        let interval = self.received_at.replace(now).map(|at| now.since(at));
+        let times = interval.zip(self.sync_time);
+        self.may_hold = size <= LIGHT_RESPONSE_SIZE_MAX
+            && self.unsynced_since.is_none()
+            && times.is_some_and(|(interval, sync_time)| interval >= sync_time * 3 / 2);
+        self.unsynced_since.get_or_insert(now);
+    }
+
+    /// Returns whether a fetch may wait. The follower reports again as soon as the sync completes.
+    fn holds(&mut self, now: Monotonic, fetch: &Fetch) -> bool {
+        if fetch.persisted_end >= fetch.offset {
+            self.may_hold = false;
+            if let Some(since) = self.unsynced_since.take() {
+                self.sync_time = Some(now.since(since));
+            }
+        }
+        self.may_hold && fetch.wants_records
+    }
 }
 
 impl ReplicaFetcher {
@@ -93,7 +140,7 @@ impl ReplicaFetcher {
             let link = links.entry(shard).or_insert_with(|| self.connect(shard));
             Rc::clone(link)
         };
-        link.add(request);
+        link.add(runtime::now(), request);
     }
 
     fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
@@ -135,6 +182,7 @@ impl ReplicaFetcher {
             let sent = std::mem::take(&mut *link.sent.borrow_mut());
             let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
             link.progress_reports.borrow_mut().clear();
+            link.pace.take();
             let sent = sent.into_values().map(|(_, request)| request);
             for request in sent.chain(waiting.into_values()) {
                 followers.on_failure(&request);
@@ -173,6 +221,9 @@ impl ReplicaFetcher {
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
+            link.pace
+                .borrow_mut()
+                .receive(runtime::now(), records.len());
             for message in &responses.partitions {
                 let Some(id) = partition_of(message) else {
                     return;
@@ -215,12 +266,19 @@ impl Link {
             filled: Watch::new(()),
             sent: RefCell::default(),
             sent_count: Cell::new(0),
+            pace: RefCell::default(),
+            is_held: Cell::new(false),
         }
     }
 
     /// Queues a fetch. Two unsent fetches for one partition are merged, because the leader must
     /// receive the latest persisted end last.
-    fn add(&self, request: FetchRequest) {
+    fn add(&self, now: Monotonic, request: FetchRequest) {
+        // A second fetch for a partition means that the first one has timed out.
+        let is_held = self.pace.borrow_mut().holds(now, &request.fetch)
+            && !self.has_queued()
+            && !self.waiting.borrow().contains_key(&request.id);
+        self.is_held.set(is_held);
         let (mut waiting, mut progress_reports) = (
             self.waiting.borrow_mut(),
             self.progress_reports.borrow_mut(),
@@ -236,11 +294,16 @@ impl Link {
         } else {
             progress_reports.insert(request.id, request);
         }
-        self.filled.set(());
+        if !is_held {
+            self.filled.set(());
+        }
     }
 
+    /// Returns whether there are fetches to send now.
     fn has_queued(&self) -> bool {
-        !self.waiting.borrow().is_empty() || !self.progress_reports.borrow().is_empty()
+        let is_empty =
+            self.waiting.borrow().is_empty() && self.progress_reports.borrow().is_empty();
+        !is_empty && !self.is_held.get()
     }
 
     async fn wait(&self) {
@@ -317,7 +380,7 @@ mod tests {
     fn taken(all: &[FetchRequest]) -> Vec<(i64, bool)> {
         let link = Link::new(ShardId(0));
         for &one in all {
-            link.add(one);
+            link.add(Monotonic::ZERO, one);
         }
         let taken = link.take().into_iter().map(|it| it.fetch);
         taken
@@ -331,7 +394,7 @@ mod tests {
         let mut replica = fetch_request(1, 0, true);
         let numbers = [1, 2].map(|incarnation| {
             replica.incarnation = Incarnation(incarnation);
-            link.add(replica);
+            link.add(Monotonic::ZERO, replica);
             link.take()[0].fetch.number
         });
         assert!(link.complete(replica.id, numbers[0]).is_none());
@@ -354,5 +417,47 @@ mod tests {
             taken(&[fetch_request(1, 5, false), fetch_request(1, 9, false)]),
             [(9, false)]
         );
+    }
+
+    /// Returns the messages that the last of three responses causes. Each sync takes 1 ms.
+    fn messages_per_response(interval_us: u64, size: usize) -> usize {
+        let link = Link::new(ShardId(0));
+        let mut messages = 0;
+        for round in 0..3 {
+            let now = Monotonic::ZERO.after(Duration::from_micros(round * interval_us));
+            let synced = now.after(Duration::from_millis(1));
+            link.pace.borrow_mut().receive(now, size);
+            messages = 0;
+            let mut last = None;
+            for (at, request) in [
+                (now, fetch_request(1, 5, true)),
+                (synced, fetch_request(1, 9, false)),
+            ] {
+                link.add(at, request);
+                if link.has_queued() {
+                    last = link.take().pop();
+                    messages += 1;
+                }
+            }
+            assert_eq!(last.unwrap().fetch.persisted_end.get(), 9);
+        }
+        messages
+    }
+
+    #[test]
+    fn a_fetch_shares_a_message_with_the_acknowledgement_only_under_light_load() {
+        assert_eq!(messages_per_response(5_000, 100), 1);
+        assert_eq!(messages_per_response(1_200, 100), 2);
+        assert_eq!(messages_per_response(5_000, 64 * 1024), 2);
+    }
+
+    #[test]
+    fn a_held_fetch_is_sent_when_it_is_repeated() {
+        let link = Link::new(ShardId(0));
+        link.pace.borrow_mut().may_hold = true;
+        link.add(Monotonic::ZERO, fetch_request(1, 5, true));
+        assert!(!link.has_queued());
+        link.add(Monotonic::ZERO, fetch_request(2, 5, true));
+        assert!(link.has_queued());
     }
 }
