@@ -103,9 +103,15 @@ impl Broker {
     }
 
     fn spawn(mut command: Command, address: &str, data: &Path, arguments: &[&str]) -> Self {
+        // The variable runs the suite with more shards than the machine has CPUs.
+        let sets_cores = arguments.iter().any(|word| word.contains("cores"));
+        let cores = std::env::var("RIVERRUN_TEST_CORES")
+            .ok()
+            .filter(|_| !sets_cores);
         let mut child = command
             .args(["dev", "--listen", address, "--data"])
             .arg(data)
+            .args(cores.iter().flat_map(|cores| ["--cores", cores]))
             .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::inherit())

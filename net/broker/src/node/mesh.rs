@@ -20,6 +20,9 @@ pub(super) async fn serve(node: Rc<Worker>) {
     let (coordinators, waits) = (&services.coordinators, &services.fetches.waits);
     let appends = AppendQueue::start(shard);
     while let Some((from, request, responder)) = shard.mesh.incoming().await {
+        if from != shard.id() {
+            node.mesh_requests.update(|count| count + 1);
+        }
         match request {
             ShardRequest::Append { parts, ack } => {
                 if !appends.push(parts, ack, responder).await {

@@ -1,6 +1,6 @@
 //! A shard together with its client connections and background tasks.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(super) struct Worker {
     pub(super) handlers: Rc<Handlers>,
     pub(super) shard: Rc<Shard>,
     server: Server<Handlers>,
+    /// The number of requests received from other shards.
+    pub(super) mesh_requests: Cell<u64>,
 }
 
 fn server_options(config: &NodeConfig) -> ServerOptions {
@@ -57,6 +59,7 @@ impl Worker {
             handlers,
             shard,
             server,
+            mesh_requests: Cell::new(0),
         }
     }
 
@@ -305,6 +308,7 @@ impl Worker {
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             partitions: partitions.collect(),
             faults,
+            mesh_requests: self.mesh_requests.get(),
             leader_changes: self.services.replicas.leader_changes(),
         }
     }

@@ -18,6 +18,8 @@ families! {
     SHARD_STALLS = "riverrun_shard_stalls_total", Counter, ["shard"], "keeps increasing";
     /// Longest time that a task blocked the shard.
     SHARD_STALL_MAX = "riverrun_shard_stall_seconds_max", Gauge, ["shard"], "";
+    /// Requests that the shard received from other shards. Each also causes one response.
+    SHARD_REQUESTS = "riverrun_shard_requests_total", Counter, ["shard"], "";
 
     /// Journal rounds. Each round is one batched write to the journal.
     JOURNAL_ROUNDS = "riverrun_journal_rounds_total", Counter, ["shard", "directory"], "";
@@ -113,6 +115,7 @@ pub(crate) fn write_partition_metrics(page: &mut Exposition, reports: &[ShardRep
 pub(crate) fn write_shard_metrics(page: &mut Exposition, reports: &[ShardReport]) {
     by_shard(page, &SHARD_READY, reports, |it| u8::from(it.ready));
     by_shard(page, &SHARD_STALLS, reports, |it| it.stalls.count);
+    by_shard(page, &SHARD_REQUESTS, reports, |it| it.mesh_requests);
     by_shard(page, &SHARD_STALL_MAX, reports, |it| {
         it.stalls.longest.as_secs_f64()
     });
