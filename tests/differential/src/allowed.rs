@@ -153,6 +153,7 @@ allowed! {
     AddPartitionsToTxn "results_by_topic_v3_and_below.results_by_partition" AnyOrder "Kafka's order is that of a hash map";
     WriteTxnMarkers "markers.topics.partitions" AnyOrder "Kafka's order is that of a hash map";
     TxnOffsetCommit "topics.partitions" AnyOrder "Kafka returns refused items first";
+    IncrementalAlterConfigs "responses.error_code" Instead(Number(40), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
 }

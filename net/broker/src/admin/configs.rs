@@ -109,9 +109,17 @@ fn authorize(
     let refusal = match kind {
         RESOURCE_TOPIC => access.authorize(operation, on::Topic(name)).err(),
         RESOURCE_GROUP => access.authorize(operation, on::Group(name)).err(),
-        _ => access.authorize(operation, on::Cluster).err(),
+        RESOURCE_BROKER | RESOURCE_BROKER_LOGGER | RESOURCE_CLIENT_METRICS => {
+            access.authorize(operation, on::Cluster).err()
+        }
+        other => return Err(unknown_type(other)),
     };
     refusal.map_or(Ok(()), |code| Err((code, refusal_text(code))))
+}
+
+fn unknown_type(kind: i8) -> ResourceError {
+    let text = format!("resource type {kind} has no configs");
+    (ErrorCode::InvalidRequest, text)
 }
 
 fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, ResourceError> {
@@ -369,6 +377,10 @@ fn alterable(
     kind: i8,
     name: &str,
 ) -> Result<ConfigResource, ResourceError> {
+    if kind == RESOURCE_BROKER {
+        // Kafka checks the broker's ID first. Anyone may list the brokers, so this reveals nothing.
+        resolve_for_alter(context.shard, kind, name)?;
+    }
     authorize(context, op::AlterConfigs, kind, name)?;
     if kind == RESOURCE_TOPIC && name.is_empty() {
         let text = "the topic name is empty".to_owned();
@@ -581,9 +593,6 @@ fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource,
             "the log level can only be set in the configuration file (logging.level), which takes effect at a restart"
                 .to_owned(),
         )),
-        other => Err((
-            ErrorCode::InvalidRequest,
-            format!("resource type {other} has no configs"),
-        )),
+        other => Err(unknown_type(other)),
     }
 }

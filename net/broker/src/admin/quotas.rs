@@ -111,9 +111,17 @@ pub(crate) async fn alter_client_quotas(
         Ok(_) => alter(context, request, alterations, mode).await,
         Err(code) => Err((code, refusal_text(code))),
     };
-    let results = results.unwrap_or_else(|failure| vec![Some(failure); entities.len()]);
-    let results: BTreeMap<EntityParts, EntityError> = entities.into_iter().zip(results).collect();
-    let entries: Vec<_> = results.into_iter().map(entry_result).collect();
+    // As in Kafka, a repeated entity gets one result, unless the whole request fails.
+    let entries: Vec<_> = match results {
+        Ok(results) => {
+            let results: BTreeMap<_, _> = entities.into_iter().zip(results).collect();
+            results.into_iter().map(entry_result).collect()
+        }
+        Err(failure) => {
+            let failed = |entity| entry_result((entity, Some(failure.clone())));
+            entities.into_iter().map(failed).collect()
+        }
+    };
     let codes = outcome(entries.iter().map(|entry| entry.error_code));
     let response = alter_client_quotas::Response {
         entries,

@@ -6,7 +6,7 @@ use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
 use server::{Request, Session};
 use types::{ErrorCode, NodeId, TopicPartition};
-use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_TRANSACTION};
+use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_SHARE, KEY_TRANSACTION};
 
 use super::error::parse;
 use super::routing::partition_of;
@@ -20,6 +20,10 @@ use crate::shard::Shard;
 
 /// The first version that takes several keys.
 const BATCHED_VERSION: i16 = 4;
+
+/// The first version with the keys of share groups. They are not supported, but Kafka's permission
+/// for them is still checked first.
+const SHARE_VERSION: i16 = 6;
 
 /// Handles FindCoordinator.
 pub(crate) async fn find_coordinator(
@@ -39,6 +43,9 @@ pub(crate) async fn find_coordinator(
         KEY_TRANSACTION => context
             .authorize(op::Describe, on::TransactionalId(key))
             .err(),
+        KEY_SHARE if request.version >= SHARE_VERSION => {
+            context.authorize(op::ClusterAction, on::Cluster).err()
+        }
         _ => None,
     };
     let refusals: Vec<Option<ErrorCode>> = keys.iter().map(refusal).collect();

@@ -35,8 +35,8 @@ pub(crate) fn describe_user_scram_credentials(
             ..Default::default()
         },
         Err(code) => {
-            let refused = |name: &str| describe::UserResult {
-                user: name.to_owned(),
+            // Kafka returns one result for each user, without its name.
+            let refused = |_| describe::UserResult {
                 error_code: code.code(),
                 ..Default::default()
             };
