@@ -38,6 +38,15 @@ impl Secret {
         self.text.chars().count() < 32
     }
 
+    /// Derives a key that all nodes share. Returns `None` if the secret is short, because whatever
+    /// is computed from the key would allow guesses to be tested.
+    pub fn derive(&self, purpose: &str) -> Option<Vec<u8>> {
+        let mac = Hmac::<Sha256>::new_from_slice(self.text.as_bytes()).ok();
+        let mac = mac.filter(|_| !self.is_short())?;
+        let mac = mac.chain_update(b"derived key ").chain_update(purpose);
+        Some(mac.finalize().into_bytes().to_vec())
+    }
+
     /// Starts a TLS session, and returns it with the public key that the peer will see.
     pub(crate) fn cipher(&self, side: Side) -> io::Result<(Box<dyn Cipher>, Bytes)> {
         let simulated = runtime::random_bytes();

@@ -42,18 +42,24 @@ impl Attempts {
     /// Counts an attempt and returns the time for which its result must be held back, whether it is
     /// right or wrong. Returns `None` if too many are waiting, and the client must get no result.
     pub fn count(&mut self, address: IpAddr, is_failure: bool, now: Monotonic) -> Option<Duration> {
-        let address = network_of(address);
-        let wait = match self.sources.get_mut(&address) {
-            Some(source) if now < source.limited_until => source.take_turn(now),
-            _ => Some(Duration::ZERO),
-        };
+        let wait = self.turn(address, now);
         if is_failure {
             self.count_failure(address, now);
         }
         wait
     }
 
-    fn count_failure(&mut self, address: IpAddr, now: Monotonic) {
+    /// Like [`Self::count`], for an attempt whose result is not known yet.
+    pub fn turn(&mut self, address: IpAddr, now: Monotonic) -> Option<Duration> {
+        match self.sources.get_mut(&network_of(address)) {
+            Some(source) if now < source.limited_until => source.take_turn(now),
+            _ => Some(Duration::ZERO),
+        }
+    }
+
+    /// Records the failure of an attempt that has had its turn.
+    pub fn count_failure(&mut self, address: IpAddr, now: Monotonic) {
+        let address = network_of(address);
         let source = self.sources.entry(address).or_insert(Source {
             window_start: now,
             failures: 0,

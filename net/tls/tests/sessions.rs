@@ -1,7 +1,8 @@
 //! Tests of stores and handshakes, with both sides in memory.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use proptest::prelude::*;
@@ -9,8 +10,8 @@ use runtime::{Cipher, Records};
 use tls::rustls::pki_types::CertificateDer;
 use tls::rustls::pki_types::pem::PemObject as _;
 use tls::{
-    Authority, Certificate, ClientAuth, ClientTls, Issued, NodeKey, ServerTls, Settings,
-    StoreContents, now,
+    Authority, Certificate, ClientAuth, ClientTls, HttpClient, Issued, NodeKey, ServerTls,
+    Settings, StoreContents, now,
 };
 
 type Properties = BTreeMap<&'static str, String>;
@@ -322,4 +323,43 @@ proptest! {
         let _third = server.receive(&client.records.outgoing.split(), step);
         prop_assert!(server.cipher.is_handshaking() && server.received.is_empty());
     }
+}
+
+/// Responds to every HTTP request over TLS with the same body, and returns the port.
+fn serve_https(listener: ServerTls) -> u16 {
+    let socket = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = socket.local_addr().expect("it is bound").port();
+    let respond = move |mut stream: TcpStream| -> io::Result<()> {
+        let (mut end, mut buffer) = (End::new(listener.cipher()?), [0; 4096]);
+        while !end.received.ends_with(b"\r\n\r\n") {
+            let count = stream.read(&mut buffer)?;
+            if count == 0 {
+                return Ok(());
+            }
+            end.receive(&buffer[..count], count)?;
+            stream.write_all(&end.records.outgoing.split())?;
+        }
+        let response = b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkeys";
+        end.cipher.encrypt(&mut end.records, response)?;
+        stream.write_all(&end.records.outgoing)
+    };
+    std::thread::spawn(move || socket.incoming().flatten().map(respond).for_each(drop));
+    port
+}
+
+/// The class of Pulsar's CVE-2022-33682, in which a peer's host name was not verified.
+#[test]
+fn an_identity_provider_must_have_a_trusted_certificate_for_its_name() {
+    let root = Authority::new("Root").unwrap();
+    let port = serve_https(listener(&root, ClientAuth::None));
+    let get = |trusted: &Authority, host: &str| {
+        let settings = settings(&stores(None, trusted)).unwrap();
+        let client = HttpClient::new(&format!("https://{host}:{port}/"), &settings);
+        client.unwrap().get().map_err(|error| error.to_string())
+    };
+    assert_eq!(get(&root, "localhost").unwrap(), b"keys");
+    let misnamed = get(&root, "127.0.0.1").unwrap_err();
+    assert!(misnamed.contains("not valid for name"), "{misnamed}");
+    let foreign = get(&Authority::new("Other").unwrap(), "localhost").unwrap_err();
+    assert!(foreign.contains("UnknownIssuer"), "{foreign}");
 }

@@ -104,3 +104,25 @@ fn metrics_can_be_public_while_the_console_needs_a_login() {
     assert_eq!(status, 200, "{cluster}");
     assert!(cluster.contains(&node.address(1).port().to_string()));
 }
+
+#[test]
+fn a_client_certificate_logs_in_to_the_admin_port() {
+    let mut node = Secured::reserve("login-certificate", 1);
+    node.encrypt();
+    let trusted = tls::Authority::new("Clients").unwrap();
+    let truststore = node.write("clients.pem", &trusted.certificate_pem());
+    node.set(&[
+        "admin.ssl.client.auth=requested",
+        &format!("admin.ssl.truststore.location={truststore}"),
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:CN=operator",
+    ]);
+    node.start_all();
+    assert_eq!(node.get("/metrics", None).0, 401);
+    for (subject, status) in [("CN=operator", 200), ("CN=other", 403)] {
+        let issued = trusted.issue(subject, &[]).unwrap();
+        let keystore = node.write("client.pem", issued.keystore_pem().expose());
+        let settings = format!("ssl.keystore.location={keystore}\n");
+        assert_eq!(node.get_with(&settings, "/metrics", None).0, status);
+    }
+}

@@ -141,7 +141,18 @@ impl Secured {
 
     /// Requests a page from the admin port of node 1, and returns the status and the response.
     pub(super) fn get(&self, path: &str, authorization: Option<&Secret>) -> (u16, String) {
-        let properties = client::properties::Properties::parse(&self.properties("", "PLAIN"));
+        self.get_with("", path, authorization)
+    }
+
+    /// Like [`Self::get`], with further client properties.
+    pub(super) fn get_with(
+        &self,
+        settings: &str,
+        path: &str,
+        authorization: Option<&Secret>,
+    ) -> (u16, String) {
+        let properties = self.properties("", "PLAIN") + settings;
+        let properties = client::properties::Properties::parse(&properties);
         let security = Security::from_properties(&properties).unwrap();
         let address = self.admin_ports[0].address().to_string();
         let mut socket = Socket::connect(&address, &security, Duration::from_secs(30)).unwrap();

@@ -2,11 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use sasl::scram::Hash;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use sasl::scram::{Credential, Hash};
+use wire::cluster::{Hello, Proof, VERSION_MAX, VERSION_MIN, encode};
 use wire::messages::{api_versions, metadata, sasl_authenticate, sasl_handshake};
 
 use super::fixture::{PASSWORD, Secured, handshake, is_served, log_in, plain, scram};
 use crate::support::raw::{self, Raw};
+use crate::support::requests::{create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 #[test]
@@ -100,6 +104,75 @@ fn failures_look_alike_and_are_slowed_down() {
     let started = Instant::now();
     assert_eq!(at_once(6, "alice"), 6);
     assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+#[test]
+fn the_salt_of_an_unknown_user_is_stable_and_cannot_be_computed_by_clients() {
+    let challenge = |node: &Secured| {
+        let mut caller = node.caller();
+        assert_eq!(handshake(&mut caller, "SCRAM-SHA-256").error_code, 0);
+        let auth_bytes = "n,,n=nobody,r=nonce".into();
+        let response = caller.call(&sasl_authenticate::Request { auth_bytes }, 2);
+        let text = String::from_utf8(response.auth_bytes.to_vec()).unwrap();
+        let salt = text.split(',').find_map(|it| it.strip_prefix("s="));
+        BASE64_STANDARD.decode(salt.unwrap()).unwrap()
+    };
+    let mut node = Secured::reserve("login-salts", 1);
+    let secret = node.write("secret", &"0123456789abcdef".repeat(2));
+    node.set(&[&format!("cluster.secret.file={secret}")]);
+    node.start_all();
+    let salt = challenge(&node);
+    assert_eq!(challenge(&node), salt);
+    let mut caller = node.caller();
+    assert_eq!(log_in(&mut caller, &plain("alice")), Ok(0));
+    let cluster = caller.call(&metadata::Request::default(), 9).cluster_id;
+    let guessed = Credential::invented(Hash::Sha256, cluster.unwrap().as_bytes(), "nobody");
+    assert_ne!(guessed.salt, salt);
+}
+
+#[test]
+fn guesses_of_the_cluster_secret_are_slowed_down() {
+    let node = Secured::start("login-nodes", &[]);
+    let address = node.voters().split_once('@').unwrap().1.parse().unwrap();
+    // A replication connection does not need TLS.
+    let hello = Hello {
+        version_min: VERSION_MAX,
+        version_max: VERSION_MAX,
+        node_id: 9,
+        purpose: 2,
+        ..Default::default()
+    };
+    let guess = || {
+        let mut raw = Raw::connect(address);
+        raw.send_frame(&encode(&hello, VERSION_MIN).unwrap().into_bytes());
+        raw.send_frame(&encode(&Proof::default(), VERSION_MIN).unwrap().into_bytes());
+        let verdict = std::iter::from_fn(|| raw.frame()).last().unwrap();
+        assert!(String::from_utf8_lossy(&verdict).contains("the shared secrets differ"));
+    };
+    let started = Instant::now();
+    for _ in 0..30 {
+        guess();
+    }
+    assert!(started.elapsed() >= Duration::from_millis(700));
+}
+
+#[test]
+fn a_quota_for_a_user_applies_only_to_that_principal() {
+    let node = Secured::start("login-quotas", &[]);
+    let [mut alice, mut bob] = ["alice", "bob"].map(|user| {
+        let mut caller = node.caller();
+        assert_eq!(log_in(&mut caller, &plain(user)), Ok(0));
+        caller
+    });
+    create_topic(&mut bob, "t", 1);
+    let login = node.login("bob", "PLAIN");
+    node.run_ok(
+        &format!("quota set --user alice producer_byte_rate=10000 {login}"),
+        b"",
+    );
+    let request = produce_request("t", &vec![7; 200_000]);
+    assert_eq!(bob.call(&request, 9).throttle_time_ms, 0);
+    assert!(alice.call(&request, 9).throttle_time_ms > 0);
 }
 
 /// The class of Pulsar's CVE-2023-31007, in which a session outlived its credential.

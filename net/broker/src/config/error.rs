@@ -105,6 +105,11 @@ pub enum NodeConfigError {
         /// The names of the configured listeners.
         known: String,
     },
+    /// An entry of `super.users` has no principal type.
+    #[error(
+        "super.users: {entry:?} is not a principal; write User:NAME, and separate users with semicolons"
+    )]
+    SuperUser { entry: String },
     /// A setting is not of the form `key=value`.
     #[error("--set expects key=value, found {text:?}")]
     NotKeyValue { text: String },

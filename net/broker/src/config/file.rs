@@ -66,6 +66,12 @@ impl NodeConfig {
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
         let mut config = Self::from_given(given.keys);
         config.security = given.security.check(&config.listen)?;
+        let super_users = config.super_users.iter().flat_map(|it| it.split(';'));
+        let mut super_users = super_users.map(str::trim).filter(|it| !it.is_empty());
+        if let Some(entry) = super_users.find(|it| !it.contains(':')) {
+            let entry = entry.to_owned();
+            return Err(NodeConfigError::SuperUser { entry });
+        }
         let is_known = |name: &str| config.listen.iter().any(|it| it.name == name);
         if let Some(advertised) = config.advertised.iter().find(|it| !is_known(&it.name)) {
             let known: Vec<&str> = config.listen.iter().map(|it| it.name.as_str()).collect();

@@ -1,5 +1,6 @@
 //! The listener for connections from other nodes, which is separate from the client listeners.
 
+use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use bytes::Buf as _;
 use peer::{Admitted, Connected, Error, Purpose};
 use runtime::{Accepted, Either, Listener, Pacer, Queue, Semaphore, TaskGroup, race};
+use sasl::Attempts;
 use server::{Ticket, Unauthenticated};
 use types::{ByteCount, VoterId};
 
@@ -41,6 +43,7 @@ pub(crate) struct NodeListener<S> {
     shards: S,
     connections: TaskGroup,
     handshakes: Unauthenticated,
+    attempts: RefCell<Attempts>,
     pacer: Pacer,
     rejections: PeerWarnings,
 }
@@ -59,6 +62,7 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             shards,
             connections: TaskGroup::new(),
             handshakes: Unauthenticated::new(HANDSHAKE_MEMORY_MAX, HANDSHAKE_TIMEOUT),
+            attempts: RefCell::default(),
             pacer: Pacer::new(),
             rejections: PeerWarnings::new("refused another node"),
         })
@@ -97,14 +101,10 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
     }
 
     async fn handle_connection(&self, accepted: Accepted, ticket: Ticket) -> Result<(), Error> {
-        let (identity, secret) = (self.dialer.identity(), &self.dialer.settings().secret);
-        let admitted = {
-            let (policy, holds) = (self.dialer.policy(), |size| ticket.charge(size));
-            let admitting = peer::admit(accepted, &identity, secret, policy, &self.pacer, holds);
-            match race(pin!(ticket.ended()), Box::pin(admitting)).await {
-                Either::Left(_) => return Err(Error::TimedOut),
-                Either::Right(admitted) => admitted?,
-            }
+        let admitting = Box::pin(self.admit(accepted, &ticket));
+        let admitted = match race(pin!(ticket.ended()), admitting).await {
+            Either::Left(_) => return Err(Error::TimedOut),
+            Either::Right(admitted) => admitted?,
         };
         drop(ticket);
         self.dialer
@@ -121,6 +121,23 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             Purpose::Replication | Purpose::Transactions => self.shards.adopt(admitted).await,
         }
         Ok(())
+    }
+
+    /// Performs the handshake, which an address that keeps guessing the secret must queue for.
+    async fn admit(&self, accepted: Accepted, ticket: &Ticket) -> Result<Admitted, Error> {
+        let address = accepted.peer_addr().ip();
+        let wait = self.attempts.borrow_mut().turn(address, runtime::now());
+        let wait = wait.ok_or(Error::TimedOut)?;
+        if !wait.is_zero() {
+            runtime::sleep(wait).await;
+        }
+        let (identity, secret) = (self.dialer.identity(), &self.dialer.settings().secret);
+        let (policy, holds) = (self.dialer.policy(), |size| ticket.charge(size));
+        let admitted = peer::admit(accepted, &identity, secret, policy, &self.pacer, holds).await;
+        if matches!(admitted, Err(Error::SecretMismatch)) {
+            (self.attempts.borrow_mut()).count_failure(address, runtime::now());
+        }
+        admitted
     }
 
     /// Receives Raft messages until the connection ends.

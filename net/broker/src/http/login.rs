@@ -2,12 +2,10 @@
 
 use std::net::SocketAddr;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use sasl::Reason;
 use types::Principal;
 
-use super::protocol::{HttpRequest, Response, UNAUTHORIZED};
+use super::protocol::{Credentials, HttpRequest, Response, UNAUTHORIZED};
 use crate::api::{Caller, audit};
 use crate::config::NodeConfig;
 use crate::security::Logins;
@@ -88,47 +86,4 @@ async fn authenticate(shard: &Shard, header: &str, peer: &Peer) -> Result<Princi
         return Err(Response::text(UNAUTHORIZED, "authentication failed\n"));
     };
     Ok(Principal::user(&user))
-}
-
-#[cfg_attr(test, derive(Debug, PartialEq))]
-enum Credentials<'a> {
-    Basic { user: String, password: String },
-    Bearer(&'a str),
-}
-
-impl<'a> Credentials<'a> {
-    fn parse(header: &'a str) -> Option<Self> {
-        let (scheme, value) = header.trim().split_once(' ')?;
-        if scheme.eq_ignore_ascii_case("bearer") {
-            return Some(Self::Bearer(value.trim()));
-        }
-        if !scheme.eq_ignore_ascii_case("basic") {
-            return None;
-        }
-        let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
-        let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
-        let (user, password) = (user.to_owned(), password.to_owned());
-        Some(Self::Basic { user, password })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
-        #[test]
-        fn basic_credentials_round_trip(user in "[^:]{0,9}", password in "\\PC{0,9}") {
-            let header = sasl::oauth::basic_authorization(&user, &password);
-            let other = format!("Digest {password}");
-            prop_assert_eq!(Credentials::parse(&other), None);
-            let want = Credentials::Basic { user, password };
-            prop_assert_eq!(Credentials::parse(header.expose()), Some(want));
-        }
-    }
 }

@@ -1,6 +1,8 @@
 //! The subset of HTTP/1.1 that scrapers and load balancers need: one GET or HEAD request per
 //! connection.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use types::Secret;
 
@@ -109,6 +111,29 @@ fn path_of(target: &str) -> &str {
     }
 }
 
+/// The content of an `Authorization` header.
+#[cfg_attr(test, derive(Debug, PartialEq))]
+pub(super) enum Credentials<'a> {
+    Basic { user: String, password: String },
+    Bearer(&'a str),
+}
+
+impl<'a> Credentials<'a> {
+    pub(super) fn parse(header: &'a str) -> Option<Self> {
+        let (scheme, value) = header.trim().split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Self::Bearer(value.trim()));
+        }
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+        let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
+        let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+        let (user, password) = (user.to_owned(), password.to_owned());
+        Some(Self::Basic { user, password })
+    }
+}
+
 /// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Response {
@@ -163,6 +188,8 @@ impl Response {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -237,5 +264,31 @@ mod tests {
         assert_eq!(head, whole[..1]);
         let head = std::str::from_utf8(&head[0]).unwrap();
         assert!(head.contains("content-length: 3\r\n"), "{head}");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn basic_credentials_round_trip(user in "[^:]{0,9}", password in "\\PC{0,9}") {
+            let header = sasl::oauth::basic_authorization(&user, &password);
+            let other = format!("Digest {password}");
+            prop_assert_eq!(Credentials::parse(&other), None);
+            let want = Credentials::Basic { user, password };
+            prop_assert_eq!(Credentials::parse(header.expose()), Some(want));
+        }
+
+        #[test]
+        fn a_head_keeps_its_path_query_and_authorization(
+            path in "/[a-z/%.]{0,9}",
+            query in "[a-z=&?/]{0,9}",
+            field in "(?i)authorization".prop_filter("ASCII", |it| it.is_ascii()),
+            value in "[!-~]{1,20}",
+        ) {
+            let head = format!("GET {path}?{query} HTTP/1.1\r\n{field}: {value}\r\n\r\n");
+            let (host, authorization) = (String::new(), Some(Secret::new(value)));
+            let want = HttpRequest { path, query, host, authorization, part: Part::Whole };
+            prop_assert_eq!(parse(head.as_bytes()), Parsed::Complete(want));
+        }
     }
 }

@@ -352,6 +352,7 @@ mod tests {
                 },
                 image: Image::empty(),
                 cluster_id: String::new(),
+                directory_id: [0; 16],
                 cluster: None,
             };
             Services::register(&fixture.shard);

@@ -389,6 +389,7 @@ async fn open_logs(
         directories,
         image,
         cluster_id: data.first().cluster_id().to_string(),
+        directory_id: data.first().directory_id().0,
         cluster: match &member {
             Member::Standalone { .. } => None,
             Member::Clustered(joined) => Some(joined.dialer_parameters()),

@@ -186,6 +186,16 @@ async fn await_users(shard: &Shard) {
     }
 }
 
+/// Returns the key for the salts of users who do not exist. It must be the same on every node and
+/// after a restart, and unknown to clients, or the salt would reveal who exists.
+fn salt_key(shard: &Shard) -> Vec<u8> {
+    let private = match shard.dialer() {
+        Some(dialer) => dialer.settings().secret.derive("salts"),
+        None => shard.directory_id().map(Vec::from),
+    };
+    [shard.cluster_id().as_bytes(), &private.unwrap_or_default()].concat()
+}
+
 async fn key_set(shard: &Shard, listener: usize, lacking: Option<Arc<KeySet>>) -> Arc<KeySet> {
     let pending = shard.run_on(ShardId(0), Queue::Background, move |shard| async move {
         let logins = shard.service::<Logins>();
@@ -227,7 +237,7 @@ impl SaslAuthenticator {
         let verifier = Verifier {
             passwords: &config.passwords,
             credentials: &|user, hash| stored_credential(&self.shard.image(), user, hash),
-            salt_key: self.shard.cluster_id().as_bytes(),
+            salt_key: &salt_key(&self.shard),
             tokens: config.tokens.as_ref().map(|it| (&it.rules, keys)),
             now: runtime::wall_clock(),
             entropy: runtime::random_bytes(),

@@ -43,6 +43,8 @@ pub(crate) struct OpenParams {
     pub(crate) directories: Directories,
     pub(crate) image: Image,
     pub(crate) cluster_id: String,
+    /// The ID of the first data directory.
+    pub(crate) directory_id: [u8; 16],
     /// The settings and identity for connecting to other nodes, or `None` on a standalone node.
     pub(crate) cluster: Option<(Arc<ClusterSettings>, Identity)>,
 }
@@ -65,6 +67,7 @@ pub struct Shard {
     removals: Semaphore,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
+    directory_id: Cell<Option<[u8; 16]>>,
     /// Unset on a standalone node.
     dialer: OnceCell<Rc<Dialer>>,
     topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
@@ -94,6 +97,7 @@ impl Shard {
             controller_node: Cell::new(None),
             image: Rc::new(RefCell::new(Image::empty())),
             cluster_id: OnceCell::new(),
+            directory_id: Cell::new(None),
             dialer: OnceCell::new(),
             topic_configs: RefCell::new(BTreeMap::new()),
             table: PartitionTable::default(),
@@ -160,6 +164,11 @@ impl Shard {
 
     pub(crate) fn cluster_id(&self) -> &str {
         self.cluster_id.get().map_or("", String::as_str)
+    }
+
+    /// Returns the random ID of the first data directory, once the shard has begun to open.
+    pub(crate) fn directory_id(&self) -> Option<[u8; 16]> {
+        self.directory_id.get()
     }
 
     /// Finds a partition that this shard owns.
@@ -233,8 +242,10 @@ impl Shard {
             directories,
             image,
             cluster_id,
+            directory_id,
             cluster,
         } = params;
+        self.directory_id.set(Some(directory_id));
         if let Some((settings, identity)) = cluster {
             let dialer = Dialer::new(settings, identity, Rc::clone(&self.image));
             assert!(

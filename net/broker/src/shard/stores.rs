@@ -39,9 +39,7 @@ impl Directories {
         let found = self.list.iter().filter_map(|it| it.found.as_ref().ok());
         found.filter_map(|(_, replayed)| replayed.newest()).max()
     }
-}
 
-impl Directories {
     /// Returns a log's end, and whether its directory may have lost power since it was written.
     /// Returns `None` if no directory has the log.
     pub(crate) fn end_of(&self, log: Incarnation) -> Option<(LogEnd, bool)> {

@@ -184,6 +184,13 @@ mod tests {
     }
 
     #[test]
+    fn a_super_user_without_a_type_is_an_error() {
+        let error = NodeConfig::parse("", &[ON, "super.users=User:a; admin;"]).unwrap_err();
+        let error = error.to_string();
+        assert!(error.contains("\"admin\" is not a principal"), "{error}");
+    }
+
+    #[test]
     fn a_forwarded_request_keeps_its_principal_address_and_standing() {
         let open = [ON, "allow.everyone.if.no.acl.found=true"];
         for settings in [&[][..], &[ON], &open, &[ON, "super.users=User:alice"]] {
