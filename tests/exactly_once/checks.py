@@ -11,6 +11,7 @@ from harness.bench import Bench, same
 from harness.clients import all_clients
 from harness.driver import expect
 from harness.groups import Group
+from harness.history import ownership_intervals
 from kafka import Running
 from nodes import until
 from programs import SMOKE_PARTITIONS, SMOKE_TOPICS
@@ -97,29 +98,41 @@ def connect(kafka, nodes, _):
             *(("group.id", "connect"), ("listeners", f"HTTP://127.0.0.1:{port}"), ("plugin.discovery", "only_scan")),
             *(("exactly.once.source.support", "enabled"), ("scheduled.rebalance.max.delay.ms", 0)),
             *(("offset.storage.partitions", 2), ("status.storage.partitions", 1)),
+            # A new worker does not start while the old one's transaction is open in the topic of offsets.
+            ("producer.transaction.timeout.ms", 15_000),
             *((f"{kind}.storage.topic", f"connect-{kind}") for kind in kinds),
             *((f"{kind}.storage.replication.factor", nodes.count) for kind in kinds),
         ]
     )
 
-    def append(worker, wait_for):
-        before, new = len(lines), numbers(10_000, len(lines))
-        with open(source, "a") as file:
-            file.write(text(new))
-        lines.extend(new)
-        worker.running.until(lambda: len(nodes.committed(topic)) >= before + wait_for, "lines arrive")
+    def append():
+        while not is_over.wait(0.05):
+            new = numbers(10, len(lines))
+            with open(source, "a") as file:
+                file.write(text(new))
+            lines.extend(new)
 
-    worker = Worker(kafka, properties, port)
+    def await_lines():
+        count = max(len(lines), 1)
+        worker.running.until(lambda: len(nodes.committed(topic)) >= count, f"{count} lines arrive")
+
+    is_over, worker = threading.Event(), Worker(kafka, properties, port)
+    writer = threading.Thread(target=append)
+    writer.start()
     try:
-        connector = {"connector.class": "FileStreamSource", "topic": topic, "file": str(source), "batch.size": 50}
+        # The source holds back the lines that it has read beyond a full batch, so batches must never fill.
+        connector = {"connector.class": "FileStreamSource", "topic": topic, "file": str(source), "batch.size": 10**6}
         worker.do("PUT", "/connectors/lines/config", connector | {"exactly.once.support": "required"})
-        append(worker, 1)
+        await_lines()
         nodes.crash()
-        append(worker, 1)
+        await_lines()
         kill(worker.running)
         worker = Worker(kafka, properties, port)
-        append(worker, 10_000)
+        is_over.set()
+        writer.join()
+        await_lines()
     finally:
+        is_over.set()
         kill(worker.running)
     same(lines, nodes.committed(topic), "through Connect")
 
@@ -133,10 +146,11 @@ def flink(kafka, nodes, tools):
         copy = ["dependency:copy-dependencies", f"-DoutputDirectory={libraries}"]
         subprocess.run(["mvn", "-q", "-B", "-f", pom, *copy], check=True)
         stamp.write_text(pom.read_text())
+    classes = f"{libraries}/*:{kafka.scratch}"
+    subprocess.run(["javac", "-proc:none", "-cp", classes, "-d", kafka.scratch, HERE / "flink/Job.java"], check=True)
     for naming in ("INCREMENTING", "POOLING"):
         topic, lines, log = nodes.topic(naming.lower(), 2), numbers(6_000), kafka.scratch / f"{naming}.log"
-        command = [*kafka.java[:4], "-cp", f"{libraries}/*", HERE / "flink/Job.java"]
-        command += [nodes.bootstrap, topic, naming, str(len(lines))]
+        command = [*kafka.java[:4], "-cp", classes, "Job", nodes.bootstrap, topic, naming, str(len(lines))]
         with open(log, "wb") as file:
             job = Running("Flink", subprocess.Popen(command, stdout=file, stderr=file, cwd=kafka.scratch), log)
         try:
@@ -186,6 +200,8 @@ def group_protocols(kafka, nodes, tools):
                 group.wave()
             (listed,) = json.loads(nodes.run_ok("group", "list", "-o", "json"))
             expect(listed["type"].lower() == kind, f"the group is not of the type {kind}: {listed}")
+            if kind == "consumer":
+                print(f"  a moving partition was idle for at most {handover_seconds(group):.3f} s", flush=True)
             nodes.crash()
             group.await_stable()
             group.wave()
@@ -193,6 +209,18 @@ def group_protocols(kafka, nodes, tools):
         group.check()
     finally:
         bench.stop()
+
+
+def handover_seconds(group):
+    """Adds a member and removes it again. Returns the longest time for which a partition that it got had no owner."""
+    others, joined = list(group.members), group.join("franz-go", assignor="broker")
+    group.await_stable()
+    gained = {partition: start for partition, start, _ in ownership_intervals(joined)}
+    losses = [(partition, end) for other in others for partition, _, end in ownership_intervals(other)]
+    idle = [at - max(end for lost, end in losses if lost == moved and end <= at) for moved, at in gained.items()]
+    group.leave(joined)
+    group.await_stable()
+    return max(idle) / 1e6
 
 
 def upgrade(nodes, earlier):

@@ -51,7 +51,7 @@ def run(name, options):
             nodes.check_alive()
             outcome = "yes"
         except Exception:
-            outcome = f"FAILED: {traceback.format_exc()}"
+            outcome = f"FAILED: {traceback.format_exc()}{nodes.run('txn', 'list').stdout}"
         finally:
             nodes.stop()
     print(f"  {name:10} {options.nodes} node(s) {time.monotonic() - began:5.1f} s  {outcome}", flush=True)

@@ -1,6 +1,6 @@
 // Writes the numbers from 0 on with Flink's exactly-once sink, and fails once on the way.
 //
-// usage: Job.java BOOTSTRAP TOPIC NAMING COUNT
+// usage: Job BOOTSTRAP TOPIC NAMING COUNT
 
 import java.time.Duration;
 import org.apache.flink.api.common.functions.RichMapFunction;
