@@ -111,9 +111,11 @@ pub(super) async fn run(mut caller: Caller, ownership: Rc<Ownership>, slot: usiz
         if member.is_over() {
             return;
         }
+        // As in Kafka, this is how an expired member learns that its group is classic again.
+        let converted = (member.epoch != 0).then_some(ErrorCode::GroupIdNotFound);
         ownership.release(slot);
         if let Err((api, code)) = ended
-            && !REJOIN.iter().any(|it| it.code() == code)
+            && !REJOIN.iter().chain(&converted).any(|it| it.code() == code)
         {
             caller.violation(&format!("{api} in slot {slot}: {}", error_name(code)));
         }
