@@ -40,6 +40,7 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     // A recovery of the quorum may lose topics, and the workload has no ACLs.
     let is_suitable = !state.plan.has_acls && !state.plan.steps.contains(&Step::RecoverQuorum);
     let transactions = Workload::draw(&context, seed, 4).filter(|_| is_suitable);
+    let transactions = transactions.map(|it| it.with_latency(state.plan.latency));
     if run.execute(transactions).is_err() {
         run.trace("a guarantee is violated");
     }

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::sim::Simulation;
 use runtime::{Mesh, Queue, TaskGroup};
@@ -21,6 +22,7 @@ pub(in crate::node) struct Workload {
     context: Rc<ClientContext>,
     ledger: Rc<RefCell<Ledger>>,
     copiers: u32,
+    may_have_group: bool,
     rng: Rng,
 }
 
@@ -37,8 +39,15 @@ impl Workload {
             context: Rc::clone(context),
             ledger: Rc::default(),
             copiers: rng.pick(&[1, 2, 3]),
+            may_have_group: true,
             rng,
         })
+    }
+
+    /// Omits the group if links have a latency, because its timeouts allow for only a few round trips.
+    pub(in crate::node) fn with_latency(mut self, latency: Duration) -> Self {
+        self.may_have_group = latency.is_zero();
+        self
     }
 
     /// Starts a host that runs the clients until the run finishes.
@@ -74,7 +83,7 @@ impl Workload {
             ("min.cleanable.dirty.ratio", "0.01"),
             ("delete.retention.ms", rng.pick(&["0", "500"])),
         ];
-        let has_members = rng.percent(50);
+        let has_members = rng.percent(50) && self.may_have_group;
         let mut caller = || Caller::new(&self.context, &self.ledger, rng.fork());
         let (mut admin, clients) = (caller(), TaskGroup::new());
         admin.create_topic(PLAIN, 2, &plain).await;
