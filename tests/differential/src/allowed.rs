@@ -152,6 +152,9 @@ allowed! {
     DescribeTransactions "transaction_states.topics" Without(&["__consumer_offsets"]) "the partition depends on the group ID, which differs between runs";
     AddPartitionsToTxn "results_by_topic_v3_and_below.results_by_partition" AnyOrder "Kafka's order is that of a hash map";
     WriteTxnMarkers "markers.topics.partitions" AnyOrder "Kafka's order is that of a hash map";
+    WriteTxnMarkers "markers.topics.partitions.error_code" Instead(Number(-1), Number(0)) "Kafka fails if the producer ID is -1";
+    WriteTxnMarkers "markers.topics.partitions.error_code" Instead(Number(-1), Number(3)) "Kafka fails if the producer ID is -1";
+    ApiVersions "api_keys.max_version" Instead(Number(5), Number(3)) "only Kafka's brokers send AddPartitionsToTxn 4 and 5";
     TxnOffsetCommit "topics.partitions" AnyOrder "Kafka returns refused items first";
     IncrementalAlterConfigs "responses.error_code" Instead(Number(40), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";

@@ -211,6 +211,8 @@ fn invalid_and_late_requests_do_not_affect_a_transaction() {
         let refused = Producer::with_timeout(&node.address(), "a", Protocol::V1, timeout_ms);
         assert_eq!(refused.unwrap_err(), ErrorCode::InvalidTransactionTimeout);
     }
+    let unnamed = Producer::with_timeout(&node.address(), "", Protocol::V1, 1_000);
+    assert_eq!(unnamed.unwrap_err(), ErrorCode::InvalidRequest);
     let mut producer = node.producer("a", Protocol::V1);
     let mut abandoned = node.caller();
     assert_eq!(producer.commit(), Err(ErrorCode::InvalidTxnState));

@@ -64,8 +64,7 @@ pub(crate) async fn find_coordinator(
             }
             let found = prepared.clone().and_then(|()| {
                 let partition = if body.key_type == KEY_TRANSACTION {
-                    let id = key.parse().map_err(|_| (ErrorCode::InvalidRequest, None))?;
-                    crate::transactions::partition_of(&shard.image(), &id)
+                    crate::transactions::partition_of_key(&shard.image(), &key)
                 } else {
                     let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
                     partition_of(&shard.image(), &group)

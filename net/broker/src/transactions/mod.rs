@@ -24,6 +24,6 @@ pub(crate) use peers::Peers;
 pub(crate) use producer_apis::{
     add_offsets_to_txn, add_partitions_to_txn, allowed_id, end_txn, init_producer,
 };
-pub(crate) use routing::partition_of;
+pub(crate) use routing::partition_of_key;
 pub(crate) use rpc_service::serve_peer;
 pub(crate) use service::Transactions;

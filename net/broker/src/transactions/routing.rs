@@ -8,7 +8,7 @@ use transaction::{
     Claim, Confirmation, PartitionName, Producer, Protocol, Request, Resolution, Response,
     TransactionError, TransactionalId,
 };
-use types::{NodeId, TopicPartition};
+use types::{NodeId, PartitionIndex, TopicPartition};
 use wire::cluster::calls::NodeCall;
 use wire::cluster::transactions as calls;
 
@@ -21,12 +21,23 @@ use crate::config::TRANSACTIONS_TOPIC;
 use crate::shard::Shard;
 
 /// Returns an ID's partition of `__transaction_state`, or `None` if the topic does not exist yet.
-pub(crate) fn partition_of(image: &Image, id: &TransactionalId) -> Option<TopicPartition> {
+pub(super) fn partition_of(image: &Image, id: &TransactionalId) -> Option<TopicPartition> {
     let topic = image.topic_named(TRANSACTIONS_TOPIC)?;
     Some(TopicPartition {
         topic: topic.id,
         partition: id.partition(i32::try_from(topic.partitions.len()).ok()?),
     })
+}
+
+/// Like [`partition_of`], for any text. As in Kafka, an invalid ID has a coordinator, which then
+/// refuses it.
+pub(crate) fn partition_of_key(image: &Image, key: &str) -> Option<TopicPartition> {
+    let Ok(id) = key.parse() else {
+        let topic = image.topic_named(TRANSACTIONS_TOPIC)?.id;
+        let partition = PartitionIndex::ZERO;
+        return Some(TopicPartition { topic, partition });
+    };
+    partition_of(image, &id)
 }
 
 /// Submits a client's request to its coordinator, which must be on this node.
