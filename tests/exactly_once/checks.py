@@ -73,11 +73,11 @@ def streams(kafka, nodes, _):
     driver = kafka.start("streams-smoke-test", properties, "run")
 
     def echoed():
-        return nodes.run("consume", "echo", "--isolation", "read-committed", "--exit", "-f", "x").stdout.count("x")
+        return len(nodes.committed("echo", "-f", r"%o\n"))
 
     try:
         for count in (1_000, 2_500):
-            app.until(lambda: echoed() >= count, f"{count} records are processed")
+            until(lambda: echoed() >= count, f"{count} records are processed")
             nodes.crash()
         driver.process.wait(400)
     finally:
@@ -190,20 +190,20 @@ def group_protocols(kafka, nodes, tools):
         group = Group(bench, "range", session_ms=20_000)
         for client in clients:
             group.join(client.name)
-        group.await_stable()
+        await_balance(group)
         group.wave()
         for assignor, kind in (("broker", "consumer"), ("range", "classic")):
             for member in list(group.members):
                 group.leave(member)
                 group.join(member.driver.client.name, assignor=assignor)
-                group.await_stable()
+                await_balance(group)
                 group.wave()
             (listed,) = json.loads(nodes.run_ok("group", "list", "-o", "json"))
             expect(listed["type"].lower() == kind, f"the group is not of the type {kind}: {listed}")
             if kind == "consumer":
                 print(f"  a moving partition was idle for at most {handover_seconds(group):.3f} s", flush=True)
             nodes.crash()
-            group.await_stable()
+            await_balance(group)
             group.wave()
         group.close()
         group.check()
@@ -211,15 +211,25 @@ def group_protocols(kafka, nodes, tools):
         bench.stop()
 
 
+def await_balance(group):
+    """Waits until no partition has to move, because one that moved before a commit would be read again."""
+
+    def is_balanced():
+        counts = [len(member.owned) for member in group.members]
+        return group.is_stable() and max(counts) - min(counts) <= 1
+
+    group.until(is_balanced, "the members have equal shares")
+
+
 def handover_seconds(group):
     """Adds a member and removes it again. Returns the longest time for which a partition that it got had no owner."""
     others, joined = list(group.members), group.join("franz-go", assignor="broker")
-    group.await_stable()
+    await_balance(group)
     gained = {partition: start for partition, start, _ in ownership_intervals(joined)}
     losses = [(partition, end) for other in others for partition, _, end in ownership_intervals(other)]
     idle = [at - max(end for lost, end in losses if lost == moved and end <= at) for moved, at in gained.items()]
     group.leave(joined)
-    group.await_stable()
+    await_balance(group)
     return max(idle) / 1e6
 
 

@@ -92,6 +92,6 @@ class Nodes:
         self.run_ok("topic", "create", name, "--partitions", partitions)
         return name
 
-    def committed(self, topic):
+    def committed(self, topic, *options):
         """Returns the values that a `read_committed` consumer sees now."""
-        return self.run("consume", topic, "--isolation", "read-committed", "--exit").stdout.splitlines()
+        return self.run("consume", topic, "--isolation", "read-committed", "--exit", *options).stdout.splitlines()
