@@ -174,6 +174,20 @@ fn each_api_needs_exactly_the_permissions_of_its_rule() {
 }
 
 #[test]
+fn a_malformed_config_resource_is_invalid_even_without_permission() {
+    let scratch = Scratch::new("acl-order");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(TOPIC, DESCRIBE)]);
+    for (resource_type, name, want) in [(99, "1", 42), (4, "9", 42), (4, "1", 31)] {
+        let resources = vec![msg!(alter_configs::Resource {
+            resource_type,
+            resource_name: name.to_owned()
+        })];
+        let response = caller.call(&msg!(alter_configs::Request { resources }), 2);
+        assert_eq!(response.responses[0].error_code, want, "{name}");
+    }
+}
+
+#[test]
 fn a_forbidden_topic_id_does_not_reveal_its_name() {
     let scratch = Scratch::new("acl-ids");
     let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (TOPIC, DESCRIBE)]);

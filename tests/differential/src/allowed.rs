@@ -157,6 +157,8 @@ allowed! {
     ApiVersions "api_keys.max_version" Instead(Number(5), Number(3)) "only Kafka's brokers send AddPartitionsToTxn 4 and 5";
     TxnOffsetCommit "topics.partitions" AnyOrder "Kafka returns refused items first";
     IncrementalAlterConfigs "responses.error_code" Instead(Number(40), Number(31)) "riverrun checks the permission before it validates a broker's configs";
+    IncrementalAlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
+    AlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
 }

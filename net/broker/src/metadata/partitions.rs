@@ -57,7 +57,9 @@ pub(crate) fn describe_topic_partitions(
     };
     if body.topics.is_empty() {
         for topic in context.topics_from(op::Describe, &image, from_topic) {
-            if !page.add(context, topic, first(topic.name.as_str())) {
+            let start = first(topic.name.as_str());
+            page.add(context, topic, start);
+            if page.next.is_some() {
                 break;
             }
         }
@@ -70,12 +72,16 @@ pub(crate) fn describe_topic_partitions(
         names.sort_unstable();
         names.dedup();
         for name in names.into_iter().filter(|&name| name >= from_topic) {
-            let fits = match context.topic_named(op::Describe, &image, name) {
+            match context.topic_named(op::Describe, &image, name) {
+                // As in Kafka, refusals do not count towards the page.
+                Err(code @ ErrorCode::TopicAuthorizationFailed) => page.topics.push(TopicResult {
+                    error_code: code.code(),
+                    name: Some(name.to_owned()),
+                    ..Default::default()
+                }),
+                _ if page.next.is_some() => {}
                 Ok(topic) => page.add(context, topic, first(name)),
-                Err(code) => page.add_error(context, name, code),
-            };
-            if !fits {
-                break;
+                Err(_) => page.add_unknown(context, name),
             }
         }
     }
@@ -110,18 +116,18 @@ fn invalid_cursor_response(body: &Body) -> Option<Response> {
 }
 
 impl Page {
-    /// Adds a topic's partitions, starting at `first`. Returns `false` if they did not all fit.
+    /// Adds a topic's partitions, starting at `first`. Sets the cursor if they do not all fit.
     fn add(
         &mut self,
         context: &RequestContext<'_>,
         topic: Allowed<op::Describe, &Topic>,
         first: i32,
-    ) -> bool {
+    ) {
         let (shard, topic) = (context.shard, topic.into_inner());
         let name = topic.name.as_str();
         if self.left == 0 {
             self.next = Some(cursor(name, first));
-            return false;
+            return;
         }
         let start = usize::try_from(first)
             .unwrap_or(0)
@@ -153,21 +159,12 @@ impl Page {
             let next = i32::try_from(start + taken).expect("partitions are counted by an i32");
             self.next = Some(cursor(name, next));
         }
-        taken == rest
     }
 
-    fn add_error(&mut self, context: &RequestContext<'_>, name: &str, code: ErrorCode) -> bool {
-        if code == ErrorCode::TopicAuthorizationFailed {
-            self.topics.push(TopicResult {
-                error_code: code.code(),
-                name: Some(name.to_owned()),
-                ..Default::default()
-            });
-            return true;
-        }
+    fn add_unknown(&mut self, context: &RequestContext<'_>, name: &str) {
         if self.left == 0 {
             self.next = Some(cursor(name, 0));
-            return false;
+            return;
         }
         let invalid = name.parse::<types::TopicName>().is_err();
         let code = if invalid {
@@ -181,7 +178,6 @@ impl Page {
             topic_authorized_operations: context.operations(on::Topic(name)),
             ..Default::default()
         });
-        true
     }
 }
 
