@@ -163,7 +163,9 @@ fn a_warning_explains_why_a_connection_was_closed() {
     let mut logging = Command::new("sh");
     logging.args(["-c", "exec \"$0\" \"$@\" 2> \"$LOG\""]);
     logging.arg(env!("CARGO_BIN_EXE_riverrun")).env("LOG", &log);
-    let mut broker = Broker::start_command(logging, &scratch.path().join("data"), &[]);
+    // Each shard has its own limit on warnings.
+    let cores = ["--cores", "2"];
+    let mut broker = Broker::start_command(logging, &scratch.path().join("data"), &cores);
     let named = |key: i16, version: i16, body: &[u8]| {
         let mut bytes = request(key, version, 77, &[]);
         bytes.truncate(8);
