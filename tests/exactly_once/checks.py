@@ -41,6 +41,8 @@ def copier(kafka, nodes, _):
         *("--broker-list", nodes.bootstrap, "--transactional-id", "copier", "--consumer-group", "copier"),
         *("--input-topic", source, "--input-partition", 0, "--output-topic", sink),
         *("--transaction-size", 50, "--enable-random-aborts"),
+        # A new copier reads its position before it fences the killed one, so it waits for this timeout.
+        *("--transaction-timeout", 5_000),
     ]
     running = kafka.start("transactional-copier", *arguments)
 
