@@ -21,10 +21,9 @@ unsafe extern "C" {
 ///
 /// Must be called before any thread is started.
 pub(crate) fn configure() {
-    // SAFETY: no other thread reads the options yet.
-    unsafe {
-        mi_option_set_default(PURGE_DELAY, 1_000);
-        mi_option_set_default(ARENA_PURGE_MULTIPLIER, 1);
+    for (option, value) in [(PURGE_DELAY, 1_000), (ARENA_PURGE_MULTIPLIER, 1)] {
+        // SAFETY: no other thread reads the options yet.
+        unsafe { mi_option_set_default(option, value) };
     }
 }
 
