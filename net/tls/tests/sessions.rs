@@ -326,6 +326,7 @@ proptest! {
 }
 
 /// Responds to every HTTP request over TLS with the same body, and returns the port.
+#[expect(clippy::disallowed_methods, reason = "the HTTP client blocks")]
 fn serve_https(listener: ServerTls) -> u16 {
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let port = socket.local_addr().expect("it is bound").port();

@@ -160,6 +160,7 @@ allowed! {
     IncrementalAlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
+    DescribeUserScramCredentials "results.credential_infos" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
 }
 
