@@ -1,4 +1,4 @@
-//! What a compaction pass knows about transactions.
+//! The transaction state of a compaction pass.
 //!
 //! Aborted records never supersede a key and are removed. A marker is needed as long as any batch
 //! of its transaction remains, even an empty one.

@@ -10,7 +10,7 @@ use crate::error::{AppendError, ReadError};
 use crate::segment::{edition, scan_transactions, summary_at};
 use crate::transactions::{Aborted, AbortedTransaction, Doubt, OpenTransaction, Transactions};
 
-/// What a log knows about one producer's transactions.
+/// One producer's transaction state in a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProducerTransactions {
     /// The highest epoch of the producer's batches and markers.
@@ -188,8 +188,8 @@ impl Log {
         Ok(transactions)
     }
 
-    /// Derives the transaction state anew if it was built without batches that `segment` has now
-    /// got back.
+    /// Rebuilds the transaction state if it was built while batches of `segment` were damaged or
+    /// missing.
     pub(crate) async fn resolve_doubts(&self, segment: Offset) -> Result<(), ReadError> {
         {
             let state = self.core.state.borrow();

@@ -1,5 +1,5 @@
-//! What the leader of a partition asks of coordinators: to confirm a transaction's first batch, and
-//! to account for a transaction that stays open.
+//! A partition leader's requests to transaction coordinators. They confirm a transaction's first
+//! batch, and check a transaction that stays open.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! What the copiers did, and the checks of what readers saw against it.
+//! The history of the copiers' transactions, against which the consumed records are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -40,8 +40,8 @@ const REJOIN: [ErrorCode; 5] = [
     ErrorCode::StaleMemberEpoch,
 ];
 
-/// What the members were told. Events are ordered by time, because epochs start again when an empty
-/// group changes its protocol.
+/// The assignments that the members received. Events are ordered by time, because epochs restart
+/// when an empty group changes its protocol.
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     /// The start of the latest request that gave each partition to a member, and that member.
