@@ -10,7 +10,7 @@
 //! | `Task<T>` | `Future<Output = T> + Unpin` with `fn detach(self)`. Dropping it cancels the task. |
 //! | `yield_if_due` | `async fn()` |
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
-//! | `offload` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
+//! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
 //! | `wall_clock` | `fn() -> TimestampMs` |
 //! | `fill_random` | `fn(&mut [u8])` |

@@ -25,7 +25,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use types::ByteCount;
 
-use crate::cipher::SharedCipher;
+use crate::cipher::{Encrypted, SharedCipher};
 
 /// The size of a frame's length prefix.
 const LENGTH_SIZE: usize = 4;
@@ -116,13 +116,13 @@ impl FrameReader {
     }
 
     /// Waits for more records of a handshake and returns their size, or 0 on EOF.
-    pub(crate) async fn receive_records(&mut self, cipher: &SharedCipher) -> io::Result<usize> {
+    pub(crate) async fn receive_records(&mut self, cipher: &mut Encrypted) -> io::Result<usize> {
         let count = poll_fn(|context| {
             let socket = |context: &mut Context<'_>, block: &mut BytesMut| on_backend!(&mut self.half, ReadBackend, half => half.poll_read(context, block));
-            cipher.borrow_mut().poll_receive(context, 0, socket)
+            cipher.poll_receive(context, 0, socket)
         });
         let count = count.await?;
-        cipher.borrow_mut().shrink();
+        cipher.shrink();
         Ok(count)
     }
 

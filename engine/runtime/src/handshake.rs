@@ -12,14 +12,13 @@ use crate::cipher::{Cipher, Encrypted};
 use crate::contract::Queue;
 use crate::frame::FrameReader;
 use crate::semaphore::Semaphore;
-use crate::task::{spawn, yield_if_due};
+use crate::task::{in_background, spawn, yield_if_due};
 use crate::tcp::ChunkWriter;
 
 /// Runs computations that unauthenticated peers can cause, such as signatures. Clones share the
 /// queue.
 ///
-/// They run one at a time in [`Queue::Background`]. A request thus waits for at most one of them,
-/// and together they get a tenth of a saturated shard.
+/// They run one at a time, and together get about a tenth of a saturated shard.
 #[derive(Clone)]
 pub struct Pacer(Semaphore);
 
@@ -28,11 +27,16 @@ impl Pacer {
         Self(Semaphore::new(1))
     }
 
-    /// Runs `work` after all work that was submitted earlier. Dropping the future cancels it.
+    /// Runs `work` on the shard, after all work that was submitted earlier. A request may have to
+    /// wait for it, so it must be brief. Dropping the future cancels it.
     pub async fn run<T: 'static>(&self, work: impl FnOnce() -> T + 'static) -> T {
+        self.in_turn(async move { work() }).await
+    }
+
+    async fn in_turn<T: 'static>(&self, work: impl Future<Output = T> + 'static) -> T {
         let _turn = self.0.acquire(1).await;
         let working = spawn(Queue::Background, async move {
-            let result = work();
+            let result = work.await;
             yield_if_due().await;
             result
         });
@@ -66,33 +70,31 @@ pub async fn paced_handshake(
     pacer: Option<&Pacer>,
     mut holds: impl FnMut(ByteCount),
 ) -> io::Result<()> {
-    let encrypted = Encrypted::new(cipher, &reader.take_buffered());
+    let mut encrypted = Encrypted::new(cipher, &reader.take_buffered());
     let mut received = encrypted.records.incoming.len();
-    let shared = Rc::new(RefCell::new(encrypted));
     loop {
         // The cipher keeps parts of what it has consumed, such as certificates.
         holds(received.into());
-        let step = {
-            let shared = Rc::clone(&shared);
-            move || shared.borrow_mut().decrypt(&mut BytesMut::new())
-        };
-        let stepped = match pacer {
-            Some(pacer) => pacer.run(step).await,
+        let step = move || (encrypted.decrypt(&mut BytesMut::new()), encrypted);
+        let stepped;
+        (stepped, encrypted) = match pacer {
+            // An RSA signature takes milliseconds, which is too long to occupy the shard.
+            Some(pacer) => pacer.in_turn(in_background(step)).await,
             None => step(),
         };
-        let outgoing = shared.borrow_mut().take_outgoing();
+        let outgoing = encrypted.take_outgoing();
         writer.queue(Chunk::Memory(outgoing));
         let flushed = writer.flush().await;
         stepped?;
         flushed?;
-        if !shared.borrow().cipher.is_handshaking() {
+        if !encrypted.cipher.is_handshaking() {
             break;
         }
-        let is_closed = shared.borrow().cipher.is_closed_by_peer();
+        let is_closed = encrypted.cipher.is_closed_by_peer();
         let count = if is_closed {
             0
         } else {
-            reader.receive_records(&shared).await?
+            reader.receive_records(&mut encrypted).await?
         };
         if count == 0 {
             let text = "the peer closed the connection during the TLS handshake";
@@ -100,6 +102,7 @@ pub async fn paced_handshake(
         }
         received += count;
     }
+    let shared = Rc::new(RefCell::new(encrypted));
     reader.set_cipher(Rc::clone(&shared));
     writer.set_cipher(shared);
     Ok(())

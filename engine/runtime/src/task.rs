@@ -68,3 +68,11 @@ pub async fn sleep_until(deadline: Monotonic) {
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     dispatch!(offload(work).await)
 }
+
+/// Runs a computation on the shard's low-priority thread and returns its result. Like offloaded
+/// work, it must not use this crate. Dropping the future cancels it unless it has started.
+pub(crate) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    dispatch!(in_background(work).await)
+}

@@ -47,4 +47,4 @@ pub(crate) use disk::file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use network::stream::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};
 pub(crate) use node::{boot_id, next_signal, shortages, stalls};
-pub(crate) use task::{Task, fill_random, offload, spawn, yield_if_due};
+pub(crate) use task::{Task, fill_random, in_background, offload, spawn, yield_if_due};

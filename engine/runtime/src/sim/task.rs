@@ -130,6 +130,13 @@ pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send +
     after(delay, work).await
 }
 
+/// Runs `work` at once, because computations take no virtual time.
+pub(crate) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    std::future::ready(work()).await
+}
+
 /// Fills a buffer from the seeded generator.
 pub(crate) fn fill_random(bytes: &mut [u8]) {
     Context::with(|context| context.world.executor.draw(|rng| rng.fill(bytes)));

@@ -29,6 +29,7 @@
 //! cancelling tasks, and assume that a dropped write may have taken effect.
 
 mod arena;
+mod background;
 mod buffer;
 mod cgroup;
 mod clock;
@@ -63,6 +64,7 @@ mod watchdog;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use background::in_background;
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};

@@ -117,6 +117,38 @@ fn a_panic_in_offloaded_work_reaches_the_caller() {
     }
 }
 
+#[test]
+fn background_work_has_a_low_priority_and_can_be_cancelled() {
+    use std::sync::mpsc;
+
+    use crate::task::in_background;
+
+    fn nice() -> i32 {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        let fields = stat.rsplit_once(") ").unwrap().1;
+        fields.split(' ').nth(16).unwrap().parse().unwrap()
+    }
+
+    on_shards(1, |_: Mesh<(), ()>| async {
+        assert_eq!(in_background(nice).await, (nice() + 10).min(19));
+
+        // The first job ends only if the shard keeps running meanwhile.
+        let (release, released) = mpsc::channel();
+        let mut first = Box::pin(in_background(move || released.recv().unwrap()));
+        assert!(crate::timeout(QUIET_MIN, &mut first).await.is_err());
+        let ran = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&ran);
+        let second = in_background(move || counter.fetch_add(1, Ordering::Relaxed));
+        assert!(crate::timeout(QUIET_MIN, second).await.is_err());
+        assert_eq!(Arc::strong_count(&ran), 1, "a cancelled job is freed");
+        release.send(7).unwrap();
+        assert_eq!(first.await, 7);
+        in_background(|| ()).await;
+        assert_eq!(ran.load(Ordering::Relaxed), 0);
+    })
+    .unwrap();
+}
+
 /// glommio's own yields never poll I/O, so with them the reads below would never complete.
 #[test]
 fn a_long_computation_that_yields_does_not_block_io() {
