@@ -6,6 +6,7 @@
 //! `cargo tidy` checks.
 
 mod admin;
+mod alarm;
 mod api;
 pub mod causes;
 pub mod config;

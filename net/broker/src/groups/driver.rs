@@ -28,11 +28,12 @@ use record::Invalid;
 use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
 use storage::{AppendError, CompactionPause, FirstSequence};
 use transaction::Protocol;
-use types::{Latencies, Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
+use types::{Latencies, Marker, Offset, PartitionIndex, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
 use super::lag::Committed;
 use super::load::{batch, load};
+use crate::alarm::Alarm;
 use crate::causes::with_causes;
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition, Role};
 
@@ -64,8 +65,7 @@ pub(super) struct CoordinatorDriver {
     syncing: AsyncQueue<InFlight>,
     /// Whether the most recently completed append succeeded.
     last_append_ok: Watch<bool>,
-    /// The deadline for which the timer is armed.
-    timer: Watch<Option<Monotonic>>,
+    timer: Alarm,
     /// Keeps compaction paused on a log that failed to load.
     compaction_pause: RefCell<Option<CompactionPause>>,
     tasks: TaskGroup,
@@ -130,7 +130,7 @@ impl CoordinatorDriver {
             appending: AsyncQueue::new(),
             syncing: AsyncQueue::new(),
             last_append_ok: Watch::new(true),
-            timer: Watch::new(None),
+            timer: Alarm::new(),
             compaction_pause: RefCell::new(None),
             tasks: TaskGroup::new(),
         });
@@ -400,16 +400,7 @@ impl CoordinatorDriver {
                 } => self.reply(request_id, response),
             }
         }
-        // Most requests only postpone the deadline, so a later deadline is picked up when the timer
-        // fires.
-        let is_earlier = match (deadline, self.timer.get()) {
-            (Some(wanted), Some(known)) => wanted < known,
-            (Some(_), None) => true,
-            (None, _) => false,
-        };
-        if is_earlier {
-            self.timer.set(deadline);
-        }
+        self.timer.fire_by(deadline);
     }
 
     fn reply(&self, request_id: RequestId, response: Response) {
@@ -421,20 +412,7 @@ impl CoordinatorDriver {
 
     /// Wakes the coordinator at its deadlines.
     async fn run_timer(self: Rc<Self>) {
-        loop {
-            let changed = self.timer.changed();
-            let Some(deadline) = self.timer.get() else {
-                changed.await;
-                continue;
-            };
-            runtime::race(changed, runtime::sleep_until(deadline)).await;
-            if self.timer.get() == Some(deadline) && runtime::now() >= deadline {
-                self.timer.set(None);
-                self.step(Coordinator::expire);
-                // More timers may be due.
-                runtime::yield_if_due().await;
-            }
-        }
+        self.timer.run(|| self.step(Coordinator::expire)).await;
     }
 
     /// Appends the coordinator's batches to the log (invariant 1).

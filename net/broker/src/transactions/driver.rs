@@ -10,16 +10,17 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use record::{BatchBuilder, Compression, NewRecord};
-use runtime::{Queue, Sender, TaskGroup, Watch, oneshot};
+use runtime::{Queue, Sender, TaskGroup, oneshot};
 use storage::FirstSequence;
 use transaction::{
     Action, Coordinator, Counts, Listed, Now, PartitionName, Partitions, Record, Request,
     RequestId, Response, Settings, TransactionError, TransactionalId,
 };
-use types::{EpochOffset, LeaderEpoch, Marker, Monotonic};
+use types::{EpochOffset, LeaderEpoch, Marker};
 
 use super::load::load;
 use super::markers;
+use crate::alarm::Alarm;
 use crate::causes::with_causes;
 use crate::controller::ProducerIds;
 use crate::partition::{Acks, AppendedBatch, Partition, Role};
@@ -46,8 +47,7 @@ pub(super) struct Driver {
     /// Each sender also passes on whether the response needs a leadership check.
     waiting: RefCell<BTreeMap<RequestId, Sender<(Outcome, bool)>>>,
     request_id_next: Cell<u64>,
-    /// The deadline for which the timer is armed.
-    timer: Watch<Option<Monotonic>>,
+    timer: Alarm,
     markers_pending: Cell<usize>,
     tasks: TaskGroup,
 }
@@ -67,7 +67,7 @@ impl Driver {
             refusal: Cell::new(Some(TransactionError::Loading)),
             waiting: RefCell::default(),
             request_id_next: Cell::new(0),
-            timer: Watch::new(None),
+            timer: Alarm::new(),
             markers_pending: Cell::new(0),
             tasks: TaskGroup::new(),
         });
@@ -216,9 +216,7 @@ impl Driver {
         for action in actions {
             Rc::clone(self).execute(action);
         }
-        if deadline.is_some_and(|wanted| self.timer.get().is_none_or(|armed| wanted < armed)) {
-            self.timer.set(deadline);
-        }
+        self.timer.fire_by(deadline);
     }
 
     fn execute(self: Rc<Self>, action: Action) {
@@ -310,18 +308,6 @@ impl Driver {
     }
 
     async fn run_timer(self: Rc<Self>) {
-        loop {
-            let changed = self.timer.changed();
-            let Some(deadline) = self.timer.get() else {
-                changed.await;
-                continue;
-            };
-            runtime::race(changed, runtime::sleep_until(deadline)).await;
-            if self.timer.get() == Some(deadline) && runtime::now() >= deadline {
-                self.timer.set(None);
-                self.step(Coordinator::expire);
-                runtime::yield_if_due().await;
-            }
-        }
+        self.timer.run(|| self.step(Coordinator::expire)).await;
     }
 }
