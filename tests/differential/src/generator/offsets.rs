@@ -94,8 +94,11 @@ impl Generator {
         } else {
             (2, 10)
         };
-        let mut topics = self.committed_topics();
-        if matches!(committer.generation, Tree::Int(..0)) {
+        let creates_group = matches!(committer.generation, Tree::Int(..0));
+        // ACLs can reject the valid offset too. Of the other rejected offsets, only those with
+        // oversized metadata reach Kafka's coordinator.
+        let mut topics = self.committed_topics(if creates_group { 4096 } else { 4097 });
+        if creates_group {
             topics.push(valid_offset());
         }
         let body = body! {
@@ -108,25 +111,25 @@ impl Generator {
         self.send_within(committer.connection, ApiKey::OffsetCommit, versions, body);
     }
 
-    fn committed_topics(&mut self) -> Vec<Tree> {
+    fn committed_topics(&mut self, metadata_max: usize) -> Vec<Tree> {
         let mut topics = Vec::new();
         for (name, indexes) in self.any_topics() {
             let id = self.id_of(&name);
             let partitions = indexes
                 .into_iter()
-                .map(|index| self.committed_partition(index));
+                .map(|index| self.committed_partition(index, metadata_max));
             let partitions: Vec<Tree> = partitions.collect();
             topics.push(body! { name: name, topic_id: id, partitions: partitions });
         }
         topics
     }
 
-    fn committed_partition(&mut self, index: i32) -> Tree {
+    fn committed_partition(&mut self, index: i32, metadata_max: usize) -> Tree {
         let offset = self.rng.choose(&[0, 1, 5, 42, 42, i64::MAX, -1, -5]);
         let epoch = self.rng.choose(&[-1, -1, 0, 3]);
         let metadata = match self.rng.below(8) {
             0 => Some("m".repeat(4096)),
-            1 => Some("m".repeat(4097)),
+            1 => Some("m".repeat(metadata_max)),
             2 => None,
             3 => Some(String::new()),
             _ => Some(format!("note {}", self.fresh())),
