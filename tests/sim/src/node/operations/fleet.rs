@@ -12,6 +12,7 @@ use super::plan::Plan;
 use super::security;
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::script::Directories;
+use crate::node::transactions::group_timeout_ms;
 use crate::rng::Rng;
 
 /// The shards of every node that is running and ready.
@@ -109,6 +110,10 @@ impl<'a> Fleet<'a> {
             format!("min.insync.replicas={}", self.plan.min_isr),
             format!("broker.session.timeout.ms={}", host.session_timeout_ms),
             format!("replica.lag.time.max.ms={}", host.replica_lag_ms),
+            format!(
+                "group.consumer.session.timeout.ms={}",
+                group_timeout_ms(self.plan.latency)
+            ),
             "default.replication.factor=2".to_owned(),
             "log.roll.ms=500".to_owned(),
             "log.cleaner.backoff.ms=150".to_owned(),

@@ -20,7 +20,8 @@ impl Run<'_> {
         self.heal()?;
         let voters = self.voters();
         let survivor = self.rng.pick(&voters);
-        let is_behind = voters.len() >= 3 && self.rng.percent(60);
+        // A survivor that is behind may lose records, and with them parts of transactions.
+        let is_behind = voters.len() >= 3 && self.rng.percent(60) && !self.has_transactions;
         if is_behind {
             self.advance_without(survivor)?;
         }

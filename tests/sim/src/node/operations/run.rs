@@ -60,6 +60,7 @@ pub(super) struct Run<'a> {
     /// Whether a broker that still had replicas was removed since the cluster was last healthy. Its
     /// partitions may then need an unclean election.
     pub(super) needs_election: bool,
+    pub(super) has_transactions: bool,
     clients: Vec<NodeHandle>,
 }
 
@@ -79,6 +80,7 @@ impl<'a> Run<'a> {
             repairs: Vec::new(),
             is_degraded: false,
             needs_election: false,
+            has_transactions: false,
             clients: Vec::new(),
         }
     }

@@ -37,9 +37,7 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     let state = Rc::new(State::new(plan, Rc::clone(&context)));
     let mut run = Run::new(&simulation, &state, fleet, rng);
     run.trace(&format!("{:?}", state.plan));
-    // A recovery of the quorum may lose topics, and the workload has no ACLs.
-    let is_suitable = !state.plan.has_acls && !state.plan.steps.contains(&Step::RecoverQuorum);
-    let transactions = Workload::draw(&context, seed, 4).filter(|_| is_suitable);
+    let transactions = Workload::draw(&context, seed, 4);
     let transactions = transactions.map(|it| it.with_latency(state.plan.latency));
     if run.execute(transactions).is_err() {
         run.trace("a guarantee is violated");
@@ -58,6 +56,7 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
 
 impl Run<'_> {
     fn execute(&mut self, transactions: Option<Workload>) -> Checked {
+        self.has_transactions = transactions.is_some();
         self.add_latency();
         for node in self.fleet.members() {
             self.start(node);

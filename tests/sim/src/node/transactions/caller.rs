@@ -19,6 +19,10 @@ use crate::rng::Rng;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// The number of link latencies by which the mixed group's timeouts are extended. Between two
+/// heartbeats, a member waits for up to two replicated writes, each of which may queue behind another.
+pub(super) const GROUP_TIMEOUT_LATENCIES: u32 = 12;
+
 /// The last version of Produce, Fetch and Metadata that takes topic names.
 pub(super) const NAMES_VERSION_MAX: i16 = 12;
 
@@ -53,16 +57,24 @@ pub(super) struct Caller {
     pub(super) context: Rc<ClientContext>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) rng: Rng,
+    /// The latency of the slowest link between nodes.
+    pub(super) latency: Duration,
     links: BTreeMap<i32, Link>,
     nodes: BTreeMap<Target, i32>,
 }
 
 impl Caller {
-    pub(super) fn new(context: &Rc<ClientContext>, ledger: &Rc<RefCell<Ledger>>, rng: Rng) -> Self {
+    pub(super) fn new(
+        context: &Rc<ClientContext>,
+        ledger: &Rc<RefCell<Ledger>>,
+        latency: Duration,
+        rng: Rng,
+    ) -> Self {
         Self {
             context: Rc::clone(context),
             ledger: Rc::clone(ledger),
             rng,
+            latency,
             links: BTreeMap::new(),
             nodes: BTreeMap::new(),
         }
@@ -130,7 +142,8 @@ impl Caller {
             .await
             .ok()?
             .ok()?;
-        link.set_request_timeout(REQUEST_TIMEOUT);
+        // JoinGroup can wait for the group's whole timeout.
+        link.set_request_timeout(REQUEST_TIMEOUT + 2 * GROUP_TIMEOUT_LATENCIES * self.latency);
         Some(link)
     }
 

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
+use std::time::Duration;
 
 use types::{ErrorCode, Monotonic, TopicId};
 use wire::consumer_protocol::{Assignment, PROTOCOL_TYPE, Subscription, TopicPartitions};
@@ -14,7 +15,7 @@ use wire::messages::{
     consumer_group_heartbeat as consumer, heartbeat, join_group, offset_commit, sync_group,
 };
 
-use super::caller::{Caller, Target, name};
+use super::caller::{Caller, GROUP_TIMEOUT_LATENCIES, Target, name};
 use crate::node::context::error_name;
 use crate::node::link::pause;
 
@@ -25,7 +26,6 @@ pub(super) const SLOTS: usize = 3;
 /// The group's number, which no copier has.
 const GROUP: u32 = 9;
 const COORDINATOR: Target = Target::Group(GROUP);
-const TIMEOUT_MS: i32 = 600;
 
 /// The last versions of JoinGroup that needs no member ID, and of OffsetCommit with topic names.
 const JOIN_VERSION: i16 = 3;
@@ -39,6 +39,12 @@ const REJOIN: [ErrorCode; 5] = [
     ErrorCode::RebalanceInProgress,
     ErrorCode::StaleMemberEpoch,
 ];
+
+/// Returns the session and rebalance timeout for links with this latency.
+pub(in crate::node) fn group_timeout_ms(latency: Duration) -> i32 {
+    let timeout = Duration::from_millis(600) + GROUP_TIMEOUT_LATENCIES * latency;
+    i32::try_from(timeout.as_millis()).expect("latencies are short")
+}
 
 /// The assignments that the members received. Events are ordered by time, because epochs restart
 /// when an empty group changes its protocol.
@@ -152,7 +158,7 @@ impl Member<'_> {
                 group_id: name(GROUP),
                 member_id: self.id.clone(),
                 member_epoch: self.epoch,
-                rebalance_timeout_ms: TIMEOUT_MS,
+                rebalance_timeout_ms: group_timeout_ms(self.caller.latency),
                 subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
                 server_assignor: Some(assignor.to_owned()),
                 topic_partitions: Some(owned.into_iter().collect()),
@@ -206,8 +212,8 @@ impl Member<'_> {
         };
         let request = join_group::Request {
             group_id: name(GROUP),
-            session_timeout_ms: TIMEOUT_MS,
-            rebalance_timeout_ms: TIMEOUT_MS,
+            session_timeout_ms: group_timeout_ms(self.caller.latency),
+            rebalance_timeout_ms: group_timeout_ms(self.caller.latency),
             member_id: self.id.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocols: vec![join_group::Protocol {
@@ -262,7 +268,13 @@ impl Member<'_> {
     async fn work(&mut self) -> bool {
         let is_finishing = self.caller.context.is_finishing();
         let stalls = !is_finishing && self.caller.rng.percent(3);
-        pause(&mut self.caller.rng, 20, if stalls { 1_500 } else { 150 }).await;
+        let stall_ms = u64::from(group_timeout_ms(self.caller.latency).unsigned_abs()) * 5 / 2;
+        pause(
+            &mut self.caller.rng,
+            20,
+            if stalls { stall_ms } else { 150 },
+        )
+        .await;
         let owned = self.ownership.of(self.slot);
         if !owned.is_empty() {
             let partition = self.caller.rng.pick(&owned);
@@ -327,7 +339,7 @@ mod tests {
 
     #[test]
     fn only_a_later_request_supersedes_an_owner() {
-        let at = |ms| Monotonic::default().after(std::time::Duration::from_millis(ms));
+        let at = |ms| Monotonic::default().after(Duration::from_millis(ms));
         let ownership = Ownership::default();
         ownership.assign((0, "a"), [1, 3].map(at), &[0, 1]);
         ownership.assign((1, "b"), [4, 5].map(at), &[1]);

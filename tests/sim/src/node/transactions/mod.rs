@@ -11,4 +11,5 @@ mod ledger;
 mod members;
 mod workload;
 
+pub(super) use members::group_timeout_ms;
 pub(super) use workload::{TOPICS, Workload};

@@ -22,7 +22,7 @@ pub(in crate::node) struct Workload {
     context: Rc<ClientContext>,
     ledger: Rc<RefCell<Ledger>>,
     copiers: u32,
-    may_have_group: bool,
+    latency: Duration,
     rng: Rng,
 }
 
@@ -39,14 +39,14 @@ impl Workload {
             context: Rc::clone(context),
             ledger: Rc::default(),
             copiers: rng.pick(&[1, 2, 3]),
-            may_have_group: true,
+            latency: Duration::ZERO,
             rng,
         })
     }
 
-    /// Omits the group if links have a latency, because its timeouts allow for only a few round trips.
+    /// Extends the clients' timeouts for links between nodes with this latency.
     pub(in crate::node) fn with_latency(mut self, latency: Duration) -> Self {
-        self.may_have_group = latency.is_zero();
+        self.latency = latency;
         self
     }
 
@@ -66,8 +66,12 @@ impl Workload {
 
     /// Audits the copies once the clients have finished. The cluster must be healthy.
     pub(in crate::node) async fn audit(&self) {
-        let caller = Caller::new(&self.context, &self.ledger, self.rng.clone());
+        let caller = self.caller(self.rng.clone());
         Box::pin(audit::audit(caller, self.copiers)).await;
+    }
+
+    fn caller(&self, rng: Rng) -> Caller {
+        Caller::new(&self.context, &self.ledger, self.latency, rng)
     }
 
     /// Creates the topics and runs the clients until the run finishes.
@@ -83,8 +87,8 @@ impl Workload {
             ("min.cleanable.dirty.ratio", "0.01"),
             ("delete.retention.ms", rng.pick(&["0", "500"])),
         ];
-        let has_members = rng.percent(50) && self.may_have_group;
-        let mut caller = || Caller::new(&self.context, &self.ledger, rng.fork());
+        let has_members = rng.percent(50);
+        let mut caller = || self.caller(rng.fork());
         let (mut admin, clients) = (caller(), TaskGroup::new());
         admin.create_topic(PLAIN, 2, &plain).await;
         admin.create_topic(COMPACTED, 1, &compacted).await;
