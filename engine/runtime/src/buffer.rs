@@ -3,40 +3,9 @@
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
-
-/// Below this size, aligning a copy would waste more than an eighth of its memory.
-const ALIGNED_COPY_SIZE_MIN: u64 = 8 * BLOCK_SIZE;
-
-/// Returns the memory that [`copy_for_position`] allocates in addition to `size` bytes.
-pub fn padding_for(size: u64) -> u64 {
-    if size < ALIGNED_COPY_SIZE_MIN {
-        0
-    } else {
-        BLOCK_SIZE
-    }
-}
-
-/// Copies `head` and `body` into one allocation. A large one is aligned like `position`, so that
-/// [`crate::File::write_gathered_at`] can write it to that position without another copy.
-pub fn copy_for_position(head: &[u8], body: &[u8], position: u64) -> Bytes {
-    let size = head.len() + body.len();
-    let padding = ByteCount(padding_for(ByteCount::from(size).0)).as_usize();
-    if padding == 0 {
-        return [head, body].concat().into();
-    }
-    let mut memory = Vec::<u8>::with_capacity(size + padding);
-    let address = ByteCount::from(memory.as_ptr().addr()).0;
-    let skipped = ByteCount(position.wrapping_sub(address) % BLOCK_SIZE).as_usize();
-    memory.resize(skipped, 0);
-    memory.extend_from_slice(head);
-    memory.extend_from_slice(body);
-    let mut bytes = Bytes::from(memory);
-    bytes.advance(skipped);
-    bytes
-}
 
 backend_enum! { pub(crate) AlignedBufferBackend of AlignedBuffer }
 
@@ -75,7 +44,9 @@ impl AlignedBuffer {
     }
 
     /// Copies `pieces` into one buffer, padded with zeros to a whole block.
-    pub(crate) fn concatenated(pieces: &[Bytes]) -> Self {
+    ///
+    /// Panics if the pieces are empty.
+    pub fn concatenated(pieces: &[Bytes]) -> Self {
         let size: usize = pieces.iter().map(Bytes::len).sum();
         let padded = size.next_multiple_of(ByteCount(BLOCK_SIZE).as_usize());
         Self::filled(padded, |mut buffer| {

@@ -17,7 +17,7 @@
 //! | `take_buffer` | `fn(len: usize) -> AlignedBuffer`. The content is stale. The caller has checked the length. |
 //! | `AlignedBuffer` | `as_slice(&self)`, `as_mut_slice(&mut self)` |
 //! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
-//! | `File` | Like [`crate::File`], with the backend's own buffer and reader types. The write methods are `async fn write(&self, buffer, from: usize, position: u64, Synced) -> (AlignedBuffer, io::Result<usize>)`, which may be short, and `async fn write_in_place(&self, &[Bytes], position: u64) -> io::Result<bool>`, which returns `false` if the pieces must be copied and written again. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
+//! | `File` | Like [`crate::File`], with the backend's own buffer and reader types. The only write method is `async fn write(&self, buffer, from: usize, position: u64, Synced) -> (AlignedBuffer, io::Result<usize>)`, which may be short. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
 //! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>` |
 //! | `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
 //! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |

@@ -49,19 +49,6 @@ impl File {
         written.map_err(|(_, error)| error)
     }
 
-    /// Like [`File::write_at`], for the concatenation of `pieces` padded with zeros to a whole
-    /// block. Pieces from [`crate::copy_for_position`] are mostly not copied again.
-    ///
-    /// Panics if the pieces are empty.
-    pub async fn write_gathered_at(&self, pieces: &[Bytes], position: u64) -> io::Result<()> {
-        assert_aligned(position);
-        if on_backend!(&self.0, FileBackend, file => file.write_in_place(pieces, position).await)? {
-            return Ok(());
-        }
-        self.write_at(AlignedBuffer::concatenated(pieces), position)
-            .await
-    }
-
     /// Like [`File::write_at`], but returns only once the data is durable.
     ///
     /// This is a single `O_DSYNC` write, so it does not make other writes durable.

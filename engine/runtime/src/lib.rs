@@ -72,7 +72,7 @@ pub mod sim;
 mod uring;
 
 pub use blocking_work::BlockingWork;
-pub use buffer::{AlignedBuffer, ReadBuffer, copy_for_position, padding_for};
+pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
 pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};

@@ -10,11 +10,18 @@ use crate::index::Indexed;
 /// The memory overhead of a batch: its slot in the tail, its reference count and its index entry.
 const BATCH_OVERHEAD: u64 = 160;
 
+/// Copies the pieces of one batch into a new allocation.
+///
+/// Batches do not share an allocation, because a small batch held by an idle log or a slow consumer
+/// would pin all of it.
+pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
+    [head, body].concat().into()
+}
+
 /// A batch in the tail, with its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct TailBatch {
-    /// The batch in its stored form. Batches do not share an allocation, because a small batch held
-    /// by an idle log or a slow consumer would pin all of it.
+    /// The batch in its stored form.
     pub(crate) bytes: Bytes,
     /// The base offset of the batch's segment.
     pub(crate) segment: Offset,
@@ -37,8 +44,7 @@ pub(crate) struct TailBatch {
 pub(crate) struct TailSize {
     pub(crate) journalled: u64,
     pub(crate) direct: u64,
-    /// The memory that the batches use in addition to their size.
-    pub(crate) overhead: u64,
+    pub(crate) batches: u64,
 }
 
 impl TailSize {
@@ -49,7 +55,7 @@ impl TailSize {
 
     /// Returns the memory that counts against the limit of journalled batches.
     pub(crate) fn journalled_memory(self) -> u64 {
-        self.journalled + self.overhead
+        self.journalled + self.batches * BATCH_OVERHEAD
     }
 
     /// Returns the memory of all batches.
@@ -61,7 +67,7 @@ impl TailSize {
         Self {
             journalled: self.journalled + other.journalled,
             direct: self.direct + other.direct,
-            overhead: self.overhead + other.overhead,
+            batches: self.batches + other.batches,
         }
     }
 
@@ -70,7 +76,7 @@ impl TailSize {
         Some(Self {
             journalled: self.journalled.checked_sub(other.journalled)?,
             direct: self.direct.checked_sub(other.direct)?,
-            overhead: self.overhead.checked_sub(other.overhead)?,
+            batches: self.batches.checked_sub(other.batches)?,
         })
     }
 }
@@ -91,7 +97,7 @@ impl TailBatch {
         TailSize {
             journalled,
             direct,
-            overhead: BATCH_OVERHEAD + runtime::padding_for(self.size()),
+            batches: 1,
         }
     }
 
@@ -265,7 +271,7 @@ mod tests {
         let journalled = TailSize {
             journalled: 10,
             direct: 0,
-            overhead: BATCH_OVERHEAD,
+            batches: 1,
         };
         assert_eq!(tail.truncate(Offset::new(5).unwrap()), journalled);
         assert_eq!(tail.release_below(Offset::new(3).unwrap()), journalled);
@@ -273,14 +279,14 @@ mod tests {
         let direct = TailSize {
             journalled: 0,
             direct: 10,
-            overhead: BATCH_OVERHEAD,
+            batches: 1,
         };
         assert_eq!(tail.truncate(Offset::ZERO), direct);
     }
 
     #[test]
     fn a_small_batch_keeps_only_its_own_memory() {
-        let small = runtime::copy_for_position(b"he", b"ad", 100);
+        let (small, _neighbour) = (copy_batch(b"he", b"ad"), copy_batch(b"x", b""));
         let own = small.try_into_mut().expect("nothing shares it");
         assert_eq!((&own[..], own.capacity()), (&b"head"[..], 4));
     }

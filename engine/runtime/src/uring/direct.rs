@@ -16,7 +16,6 @@ use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::disk::DiskRing;
-use super::gather::Gathered;
 use super::{context, sys};
 
 /// A shard-local `O_DIRECT` descriptor. Clones share it.
@@ -65,15 +64,6 @@ impl DirectFile {
         position: u64,
     ) -> (AlignedBuffer, io::Result<usize>) {
         disk_ring().write(&self.0, buffer, from, position).await
-    }
-
-    /// Returns the number of bytes written.
-    pub(super) async fn write_gathered(
-        &self,
-        memory: Gathered,
-        position: u64,
-    ) -> io::Result<usize> {
-        disk_ring().write_gathered(&self.0, memory, position).await
     }
 
     pub(super) async fn sync_data(&self) -> io::Result<()> {

@@ -26,7 +26,6 @@ use io_uring::{IoUring, opcode};
 use types::ByteCount;
 
 use super::buffer::AlignedBuffer;
-use super::gather::Gathered;
 use super::slots::Slots;
 use super::sys;
 
@@ -51,7 +50,7 @@ pub(super) struct DiskRing {
 
 /// The operations in flight.
 ///
-/// 1. A slot keeps its file and memory alive from before submission until the completion arrives.
+/// 1. A slot keeps its file and buffer alive from before submission until the completion arrives.
 #[derive(Default)]
 struct Operations {
     slots: Slots<Slot>,
@@ -63,14 +62,7 @@ struct Operations {
 struct Slot {
     state: State,
     _file: Rc<BufferedFile>,
-    memory: Memory,
-}
-
-/// The memory that the kernel accesses during an operation.
-enum Memory {
-    None,
-    Buffer(AlignedBuffer),
-    Gathered { _kept: Gathered },
+    buffer: Option<AlignedBuffer>,
 }
 
 enum State {
@@ -117,7 +109,7 @@ impl DiskRing {
         let entry = opcode::Read::new(Fd(file.as_raw_fd()), bytes.as_mut_ptr(), len)
             .offset(position)
             .build();
-        let (count, buffer) = self.run(file, Memory::Buffer(buffer), &entry).await;
+        let (count, buffer) = self.run(file, Some(buffer), &entry).await;
         Ok((buffer.expect("a read has a buffer"), count?))
     }
 
@@ -136,31 +128,15 @@ impl DiskRing {
         let entry = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), len)
             .offset(position + ByteCount::from(from).0)
             .build();
-        let (count, buffer) = self.run(file, Memory::Buffer(buffer), &entry).await;
+        let (count, buffer) = self.run(file, Some(buffer), &entry).await;
         (buffer.expect("a write has a buffer"), count)
-    }
-
-    /// Writes several ranges of memory at `position`. Returns the number of bytes written.
-    pub(super) async fn write_gathered(
-        self: Rc<Self>,
-        file: &Rc<BufferedFile>,
-        gathered: Gathered,
-        position: u64,
-    ) -> io::Result<usize> {
-        let vectors = gathered.vectors();
-        let count = u32::try_from(vectors.len()).map_err(io::Error::other)?;
-        let entry = opcode::Writev::new(Fd(file.as_raw_fd()), vectors.as_ptr(), count)
-            .offset(position)
-            .build();
-        let memory = Memory::Gathered { _kept: gathered };
-        self.run(file, memory, &entry).await.0
     }
 
     pub(super) async fn sync_data(self: Rc<Self>, file: &Rc<BufferedFile>) -> io::Result<()> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd()))
             .flags(FsyncFlags::DATASYNC)
             .build();
-        self.run(file, Memory::None, &entry).await.0.map(drop)
+        self.run(file, None, &entry).await.0.map(drop)
     }
 
     /// Allocates space for a range and extends the file to cover it.
@@ -173,19 +149,29 @@ impl DiskRing {
         let entry = opcode::Fallocate::new(Fd(file.as_raw_fd()), len)
             .offset(position)
             .build();
-        self.run(file, Memory::None, &entry).await.0.map(drop)
+        self.run(file, None, &entry).await.0.map(drop)
     }
 
-    fn run(self: Rc<Self>, file: &Rc<BufferedFile>, memory: Memory, entry: &Entry) -> Operation {
-        let key = self.begin(file, memory, entry);
+    fn run(
+        self: Rc<Self>,
+        file: &Rc<BufferedFile>,
+        buffer: Option<AlignedBuffer>,
+        entry: &Entry,
+    ) -> Operation {
+        let key = self.begin(file, buffer, entry);
         Operation { ring: self, key }
     }
 
-    fn begin(&self, file: &Rc<BufferedFile>, memory: Memory, entry: &Entry) -> usize {
+    fn begin(
+        &self,
+        file: &Rc<BufferedFile>,
+        buffer: Option<AlignedBuffer>,
+        entry: &Entry,
+    ) -> usize {
         let slot = Slot {
             state: State::Waiting(None),
             _file: Rc::clone(file),
-            memory,
+            buffer,
         };
         let key = {
             let operations = &mut *self.operations.borrow_mut();
@@ -206,7 +192,7 @@ impl DiskRing {
         let unsubmitted = &mut self.operations.borrow_mut().unsubmitted;
         let mut ring = self.ring.borrow_mut();
         while let Some(entry) = unsubmitted.pop_front() {
-            // SAFETY: the entry's slot keeps its memory and file alive until completion (invariant
+            // SAFETY: the entry's slot keeps its buffer and file alive until completion (invariant
             // 1).
             let pushed = unsafe { ring.submission().push(&entry) };
             if pushed.is_err() {
@@ -320,11 +306,7 @@ impl Future for Operation {
             State::Done(result) => {
                 let result =
                     usize::try_from(*result).map_err(|_| io::Error::from_raw_os_error(-*result));
-                let buffer = match std::mem::replace(&mut slot.memory, Memory::None) {
-                    Memory::Buffer(buffer) => Some(buffer),
-                    Memory::None | Memory::Gathered { .. } => None,
-                };
-                Poll::Ready((result, buffer))
+                Poll::Ready((result, slot.buffer.take()))
             }
             State::Abandoned => unreachable!("an abandoned operation is never polled"),
         }

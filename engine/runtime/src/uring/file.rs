@@ -14,7 +14,6 @@ use types::ByteCount;
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::direct::DirectFile;
-use super::gather::Gathered;
 use super::residency::ReadHistory;
 use super::{context, residency, sys, task};
 use crate::contract::{OpenMode, Queue, Synced};
@@ -90,15 +89,6 @@ impl File {
                 (buffer, count)
             }
         }
-    }
-
-    /// Returns `false` if no piece is aligned, or if the write was short.
-    pub(crate) async fn write_in_place(&self, pieces: &[Bytes], position: u64) -> io::Result<bool> {
-        let Some(gathered) = Gathered::new(pieces, context::take_buffer) else {
-            return Ok(false);
-        };
-        let size = gathered.size();
-        Ok(self.direct.write_gathered(gathered, position).await? == size)
     }
 
     /// Writes with `O_DSYNC`, which takes one round trip (0.11 ms) instead of a write and a sync

@@ -40,7 +40,6 @@ mod dir;
 mod direct;
 mod disk;
 mod file;
-mod gather;
 mod io_polls;
 mod load;
 mod mesh;

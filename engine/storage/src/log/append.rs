@@ -14,6 +14,7 @@ use crate::error::AppendError;
 use crate::log_core::LogState;
 use crate::positions::{AppendContext, Appended, Duplicate, FirstSequence};
 use crate::producers::SequenceCheck;
+use crate::tail::copy_batch;
 use crate::transactions::Event;
 
 impl Log {
@@ -133,13 +134,9 @@ impl Log {
         batch: &CheckedBatch<'_>,
         context: AppendContext,
     ) -> (Offset, Offset, Option<TimestampMs>) {
-        let (first, position, timestamp_type) = {
+        let (first, timestamp_type) = {
             let state = self.core.state.borrow();
-            (
-                state.end,
-                state.active.at.position,
-                state.config.timestamp_type,
-            )
+            (state.end, state.config.timestamp_type)
         };
         let stamps = timestamp_type == TimestampType::LogAppendTime;
         let log_append_time = stamps.then_some(context.now);
@@ -149,7 +146,7 @@ impl Log {
             log_append_time,
         };
         let bytes = batch.stamped(&stamp, |header: &[u8; BATCH_HEADER_SIZE], body| {
-            runtime::copy_for_position(header, body, position)
+            copy_batch(header, body)
         });
         let next = first.advance(batch.offset_count());
         let new = NewBatch {

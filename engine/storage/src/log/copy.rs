@@ -16,6 +16,7 @@ use super::handle::Log;
 use crate::error::{CopyError, Offline};
 use crate::log_core::LoadState;
 use crate::mutants::{self, Mutant};
+use crate::tail::copy_batch;
 use crate::transactions::Event;
 
 impl Log {
@@ -113,8 +114,7 @@ impl Log {
             // Copying such a large batch would stall the shard.
             all.slice_ref(batch.bytes())
         } else {
-            let position = self.core.state.borrow().active.at.position;
-            runtime::copy_for_position(batch.bytes(), &[], position)
+            copy_batch(batch.bytes(), &[])
         };
         let mut new = NewBatch {
             bytes,

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use runtime::AlignedBuffer;
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
@@ -240,7 +241,10 @@ pub(super) async fn write_blocks(
     pieces: &[Bytes],
     position: u64,
 ) -> Result<Vec<u8>, Offline> {
-    let write = async || file.file.write_gathered_at(pieces, position).await;
+    // Writing the batches from where they are would save this copy, but their scattered pages halve
+    // the speed of some virtual disks (decision 0031).
+    let copy = || AlignedBuffer::concatenated(pieces);
+    let write = async || file.file.write_at(copy(), position).await;
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
     let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();

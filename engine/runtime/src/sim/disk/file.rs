@@ -146,15 +146,6 @@ impl File {
         (buffer, self.write_some(bytes, position, synced).await)
     }
 
-    /// Declines every write, because a simulation must not depend on memory addresses.
-    #[expect(
-        clippy::unused_async,
-        reason = "the backend interface makes this method async"
-    )]
-    pub(crate) async fn write_in_place(&self, _: &[Bytes], _: u64) -> io::Result<bool> {
-        Ok(false)
-    }
-
     /// Writes bytes of any length at the start of the file, like a buffered write.
     pub(super) async fn write_bytes(&self, bytes: &[u8]) -> io::Result<()> {
         let mut done = 0;

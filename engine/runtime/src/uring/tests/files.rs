@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::super::{shard, sys};
 use super::support::{in_child, is_child, on_shard, pattern, write_pattern};
-use crate::{AlignedBuffer, File, OpenMode, copy_for_position};
+use crate::{AlignedBuffer, File, OpenMode};
 
 /// With glommio's own ring, this fails with `EOPNOTSUPP` on ext4 and XFS. glommio probes the empty
 /// first file and wrongly concludes that the device supports polled I/O.
@@ -20,25 +20,6 @@ fn a_first_file_that_was_empty_can_be_read_back() {
         file.write_at(buffer, 4096).await.unwrap();
         assert_eq!(*file.read_at(4096, 8192).await.unwrap(), pattern(0, 8192));
         assert_eq!(file.size().await.unwrap(), 12288);
-        file.close().await.unwrap();
-    });
-}
-
-#[test]
-fn a_gathered_write_stores_aligned_and_unaligned_pieces_in_order() {
-    on_shard("gathered", |dir| async move {
-        let path = dir.join("file");
-        let file = File::open(&path, OpenMode::CreateNew).await.unwrap();
-        let (mut pieces, mut position) = (Vec::new(), 4096);
-        for (size, shift) in [(100, 0), (65_000, 0), (40_000, 0), (50_000, 1), (70_000, 0)] {
-            let content = pattern(position, size);
-            pieces.push(copy_for_position(&content, &[], position + shift));
-            position += u64::try_from(size).unwrap();
-        }
-        file.write_gathered_at(&pieces, 4096).await.unwrap();
-        let mut expected = pattern(4096, 225_100);
-        expected.resize(55 * 4096, 0);
-        assert!(*file.read_at(4096, 300_000).await.unwrap() == expected);
         file.close().await.unwrap();
     });
 }
