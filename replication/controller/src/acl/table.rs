@@ -1,9 +1,9 @@
-//! All ACLs of a cluster, indexed so that a decision takes a few binary searches and allocates
-//! nothing.
+//! All ACLs of a cluster, indexed so that a decision takes a few hash lookups and allocates
+//! nothing. Every listing is sorted, so the hashes do not affect any stored or visible order.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use super::binding::{Acl, Clients, WILDCARD};
@@ -38,14 +38,25 @@ pub enum Ruling<'a> {
     NoAcls,
 }
 
-/// The ACLs of one pattern, sorted and never empty.
-type Entries = Vec<Arc<Acl>>;
+/// Has a fixed key, which keeps simulations repeatable. Only administrators choose what is stored.
+type Hasher = BuildHasherDefault<DefaultHasher>;
+
+/// An ACL and the hash of its user, which lets a search skip other users without reading their ACLs.
+type Entry = (u64, Arc<Acl>);
+
+/// The ACLs of one pattern, sorted by hash and then by ACL. The list is never empty.
+type Entries = Vec<Entry>;
+
+#[expect(clippy::disallowed_types, reason = "listings are sorted")]
+type ByName = std::collections::HashMap<Box<str>, Entries, Hasher>;
 
 /// The patterns of one resource type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Patterns {
-    literal: BTreeMap<Box<str>, Entries>,
-    prefixed: BTreeMap<Box<str>, Entries>,
+    literal: ByName,
+    prefixed: ByName,
+    /// The number of prefixed patterns of each length.
+    prefix_lengths: BTreeMap<usize, usize>,
 }
 
 /// A set of ACLs.
@@ -66,7 +77,7 @@ impl Acls {
 
     /// Returns every ACL, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
-        self.by_type.iter().flat_map(Patterns::all).flatten()
+        self.by_type.iter().flat_map(Patterns::all).flat_map(sorted)
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
@@ -77,20 +88,26 @@ impl Acls {
 
     /// Adds an ACL, and returns whether it is new.
     pub fn insert(&mut self, acl: Arc<Acl>) -> bool {
-        let patterns = self.by_type[acl.resource_type as usize].of_mut(acl.pattern_type);
-        let entries = patterns.entry(acl.name.as_str().into()).or_default();
+        let patterns = &mut self.by_type[acl.resource_type as usize];
+        if acl.pattern_type == PatternType::Prefixed
+            && !patterns.prefixed.contains_key(acl.name.as_str())
+        {
+            *patterns.prefix_lengths.entry(acl.name.len()).or_default() += 1;
+        }
+        let by_name = patterns.of_mut(acl.pattern_type);
+        let entries = by_name.entry(acl.name.as_str().into()).or_default();
         let Err(index) = search(entries, &acl) else {
             return false;
         };
-        entries.insert(index, acl);
+        entries.insert(index, (user_hash(&acl), acl));
         self.length += 1;
         true
     }
 
     /// Removes an ACL, and returns whether it was there.
     pub fn remove(&mut self, acl: &Acl) -> bool {
-        let patterns = self.by_type[acl.resource_type as usize].of_mut(acl.pattern_type);
-        let Some(entries) = patterns.get_mut(acl.name.as_str()) else {
+        let patterns = &mut self.by_type[acl.resource_type as usize];
+        let Some(entries) = patterns.of_mut(acl.pattern_type).get_mut(acl.name.as_str()) else {
             return false;
         };
         let Ok(index) = search(entries, acl) else {
@@ -98,7 +115,7 @@ impl Acls {
         };
         entries.remove(index);
         if entries.is_empty() {
-            patterns.remove(acl.name.as_str());
+            patterns.remove(acl.pattern_type, &acl.name);
         }
         self.length -= 1;
         true
@@ -127,7 +144,7 @@ impl Acls {
                 }
             }
         });
-        entries.flatten()
+        entries.flat_map(sorted)
     }
 
     /// Decides an operation on one resource. A Deny wins over any Allow.
@@ -177,8 +194,7 @@ impl Acls {
             PatternType::Literal => patterns.applying_to(&acl.name).any(denies),
             PatternType::Prefixed => patterns.prefixes_of(&acl.name).any(denies),
         };
-        let mut allows = patterns
-            .all()
+        let mut allows = (patterns.literal.values().chain(patterns.prefixed.values()))
             .filter_map(|entries| find(entries, Permission::Allow));
         match allows.find(|acl| !is_covered(acl)) {
             Some(acl) => Ruling::Allowed(acl),
@@ -193,22 +209,41 @@ impl Acls {
 }
 
 impl Patterns {
-    fn of(&self, kind: PatternType) -> &BTreeMap<Box<str>, Entries> {
+    fn of(&self, kind: PatternType) -> &ByName {
         match kind {
             PatternType::Literal => &self.literal,
             PatternType::Prefixed => &self.prefixed,
         }
     }
 
-    fn of_mut(&mut self, kind: PatternType) -> &mut BTreeMap<Box<str>, Entries> {
+    fn of_mut(&mut self, kind: PatternType) -> &mut ByName {
         match kind {
             PatternType::Literal => &mut self.literal,
             PatternType::Prefixed => &mut self.prefixed,
         }
     }
 
+    fn remove(&mut self, kind: PatternType, name: &str) {
+        self.of_mut(kind).remove(name);
+        if kind == PatternType::Prefixed
+            && let Some(count) = self.prefix_lengths.get_mut(&name.len())
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.prefix_lengths.remove(&name.len());
+            }
+        }
+    }
+
+    /// Returns the literal patterns and then the prefixed ones, each sorted by name.
     fn all(&self) -> impl Iterator<Item = &Entries> {
-        self.literal.values().chain(self.prefixed.values())
+        [&self.literal, &self.prefixed]
+            .into_iter()
+            .flat_map(|by_name| {
+                let mut patterns: Vec<_> = by_name.iter().collect();
+                patterns.sort_unstable_by_key(|&(name, _)| name);
+                patterns.into_iter().map(|(_, entries)| entries)
+            })
     }
 
     /// Returns the patterns that match a resource, the most specific first.
@@ -221,43 +256,43 @@ impl Patterns {
     }
 
     /// Returns the prefixed patterns that match a name, the longest first.
-    ///
-    /// A prefix of the name sorts before it, and so does everything between the two, which shares
-    /// that prefix. Each search therefore either finds a match or shortens the name to the part that
-    /// it has in common with its predecessor.
     fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Entries> {
-        let mut rest = name;
-        std::iter::from_fn(move || {
-            while !rest.is_empty() {
-                let up_to = (Bound::Unbounded, Bound::Included(rest));
-                let (prefix, entries) = self.prefixed.range::<str, _>(up_to).next_back()?;
-                let pairs = prefix.bytes().zip(rest.bytes());
-                let common = pairs.take_while(|(left, right)| left == right).count();
-                let is_match = common == prefix.len();
-                let length = common.saturating_sub(usize::from(is_match));
-                rest = &rest[..rest.floor_char_boundary(length)];
-                if is_match {
-                    return Some(entries);
-                }
-            }
-            None
-        })
+        let lengths = self.prefix_lengths.range(..=name.len()).rev();
+        lengths.filter_map(move |(&length, _)| self.prefixed.get(name.get(..length)?))
     }
 }
 
-fn search(entries: &[Arc<Acl>], acl: &Acl) -> Result<usize, usize> {
-    entries.binary_search_by(|it| it.as_ref().cmp(acl))
+fn hash(user: &str) -> u64 {
+    Hasher::default().hash_one(user)
+}
+
+fn user_hash(acl: &Acl) -> u64 {
+    acl.principal.strip_prefix(USER_PREFIX).map_or(0, hash)
+}
+
+fn search(entries: &[Entry], acl: &Acl) -> Result<usize, usize> {
+    let wanted = (user_hash(acl), acl);
+    entries.binary_search_by(|(hash, it)| (*hash, it.as_ref()).cmp(&wanted))
+}
+
+/// Returns the ACLs of one pattern in ascending order.
+fn sorted(entries: &Entries) -> Vec<&Arc<Acl>> {
+    let mut acls: Vec<_> = entries.iter().map(|(_, acl)| acl).collect();
+    acls.sort_unstable();
+    acls
 }
 
 /// Returns the ACLs of one pattern that apply to a subject and an operation.
 fn applying<'a>(
-    entries: &'a [Arc<Acl>],
+    entries: &'a [Entry],
     subject: Subject<'_>,
     operation: Operation,
 ) -> impl Iterator<Item = &'a Acl> {
     let hosts = [Clients::At(subject.address.to_canonical()), Clients::All];
     let of_users = [subject.user, WILDCARD].into_iter().map(move |user| {
-        equal_range(entries, |acl| {
+        let wanted = hash(user);
+        let same_hash = equal_range(entries, |(hash, _)| hash.cmp(&wanted));
+        equal_range(same_hash, |(_, acl)| {
             match acl.principal.strip_prefix(USER_PREFIX) {
                 Some(name) => name.cmp(user),
                 None => acl.principal.as_str().cmp(USER_PREFIX),
@@ -265,21 +300,23 @@ fn applying<'a>(
         })
     });
     of_users
-        .flat_map(move |own| hosts.map(|host| equal_range(own, |acl| acl.host.clients.cmp(&host))))
+        .flat_map(move |own| {
+            hosts.map(|host| equal_range(own, |(_, acl)| acl.host.clients.cmp(&host)))
+        })
         .flatten()
-        .map(Arc::as_ref)
+        .map(|(_, acl)| acl.as_ref())
         .filter(move |acl| acl.operation.covers(acl.permission, operation))
 }
 
 /// Returns the entries that compare as equal. The end is found by doubling, because most ranges are
 /// short.
-fn equal_range(entries: &[Arc<Acl>], compare: impl Fn(&Acl) -> std::cmp::Ordering) -> &[Arc<Acl>] {
-    let rest = &entries[entries.partition_point(|acl| compare(acl).is_lt())..];
+fn equal_range(entries: &[Entry], compare: impl Fn(&Entry) -> std::cmp::Ordering) -> &[Entry] {
+    let rest = &entries[entries.partition_point(|it| compare(it).is_lt())..];
     let mut end = 1;
-    while rest.get(end - 1).is_some_and(|acl| compare(acl).is_eq()) {
+    while rest.get(end - 1).is_some_and(|it| compare(it).is_eq()) {
         end *= 2;
     }
     let start = end / 2;
     let unsure = &rest[start..(end - 1).min(rest.len())];
-    &rest[..start + unsure.partition_point(|acl| compare(acl).is_eq())]
+    &rest[..start + unsure.partition_point(|it| compare(it).is_eq())]
 }
