@@ -80,6 +80,14 @@ struct Parked {
     is_ready: bool,
 }
 
+/// The offsets in the last response to a follower.
+struct SentMarks {
+    marks: LeaderMarks,
+    at: Monotonic,
+    /// The connection that carried them. They may have been lost with it.
+    mailbox: Weak<Mailbox>,
+}
+
 pub(super) struct ReplicaDriver {
     node: NodeId,
     partition: Rc<Partition>,
@@ -93,8 +101,7 @@ pub(super) struct ReplicaDriver {
     is_busy: Cell<bool>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
-    /// The offsets last sent to each follower, and when they were sent.
-    sent_marks: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
+    sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
     /// The reason for the last failed truncation.

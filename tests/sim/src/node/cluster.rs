@@ -6,6 +6,7 @@
 //! ```
 //!
 //! At the end all faults are lifted, and the partition is audited under two successive leaders.
+//! Last, a follower of the now idle partition loses a response, and must still catch up.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -55,6 +56,8 @@ enum RunError {
     NoTopic,
     #[error("the partition cannot be reassigned in a healthy cluster")]
     ReassignmentFailed,
+    #[error("node {0} does not learn its idle leader's offsets after it has lost a response")]
+    StaleFollower(usize),
 }
 
 /// A fault that the driver injects.
@@ -525,8 +528,34 @@ impl Driver<'_> {
             let elected = self.simulation.run_until(HEALING_TIMEOUT, is_over);
             elected.map_err(|_| self.unhealthy())?;
             self.audit()?;
+            self.lose_last_response(leader)?;
         }
         Ok(())
+    }
+
+    /// Drops the response that tells a follower of a new log start offset. Under load, the next
+    /// response would hide the loss, so random faults rarely test this.
+    fn lose_last_response(&mut self, killed: usize) -> Result<(), RunError> {
+        let Some(leader) = self.view.leader.get() else {
+            return Ok(());
+        };
+        let followers = (0..self.nodes.len()).filter(|&it| it != leader && it != killed);
+        let follower = self.rng.pick(&followers.collect::<Vec<_>>());
+        let (from, to) = (&self.nodes[leader].node, &self.nodes[follower].node);
+        let mut admin = Admin::new(&self.context, self.rng.fork());
+        self.simulation.cut_link(from, to);
+        let delete = cluster_clients::delete_all(&mut admin, Duration::from_millis(50));
+        self.simulation.block_on(Box::pin(delete));
+        self.simulation.reset_connections(to);
+        self.simulation.restore_link(from, to);
+        let deleted = runtime::timeout(HEALING_TIMEOUT, async {
+            while !cluster_clients::delete_all(&mut admin, Duration::from_millis(200)).await {
+                admin.disconnect();
+                runtime::sleep(Duration::from_millis(10)).await;
+            }
+        });
+        let deleted = self.simulation.block_on(Box::pin(deleted));
+        deleted.map_err(|_| RunError::StaleFollower(follower))
     }
 
     fn audit(&mut self) -> Result<(), RunError> {

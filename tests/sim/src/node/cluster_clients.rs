@@ -1,10 +1,13 @@
-//! Background clients of a cluster run: one tracks the partition's leader, and one reassigns the
-//! partition.
+//! The administrative clients of a cluster run. They track the partition's leader, reassign the
+//! partition and delete its records.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
-use wire::messages::{alter_partition_reassignments as reassign, elect_leaders, metadata};
+use wire::messages::{
+    alter_partition_reassignments as reassign, delete_records, elect_leaders, metadata,
+};
 
 use super::admin::Admin;
 use super::context::ClientContext;
@@ -116,5 +119,22 @@ async fn reassign_to(admin: &mut Admin, replicas: Option<Vec<i32>>) -> bool {
     };
     let response = admin.call(&request).await;
     let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+    results.next().is_some_and(|it| it.error_code == 0)
+}
+
+/// Deletes all records. Returns whether every live replica has done so within `timeout`.
+pub(super) async fn delete_all(admin: &mut Admin, timeout: Duration) -> bool {
+    let request = delete_records::Request {
+        topics: vec![delete_records::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![delete_records::Partition {
+                partition_index: 0,
+                offset: -1,
+            }],
+        }],
+        timeout_ms: i32::try_from(timeout.as_millis()).expect("the timeout is short"),
+    };
+    let response = admin.call(&request).await;
+    let mut results = response.topics.iter().flat_map(|it| &it.partitions);
     results.next().is_some_and(|it| it.error_code == 0)
 }

@@ -11,7 +11,7 @@ use storage::{FirstBatch, ReadError, ReadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
 use wire::cluster::replication::PartitionFetchResponse;
 
-use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
+use super::{Machine, Parked, ReplicaDriver, SentMarks, earliest, is_eligible};
 use crate::partition::Stall;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
 
@@ -27,10 +27,12 @@ impl ReplicaDriver {
         let sent_marks = self.sent_marks.borrow();
         let mut next = None;
         for (node, parked) in &mut *self.parked.borrow_mut() {
-            let due = match sent_marks.get(node) {
+            let is_same_connection =
+                |sent: &&SentMarks| sent.mailbox.as_ptr() == Rc::as_ptr(&parked.mailbox);
+            let due = match sent_marks.get(node).filter(is_same_connection) {
                 None => Some(now),
                 Some(_) if parked.fetch.offset < end || leader.needs_fetch_from(*node) => Some(now),
-                Some((last, at)) => (*last != marks).then(|| at.after(HIGH_WATERMARK_DELAY)),
+                Some(sent) => (sent.marks != marks).then(|| sent.at.after(HIGH_WATERMARK_DELAY)),
             };
             if parked.is_ready {
                 continue;
@@ -125,7 +127,11 @@ impl ReplicaDriver {
                         mailbox: Rc::clone(mailbox),
                         is_ready: false,
                     };
-                    self.parked.borrow_mut().insert(from.node, parked);
+                    if self.parked.borrow_mut().insert(from.node, parked).is_some() {
+                        // The previous fetch has timed out. A follower drops a response that
+                        // crosses the next fetch, so repeat the offsets once per timeout.
+                        self.sent_marks.borrow_mut().remove(&from.node);
+                    }
                 }
             }
             Some((relation, leader)) => {
@@ -155,7 +161,7 @@ impl ReplicaDriver {
         node: NodeId,
         size_max: ByteCount,
     ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
-        let Parked { fetch, .. } = self.parked.borrow_mut().remove(&node)?;
+        let Parked { fetch, mailbox, .. } = self.parked.borrow_mut().remove(&node)?;
         let limits = ReadLimits {
             size_max,
             until: self.log().positions().end,
@@ -180,8 +186,12 @@ impl ReplicaDriver {
         let Ok(read) = read.inspect_err(|error| self.on_read_error(node, error)) else {
             return Some((response_message(self.id(), &fetch, None), Vec::new()));
         };
-        let now = runtime::now();
-        self.sent_marks.borrow_mut().insert(node, (leader, now));
+        let sent = SentMarks {
+            marks: leader,
+            at: runtime::now(),
+            mailbox: Rc::downgrade(&mailbox),
+        };
+        self.sent_marks.borrow_mut().insert(node, sent);
         let relation = Relation::Matches;
         let response = FetchResponse { relation, leader };
         let mut message = response_message(self.id(), &fetch, Some(&response));

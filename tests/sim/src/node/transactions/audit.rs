@@ -104,8 +104,14 @@ async fn read_all(
             return Some((copies, next));
         }
     }
+    let on_leader = caller
+        .read(Target::Leader(partition), partition, next)
+        .await;
+    let on_leader = on_leader.map(|it| (it.last_stable, it.high_watermark));
+    let leader = caller.describe(partition).await.map(|it| it.leader_id);
     caller.violation(&format!(
-        "{partition:?} on {target:?} is stuck at {next}, with last stable offset and high watermark {last:?}"
+        "{partition:?} on {target:?} is stuck at {next}, with last stable offset and high watermark {last:?}; \
+         leader {leader:?} had reached {end_min} and now has {on_leader:?}"
     ));
     None
 }
