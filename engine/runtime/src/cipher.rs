@@ -25,6 +25,20 @@ pub(crate) const BATCH_SIZE: usize = 128 * 1024;
 /// The most that a cipher may leave unprocessed or unsent. A handshake message has at most 64 KiB.
 const PENDING_SIZE_MAX: usize = 2 * BATCH_SIZE;
 
+/// Returns an empty buffer for bytes that a cipher copies in or out. It does not start on a page
+/// boundary.
+///
+/// rustls copies each record through an allocation of its own, after a header of a few bytes. On
+/// AMD Zen 3, glibc's `memcpy` is twenty times slower if the destination is 1 to 31 bytes further
+/// into its page than the source (glibc bug 30994), which would be true of every record.
+pub(crate) fn unaligned_buffer(capacity: usize) -> BytesMut {
+    const OFFSET: usize = 256;
+    let mut buffer = BytesMut::with_capacity(OFFSET + capacity);
+    buffer.resize(OFFSET, 0);
+    buffer.advance(OFFSET);
+    buffer
+}
+
 /// The encrypted bytes of a connection that are in memory.
 #[derive(Debug, Default)]
 pub struct Records {
@@ -162,9 +176,12 @@ impl Encrypted {
     pub(crate) fn encrypt(&mut self, queue: &mut SendQueue) -> io::Result<()> {
         let mut room = BATCH_SIZE.saturating_sub(self.records.outgoing.len());
         let expected = queue.size().as_usize().min(room);
-        self.records
-            .outgoing
-            .reserve(expected + expected / 64 + 256);
+        let capacity = expected + expected / 64 + 256;
+        if self.records.outgoing.is_empty() {
+            self.records.outgoing = unaligned_buffer(capacity);
+        } else {
+            self.records.outgoing.reserve(capacity);
+        }
         let mut gathered = Vec::new();
         while room > 0
             && let Some(Chunk::Memory(bytes)) = queue.front()

@@ -9,13 +9,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use types::ByteCount;
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::direct::DirectFile;
 use super::residency::ReadHistory;
 use super::{context, residency, sys, task};
+use crate::cipher::unaligned_buffer;
 use crate::contract::{OpenMode, Queue, Synced};
 use crate::descriptors;
 
@@ -270,7 +271,8 @@ impl FileReader {
     }
 
     pub(super) fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
-        let mut buffer = BytesMut::zeroed(len);
+        let mut buffer = unaligned_buffer(len);
+        buffer.resize(len, 0);
         let filled = residency::read(self.file(), position, &mut buffer)?;
         buffer.truncate(filled);
         Ok(buffer.freeze())

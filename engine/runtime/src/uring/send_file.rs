@@ -26,6 +26,7 @@ use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{Task, spawn, yield_if_due};
 use super::{context, residency, sys};
 use crate::chunk::{Chunk, SendQueue};
+use crate::cipher::unaligned_buffer;
 use crate::contract::Queue;
 use crate::descriptors;
 use crate::file::FileReaderBackend;
@@ -117,7 +118,9 @@ impl FileSender {
         {
             let read = ColdRead::start(&direct, range.position..range.position + piece, true);
             let bytes = read.expect("the first read always starts").finish().await?;
-            return Ok(Bytes::copy_from_slice(bytes.as_slice()));
+            let mut copy = unaligned_buffer(bytes.as_slice().len());
+            copy.extend_from_slice(bytes.as_slice());
+            return Ok(copy.freeze());
         }
         range.reader.read_at(range.position, size).await
     }
