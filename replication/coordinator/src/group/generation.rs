@@ -170,6 +170,15 @@ impl Group {
         }
     }
 
+    /// Returns the topics that a member subscribes to, or `None` if they are unknown.
+    pub(crate) fn topics_of(&self, id: &MemberId) -> Option<BTreeSet<String>> {
+        let protocol = self.protocol.as_ref()?;
+        let member = self.member(id).filter(|_| self.uses_consumer_protocol())?;
+        let mut topics = BTreeSet::new();
+        collect_topics(&member.metadata(protocol), &mut topics).ok()?;
+        Some(topics)
+    }
+
     fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;

@@ -171,12 +171,15 @@ impl Scope<'_> {
     /// Replaces a static member with its restarted instance and fences the old one.
     ///
     /// No rebalance is needed if the group is stable and the elected protocol stays the same. This
-    /// follows Kafka's `updateStaticMemberThenRebalanceOrCompleteJoin`.
+    /// follows Kafka's `updateStaticMemberThenRebalanceOrCompleteJoin`, except that the topics must
+    /// also stay the same. The inherited assignment would leave a new topic unread.
     fn replace_static_member(&mut self, replacement: Replacement) {
         if self.group.phase == Phase::Stable {
             let mut updated = self.group.clone();
             updated.replace(&replacement.old, &replacement.new, &replacement.join);
-            if Some(updated.elect_protocol()) == self.group.protocol {
+            if Some(updated.elect_protocol()) == self.group.protocol
+                && updated.topics_of(&replacement.new) == self.group.topics_of(&replacement.old)
+            {
                 let metadata = updated.as_metadata(|_, member| member.assignment.clone());
                 let record = Record::Group {
                     group: self.id.clone(),

@@ -2,13 +2,13 @@
 //! member.
 
 use coordinator::{
-    Claim, GroupError, Join, Joined, Leave, LeavingMember, MemberId, Request, Response,
+    Claim, GroupError, Join, Joined, Leave, LeavingMember, MemberId, Protocol, Request, Response,
     SkipAssignment,
 };
 
 use crate::support::{
     Harness, REBALANCE_MS, blob, claim, commit, group, instance, member, protocols, static_join,
-    sync,
+    subscription, sync,
 };
 
 fn claim_of(name: &str, joined: &Joined) -> Claim {
@@ -119,6 +119,28 @@ fn a_successor_that_changes_the_chosen_protocol_forces_a_rebalance() {
     let joined = harness.joined(request_id);
     assert_eq!(joined.generation, first.generation + 1);
     assert_eq!(joined.protocol.unwrap().as_str(), "robin");
+}
+
+#[test]
+fn a_successor_with_other_topics_forces_a_rebalance() {
+    let mut harness = Harness::new();
+    let join = |topics: &[&str], process| Join {
+        protocols: vec![Protocol {
+            name: "range".parse().unwrap(),
+            metadata: subscription(topics),
+        }],
+        ..static_join("x", process)
+    };
+    let first = harness.send_join(join(&["a", "b"], 1));
+    harness.advance(3_000);
+    let first = claim_of("x", &harness.joined(first));
+    harness
+        .sync(sync(&first, std::slice::from_ref(&first)))
+        .unwrap();
+    let reordered = harness.join(join(&["b", "a"], 2)).unwrap();
+    assert_eq!(reordered.generation, first.generation);
+    let extended = harness.send_join(join(&["a", "b", "c"], 3));
+    assert_eq!(harness.joined(extended).generation, first.generation + 1);
 }
 
 #[test]
