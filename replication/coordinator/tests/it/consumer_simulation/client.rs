@@ -42,6 +42,8 @@ pub(super) struct Client {
     instance: Option<InstanceId>,
     pub(super) epoch: i32,
     pub(super) topics: Vec<&'static str>,
+    /// The topics in the last JoinGroup request. The subscription can change while that waits.
+    joined_topics: Vec<&'static str>,
     uses_pattern: bool,
     /// The partitions that the client is reading.
     pub(super) owned: Partitions,
@@ -63,6 +65,7 @@ impl Client {
             instance,
             epoch: 0,
             topics: Vec::new(),
+            joined_topics: Vec::new(),
             uses_pattern: false,
             owned: Partitions::new(),
             lost: Vec::new(),
@@ -136,6 +139,7 @@ impl Client {
                 if self.kind == Kind::Eager {
                     self.owned.clear();
                 }
+                self.joined_topics.clone_from(&self.topics);
                 let mut metadata = subscription(&self.topics).to_vec();
                 metadata[1] = 1;
                 topics.encode(&self.owned, &mut metadata);
@@ -189,7 +193,7 @@ impl Client {
                 let assigned = topics.decode(&mut synced.assignment.get(2..).unwrap_or_default());
                 let has_revoked = !self.owned.is_subset(&assigned);
                 self.owned = assigned;
-                if has_revoked {
+                if has_revoked || self.joined_topics != self.topics {
                     self.step = Step::Join;
                 } else if matches!(self.step, Step::Sync(_)) {
                     self.step = Step::Heartbeat;
