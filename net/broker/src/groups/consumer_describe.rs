@@ -54,9 +54,9 @@ pub(crate) async fn consumer_group_describe(
                         described(&access, &shard.image(), &it)
                     }
                     Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
-                        error_message: (error == GroupError::GroupNotFound).then(|| {
-                            format!("there is no group {group_id} that uses the consumer protocol")
-                        }),
+                        // Kafka's tools print this message if there is no classic group either.
+                        error_message: (error == GroupError::GroupNotFound)
+                            .then(|| format!("Group {group_id} not found.")),
                         ..failed(code(error))
                     },
                     Ok(_) => failed(ErrorCode::UnknownServerError.code()),
