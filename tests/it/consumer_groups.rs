@@ -261,6 +261,7 @@ fn invalid_requests_get_kafkas_error_codes() {
     };
     let described = caller.call(&describe, 1).groups.remove(0);
     assert_eq!(described.error_code, ErrorCode::GroupIdNotFound.code());
+    assert_eq!(described.error_message.unwrap(), "Group g not found.");
 }
 
 #[test]
