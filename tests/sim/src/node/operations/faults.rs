@@ -9,7 +9,7 @@ use storage::LogId;
 use types::NodeId;
 
 use super::plan::{Cleanup, Step};
-use super::run::{Checked, Repair, Run};
+use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use crate::node::script::{FIRST_DIRECTORY, InjectedFault};
 
 /// A segment file on a node's disk.
@@ -139,9 +139,11 @@ impl Run<'_> {
         if !self.can_lose_disk(node)? {
             return Ok(());
         }
+        let mut has_lagging_node = false;
         if self.rng.percent(40)
             && let Some(other) = self.draw_node().filter(|&it| it != node)
         {
+            has_lagging_node = true;
             // Take another node down first, so that it lacks data that the lost disk had.
             let (outage, now) = (
                 Duration::from_millis(self.rng.between(100, 2_500)),
@@ -172,6 +174,12 @@ impl Run<'_> {
         host.broker.node.restore_disk(&image);
         host.may_refuse = step != Step::ReplaceDisk;
         self.trace(&format!("node {node} has lost data: {step:?}"));
+        if has_lagging_node && step != Step::ReplaceDisk {
+            // Committed metadata may now be on a single disk. As docs/cluster.md requires, keep that
+            // node up until the restored one has the metadata again.
+            let has_rejoined = |run: &Self| run.fleet.shards().contains_key(&node);
+            self.wait_until(HEALING_TIMEOUT, has_rejoined)?;
+        }
         Ok(())
     }
 
