@@ -51,6 +51,17 @@ impl NodeHandle {
         self.host.disk.set_plan(plan);
     }
 
+    /// Keeps every operation below a directory from completing, including those in flight. Other
+    /// directories are unaffected, and `/` hangs the whole disk. The hang outlasts a crash.
+    pub fn hang_directory(&self, directory: &Path) {
+        self.host.disk.hang(directory);
+    }
+
+    /// Undoes [`NodeHandle::hang_directory`].
+    pub fn resume_directory(&self, directory: &Path) {
+        self.host.disk.resume(directory);
+    }
+
     /// Allows the node to open `count` more files than it has open now. `None`, the default,
     /// removes the limit.
     pub fn limit_descriptors(&self, count: Option<u64>) {

@@ -137,14 +137,33 @@ impl Simulation {
         self.world.network.restore(from.id(), to.id(), now);
     }
 
+    /// Blocks all traffic of the connections to one port of a node, like a firewall that drops
+    /// packets. The node's other ports and its outgoing connections are unaffected.
+    pub fn block_port(&self, node: &NodeHandle, port: u16) {
+        let now = self.world.executor.now();
+        self.world.network.block(node.id(), port, now);
+    }
+
+    /// Undoes [`Simulation::block_port`].
+    pub fn unblock_port(&self, node: &NodeHandle, port: u16) {
+        let now = self.world.executor.now();
+        self.world.network.unblock(node.id(), port, now);
+    }
+
     /// Stops polling a node's tasks. Its disk, the network and all clocks keep running.
     pub fn pause(&self, node: &NodeHandle) {
         node.host.is_paused.set(true);
     }
 
-    /// Undoes [`Simulation::pause`].
+    /// Stops polling the tasks of one shard, as if one of them never yielded.
+    pub fn pause_shard(&self, node: &NodeHandle, shard: ShardId) {
+        node.host.paused_shard.set(Some(shard));
+    }
+
+    /// Undoes [`Simulation::pause`] and [`Simulation::pause_shard`].
     pub fn resume(&self, node: &NodeHandle) {
         node.host.is_paused.set(false);
+        node.host.paused_shard.set(None);
         for task in node.host.deferred.take() {
             self.world.executor.wake(task);
         }
@@ -228,6 +247,7 @@ impl Simulation {
         // signals.
         stop(&self.world, |owner| owner.host == host.id);
         host.is_paused.set(false);
+        host.paused_shard.set(None);
         host.deferred.take();
         host.signals.replace(Host::new_signal_queue());
         let shards = host.shards.get();
@@ -299,7 +319,7 @@ impl Simulation {
             return;
         };
         let host = self.world.host(owner.host);
-        if host.is_paused.get() {
+        if host.is_paused.get() || host.paused_shard.get() == Some(owner.shard) {
             host.deferred.borrow_mut().push(task);
             drop(executor.put_back(task, future));
             return;
@@ -335,6 +355,9 @@ impl Drop for Simulation {
         stop(&self.world, |_| true);
         while let Some(event) = self.world.executor.remove_event() {
             drop(event);
+        }
+        for host in self.world.hosts() {
+            host.disk.drop_held();
         }
     }
 }

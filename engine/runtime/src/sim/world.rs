@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
+use types::ShardId;
+
 use super::disk::Disk;
 use super::executor::{Executor, HostId, TaskId};
 use super::network::Network;
@@ -35,7 +37,8 @@ pub(crate) struct Host {
     pub(crate) running: Cell<u16>,
     pub(crate) shortages: Rc<Shortages>,
     pub(crate) is_paused: Cell<bool>,
-    /// Tasks that became ready while the host was paused.
+    pub(crate) paused_shard: Cell<Option<ShardId>>,
+    /// Tasks that became ready while they were paused.
     pub(crate) deferred: RefCell<Vec<TaskId>>,
     port_next: Cell<u16>,
 }
@@ -56,6 +59,7 @@ impl Host {
             running: Cell::new(0),
             shortages: Rc::new(Shortages::new()),
             is_paused: Cell::new(false),
+            paused_shard: Cell::new(None),
             deferred: RefCell::default(),
             port_next: Cell::new(EPHEMERAL_PORT_FIRST),
         }
@@ -107,6 +111,10 @@ impl World {
 
     pub(crate) fn host(&self, id: HostId) -> Rc<Host> {
         Rc::clone(&self.hosts.borrow()[id.0])
+    }
+
+    pub(crate) fn hosts(&self) -> Vec<Rc<Host>> {
+        self.hosts.borrow().clone()
     }
 
     /// Resolves an address to a host. Loopback and unspecified addresses resolve to `from`.

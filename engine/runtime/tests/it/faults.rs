@@ -1,4 +1,4 @@
-//! Tests of disk fault injection.
+//! Tests of fault injection.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -238,4 +238,62 @@ fn a_full_disk_refuses_writes_until_something_is_removed() {
         file.set_len(0).await.unwrap();
         assert_eq!(space().await.free, ByteCount(4 * 4096));
     });
+}
+
+#[test]
+fn a_hung_directory_holds_only_its_own_operations_until_it_resumes() {
+    on_nodes(|healthy| async move {
+        let directory = Path::new("/hung");
+        runtime::create_dir_all(directory).await.unwrap();
+        let file = File::open(Path::new("/hung/f"), OpenMode::CreateNew).await;
+        let file = file.unwrap();
+        this_node().hang_directory(directory);
+        let mut write = Box::pin(file.write_at(filled(1), 0));
+        let waited = runtime::timeout(Duration::from_hours(1), &mut write).await;
+        assert!(waited.is_err());
+        healthy.write_at(filled(2), 0).await.unwrap();
+        this_node().resume_directory(directory);
+        write.await.unwrap();
+        assert_eq!(file.read_at(0, 4096).await.unwrap()[..], [1; 4096]);
+    });
+}
+
+#[test]
+fn a_paused_shard_does_not_stop_the_others() {
+    let simulation = Simulation::new(1);
+    let turns = std::rc::Rc::new([0, 0].map(std::cell::Cell::new));
+    let counted = std::rc::Rc::clone(&turns);
+    let node = simulation.spawn_node("node", 2, move |mesh: Mesh<(), ()>| {
+        let turns = std::rc::Rc::clone(&counted);
+        async move {
+            runtime::sleep(Duration::from_secs(1)).await;
+            turns[mesh.id().index()].set(1);
+        }
+    });
+    simulation.pause_shard(&node, types::ShardId(1));
+    simulation.run_for(Duration::from_secs(5));
+    assert_eq!((turns[0].get(), turns[1].get()), (1, 0));
+    simulation.resume(&node);
+    simulation.join(&node);
+    assert_eq!(turns[1].get(), 1);
+}
+
+#[test]
+fn a_blocked_port_does_not_affect_the_others() {
+    let simulation = Simulation::new(1);
+    let node = simulation.spawn_node("node", 1, |_mesh: Mesh<(), ()>| async {
+        let bind = |port| runtime::Listener::bind(([0, 0, 0, 0], port).into()).unwrap();
+        let _listeners = [1, 2].map(bind);
+        std::future::pending::<()>().await;
+    });
+    simulation.run_for(Duration::from_secs(1));
+    let connects = |port| {
+        let connect = runtime::connect(node.address(port));
+        let connected = simulation.block_on(runtime::timeout(Duration::from_secs(5), connect));
+        connected.is_ok_and(|it| it.is_ok())
+    };
+    simulation.block_port(&node, 1);
+    assert_eq!([1, 2].map(connects), [false, true]);
+    simulation.unblock_port(&node, 1);
+    assert!(connects(1));
 }

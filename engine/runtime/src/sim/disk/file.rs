@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,10 @@ use super::inode::Handle;
 use super::volume::Failure;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
+use crate::oneshot::oneshot;
 use crate::sim::buffer::{AlignedBuffer, ReadBuffer};
-use crate::sim::context::{Context, after};
+use crate::sim::context::Context;
+use crate::sim::executor::Event;
 use crate::sim::faults::Operation;
 use crate::sim::world::World;
 
@@ -25,6 +27,7 @@ use crate::sim::world::World;
 pub(super) struct Submitted {
     pub(super) world: Rc<World>,
     pub(super) disk: Rc<Disk>,
+    path: PathBuf,
     generation: u64,
     delay: Duration,
     failure: Option<Failure>,
@@ -40,6 +43,7 @@ impl Submitted {
         let nanoseconds = u64::try_from(delay.as_nanos()).expect("delays are short");
         executor.record(nanoseconds);
         Self {
+            path: path.to_owned(),
             generation: disk.generation(),
             world,
             disk,
@@ -53,20 +57,29 @@ impl Submitted {
         self.delay += self.disk.throttle(crate::now(), size);
     }
 
-    /// Waits for the operation's delay, then runs `work` with the injected failure, if any. The
-    /// work runs even if the caller stops waiting, but not if the process has crashed.
+    /// Waits for the operation's delay and for the end of any hang, then runs `work` with the
+    /// injected failure, if any. The work runs even if the caller stops waiting, but not if the
+    /// process has crashed.
     pub(super) async fn complete<T: 'static>(
         self,
         work: impl FnOnce(&World, &Disk, Option<Failure>) -> io::Result<T> + 'static,
     ) -> io::Result<T> {
-        let delay = self.delay;
-        let run = move || {
-            if self.disk.generation() != self.generation {
-                return Err(Failure::Io.into());
-            }
-            work(&self.world, &self.disk, self.failure)
-        };
-        after(delay, run).await
+        let (sender, receiver) = oneshot();
+        let (world, disk) = (Rc::clone(&self.world), Rc::clone(&self.disk));
+        let complete = Box::new(move || {
+            let result = if self.disk.generation() == self.generation {
+                work(&self.world, &self.disk, self.failure)
+            } else {
+                Err(Failure::Io.into())
+            };
+            let _abandoned = sender.send(result).err();
+        });
+        let due = move || disk.complete_unless_hung(self.path, complete);
+        world
+            .executor
+            .schedule(self.delay, Event::Run(Box::new(due)));
+        drop(world);
+        receiver.await.unwrap_or_else(|_| Err(Failure::Io.into()))
     }
 }
 

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ const EDQUOT: i32 = 122;
 
 const EMFILE: i32 = 24;
 
+/// The completion of an operation, with the path that it concerns.
+type Held = (PathBuf, Box<dyn FnOnce()>);
+
 pub(crate) struct Disk {
     pub(crate) names: RefCell<Namespace>,
     pub(crate) space: Arc<Mutex<Space>>,
@@ -37,6 +40,10 @@ pub(crate) struct Disk {
     generation: Cell<u64>,
     /// The time at which a disk with limits has served all writes submitted so far.
     free_at: Cell<Monotonic>,
+    /// The directories in which no operation completes.
+    hung: RefCell<BTreeSet<PathBuf>>,
+    /// The operations that wait for a hung directory, in the order in which they were due.
+    held: RefCell<Vec<Held>>,
 }
 
 impl Disk {
@@ -50,6 +57,8 @@ impl Disk {
             generation: Cell::new(0),
             operations: Cell::new(0),
             free_at: Cell::new(Monotonic::ZERO),
+            hung: RefCell::default(),
+            held: RefCell::default(),
         }
     }
 
@@ -64,6 +73,32 @@ impl Disk {
     pub(crate) fn set_plan(&self, plan: DiskPlan) {
         self.lock_space().set_capacity(plan.capacity.0);
         self.plan.replace(plan);
+    }
+
+    pub(crate) fn hang(&self, directory: &Path) {
+        self.hung.borrow_mut().insert(directory.to_owned());
+    }
+
+    /// Ends the hang of a directory, and completes the operations that have waited for it.
+    pub(crate) fn resume(&self, directory: &Path) {
+        self.hung.borrow_mut().remove(directory);
+        for (path, complete) in self.held.take() {
+            self.complete_unless_hung(path, complete);
+        }
+    }
+
+    /// Completes an operation that is due, or holds it while its directory hangs.
+    pub(crate) fn complete_unless_hung(&self, path: PathBuf, complete: Box<dyn FnOnce()>) {
+        if self.hung.borrow().iter().any(|it| path.starts_with(it)) {
+            self.held.borrow_mut().push((path, complete));
+        } else {
+            complete();
+        }
+    }
+
+    /// Drops the held operations, whose process has ended.
+    pub(crate) fn drop_held(&self) {
+        drop(self.held.take());
     }
 
     pub(crate) fn limit_descriptors(&self, count: Option<u64>) {
@@ -145,6 +180,7 @@ impl Disk {
     fn next_generation(&self) {
         self.generation.set(self.generation.get() + 1);
         self.locks.borrow_mut().clear();
+        self.drop_held();
         self.free_at.set(Monotonic::ZERO);
     }
 }

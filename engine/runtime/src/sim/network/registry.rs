@@ -22,12 +22,19 @@ pub(crate) type Backlog = LocalQueue<Arc<Socket>>;
 /// A connection, tracked so that a test can reset or cut it.
 #[derive(Debug)]
 struct Link {
+    /// The connecting host, then the accepting one.
     ends: [HostId; 2],
+    /// The port that accepted the connection.
+    port: u16,
     /// The pipe from `ends[0]` to `ends[1]`, then the reverse one.
     pipes: [Pipe; 2],
 }
 
 impl Link {
+    fn is_to(&self, host: HostId, port: u16) -> bool {
+        (self.ends[1], self.port) == (host, port)
+    }
+
     /// Returns the pipe from one host to another, if this connection links them.
     fn pipe(&self, from: HostId, to: HostId) -> Option<&Pipe> {
         let [near, far] = self.ends;
@@ -48,6 +55,8 @@ pub(crate) struct Network {
     links: RefCell<Vec<Link>>,
     /// The links that are cut, as `(from, to)`.
     cuts: RefCell<BTreeSet<(HostId, HostId)>>,
+    /// The ports whose connections are cut in both directions.
+    blocked: RefCell<BTreeSet<(HostId, u16)>>,
     /// The fixed latency of each link, in addition to the plan's random latency.
     delays: RefCell<BTreeMap<(HostId, HostId), Duration>>,
     plan: RefCell<NetworkPlan>,
@@ -111,7 +120,7 @@ impl Network {
         let backlog = self.listeners.borrow().get(&(ends[1], port)).cloned();
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let backlog = backlog.ok_or_else(refused)?;
-        self.track(ends, &accepting);
+        self.track(ends, port, &accepting);
         backlog.try_push(accepting).map_err(|_| refused())
     }
 
@@ -142,19 +151,46 @@ impl Network {
     pub(crate) fn restore(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().remove(&(from, to));
         for link in &*self.links.borrow() {
-            if let Some(pipe) = link.pipe(from, to) {
+            if let Some(pipe) = link.pipe(from, to)
+                && !self.blocked.borrow().contains(&(link.ends[1], link.port))
+            {
                 pipe.restore(now);
             }
         }
     }
 
-    /// Returns whether traffic flows in both directions between two hosts.
-    pub(crate) fn are_connected(&self, [near, far]: [HostId; 2]) -> bool {
-        let cuts = self.cuts.borrow();
-        !cuts.contains(&(near, far)) && !cuts.contains(&(far, near))
+    /// Blocks the connections to a port in both directions.
+    pub(crate) fn block(&self, host: HostId, port: u16, now: Duration) {
+        self.blocked.borrow_mut().insert((host, port));
+        let links = self.links.borrow();
+        for link in links.iter().filter(|it| it.is_to(host, port)) {
+            link.pipes.iter().for_each(|pipe| pipe.cut(now));
+        }
     }
 
-    fn track(&self, ends: [HostId; 2], socket: &Arc<Socket>) {
+    /// Unblocks the connections to a port, except where their link is cut.
+    pub(crate) fn unblock(&self, host: HostId, port: u16, now: Duration) {
+        self.blocked.borrow_mut().remove(&(host, port));
+        let links = self.links.borrow();
+        for link in links.iter().filter(|it| it.is_to(host, port)) {
+            let [near, far] = link.ends;
+            for (pipe, direction) in link.pipes.iter().zip([(near, far), (far, near)]) {
+                if !self.cuts.borrow().contains(&direction) {
+                    pipe.restore(now);
+                }
+            }
+        }
+    }
+
+    /// Returns whether traffic flows in both directions between `near` and a port of `far`.
+    pub(crate) fn are_connected(&self, [near, far]: [HostId; 2], port: u16) -> bool {
+        let cuts = self.cuts.borrow();
+        !cuts.contains(&(near, far))
+            && !cuts.contains(&(far, near))
+            && !self.blocked.borrow().contains(&(far, port))
+    }
+
+    fn track(&self, ends: [HostId; 2], port: u16, socket: &Arc<Socket>) {
         let mut links = self.links.borrow_mut();
         self.created.set(self.created.get() + 1);
         if self.created.get().is_multiple_of(64) {
@@ -162,6 +198,7 @@ impl Network {
         }
         links.push(Link {
             ends,
+            port,
             pipes: [socket.incoming.clone(), socket.outgoing.clone()],
         });
     }

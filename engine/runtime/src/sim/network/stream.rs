@@ -140,7 +140,7 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
         .host_at(address.ip(), host.id)
         .ok_or_else(unreachable)?;
     let ends = [host.id, target.id];
-    while !world.network.are_connected(ends) {
+    while !world.network.are_connected(ends, address.port()) {
         sleep_until(Monotonic::from_start(
             world.executor.now() + CONNECT_RETRY_INTERVAL,
         ))
