@@ -11,7 +11,7 @@ use wire::api::VersionRange;
 use wire::cluster::{Challenge, Hello, Proof, VERSION_MAX, VERSION_MIN, Verdict, decode, encode};
 use wire::schema::Structure;
 
-use crate::secret::{Secret, Side};
+use crate::secret::{Candidate, Secret, Side};
 
 /// A failure to connect to another node. Both sides log its `Display` text.
 #[derive(Debug, thiserror::Error)]
@@ -178,11 +178,29 @@ pub fn queue_frame(writer: &mut ChunkWriter, chunks: impl IntoIterator<Item = Ch
     }
 }
 
-/// Connects to a node and performs the client side of the handshake.
+/// Connects to a node and performs the client side of the handshake. If the node does not know the
+/// first secret, the others are tried, each on a new connection.
 pub async fn dial(
     address: SocketAddr,
     own: &Identity,
     secret: &Secret,
+    policy: Policy,
+    purpose: Purpose,
+    shard: ShardId,
+) -> Result<Connected, Error> {
+    for candidate in secret.candidates() {
+        match dial_with(address, own, (secret, candidate), policy, purpose, shard).await {
+            Err(Error::SecretMismatch) => {}
+            result => return result,
+        }
+    }
+    Err(Error::SecretMismatch)
+}
+
+async fn dial_with(
+    address: SocketAddr,
+    own: &Identity,
+    (secret, offered): (&Secret, Candidate<'_>),
     policy: Policy,
     purpose: Purpose,
     shard: ShardId,
@@ -214,7 +232,7 @@ pub async fn dial(
         if policy.encrypts(version, purpose, peer_asks) {
             handshake.encrypt(None, |_| {}).await?;
         }
-        if !handshake.exchange_proofs(version).await? {
+        if !handshake.exchange_proofs(version, offered).await? {
             // Wait for the verdict, because closing with unread data could reset the connection and
             // lose the proof.
             let _verdict = handshake.receive::<Verdict>().await;
@@ -278,7 +296,9 @@ pub async fn admit(
         if policy.encrypts(version, purpose, peer_asks) {
             handshake.encrypt(Some(pacer), holds).await?;
         }
-        let checked = if handshake.exchange_proofs(version).await? {
+        // The listener proves first only in version 0, whose nodes know one secret.
+        let offered = secret.candidates().next_back().expect("there is a secret");
+        let checked = if handshake.exchange_proofs(version, offered).await? {
             check(own, &peer)
         } else {
             Err(Error::SecretMismatch)
@@ -394,28 +414,31 @@ impl<'a> Handshake<'a> {
     /// Returns whether the peer knows the secret.
     ///
     /// The dialer proves it first, so that a stranger who connects gets nothing to test guesses
-    /// against. In version 0, the listener does.
-    async fn exchange_proofs(&mut self, version: i16) -> Result<bool, Error> {
+    /// against. In version 0, the listener does. The first proof uses `offered`, and the second
+    /// uses the secret that has matched the first.
+    async fn exchange_proofs(
+        &mut self,
+        version: i16,
+        offered: Candidate<'_>,
+    ) -> Result<bool, Error> {
         let (other, is_first) = match self.side {
             Side::Dialer => (Side::Listener, version >= ENCRYPTED_VERSION),
             Side::Listener => (Side::Dialer, version < ENCRYPTED_VERSION),
         };
-        let own = Proof {
-            proof: self.secret.prove(self.side, &self.transcript),
-        };
         if is_first {
-            self.send(&own).await?;
+            let proof = offered.prove(self.side, &self.transcript);
+            self.send(&Proof { proof }).await?;
         }
         let received: Proof = self.receive().await?;
-        let is_valid = self
-            .secret
-            .accepts(other, &self.transcript, &received.proof);
+        let mut candidates = self.secret.candidates();
+        let matched = candidates.find(|it| it.accepts(other, &self.transcript, &received.proof));
         if !is_first {
             // From an empty proof, the peer learns that the secrets differ, but nothing about ours.
-            self.send(&if is_valid { own } else { Proof::default() })
-                .await?;
+            let proof = matched.map(|it| it.prove(self.side, &self.transcript));
+            let proof = proof.unwrap_or_default();
+            self.send(&Proof { proof }).await?;
         }
-        Ok(is_valid)
+        Ok(matched.is_some())
     }
 
     /// Closes without a reset, which could make the peer lose the reason for its refusal.

@@ -9,10 +9,18 @@ use runtime::Cipher;
 use sha2::Sha256;
 use tls::NodeKey;
 
-/// The shared secret that a node must know to join the cluster. `Debug` does not print it.
+/// The length below which a secret causes a warning.
+const LENGTH_ADVISED: usize = 32;
+
+/// The length below which a second line is taken for the end of a wrapped secret.
+const SECOND_LENGTH_MIN: usize = 16;
+
+/// The shared secret that a node must know to join the cluster, or two of them while one replaces
+/// the other. `Debug` does not print it.
 #[derive(Clone)]
 pub struct Secret {
-    text: String,
+    /// The accepted secrets, in the order in which they are tried. The last is the whole file.
+    texts: Vec<String>,
     /// This process's TLS key, which the secret vouches for. It is made on first use.
     key: Arc<OnceLock<NodeKey>>,
 }
@@ -25,26 +33,47 @@ pub(crate) enum Side {
 }
 
 impl Secret {
+    /// Takes the content of the secret file, without whitespace around it.
+    ///
+    /// Each line of a file with two lines is a secret. Older releases take any file for one secret,
+    /// so that stays valid too. It is the only reading if a line does not look like a secret.
     pub fn new(text: &str) -> Self {
+        let mut texts = match text.lines().map(str::trim).collect::<Vec<_>>()[..] {
+            [first, second]
+                if second.len() >= SECOND_LENGTH_MIN
+                    && !first.starts_with('#')
+                    && !second.starts_with('#') =>
+            {
+                vec![first.to_owned(), second.to_owned()]
+            }
+            _ => Vec::new(),
+        };
+        texts.push(text.to_owned());
         Self {
-            text: text.to_owned(),
+            texts,
             key: Arc::default(),
         }
     }
 
-    /// Returns whether the secret could be guessed. Whoever poses as a node gets a proof, and can
-    /// test guesses against it offline.
+    /// Returns whether an accepted secret could be guessed. Whoever poses as a node gets a proof,
+    /// and can test guesses against it offline.
     pub fn is_short(&self) -> bool {
-        self.text.chars().count() < 32
+        self.texts.iter().any(|it| is_short(it))
     }
 
-    /// Derives a key that all nodes share. Returns `None` if the secret is short, because whatever
-    /// is computed from the key would allow guesses to be tested.
+    /// Derives a key from the first secret. Returns `None` if that is short, because whatever is
+    /// computed from the key would allow guesses to be tested.
     pub fn derive(&self, purpose: &str) -> Option<Vec<u8>> {
-        let mac = Hmac::<Sha256>::new_from_slice(self.text.as_bytes()).ok();
-        let mac = mac.filter(|_| !self.is_short())?;
+        let text = self.texts.first().filter(|it| !is_short(it))?;
+        let mac = Hmac::<Sha256>::new_from_slice(text.as_bytes()).ok()?;
         let mac = mac.chain_update(b"derived key ").chain_update(purpose);
         Some(mac.finalize().into_bytes().to_vec())
+    }
+
+    /// Returns the accepted secrets in the order in which a dialer tries them. There is at least
+    /// one, and the last is the one that older releases read from the same file.
+    pub(crate) fn candidates(&self) -> impl DoubleEndedIterator<Item = Candidate<'_>> {
+        self.texts.iter().map(|it| Candidate(it))
     }
 
     /// Starts a TLS session, and returns it with the public key that the peer will see.
@@ -61,21 +90,31 @@ impl Secret {
         };
         Ok((cipher, Bytes::copy_from_slice(key.public())))
     }
+}
 
+fn is_short(text: &str) -> bool {
+    text.chars().count() < LENGTH_ADVISED
+}
+
+/// One of the accepted secrets.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate<'a>(&'a str);
+
+impl Candidate<'_> {
     /// Computes the proof of the secret for one handshake.
-    pub(crate) fn prove(&self, side: Side, transcript: &[Bytes]) -> Bytes {
+    pub(crate) fn prove(self, side: Side, transcript: &[Bytes]) -> Bytes {
         let proof = self.mac(side, transcript).finalize().into_bytes();
         Bytes::copy_from_slice(&proof)
     }
 
     /// Verifies the peer's proof in constant time.
-    pub(crate) fn accepts(&self, side: Side, transcript: &[Bytes], proof: &[u8]) -> bool {
+    pub(crate) fn accepts(self, side: Side, transcript: &[Bytes], proof: &[u8]) -> bool {
         self.mac(side, transcript).verify_slice(proof).is_ok()
     }
 
-    fn mac(&self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.text.as_bytes())
-            .expect("a key may have any length");
+    fn mac(self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("a key may have any length");
         mac.update(match side {
             Side::Dialer => b"riverrun dials",
             Side::Listener => b"riverrun listens",

@@ -41,9 +41,21 @@ async fn handshake(
     let listener = listener.expect("a port is free");
     let address = listener.local_addr();
     let secret = Secret::new(secret);
+    // A dialer with two lines tries each of them, and then the whole file.
+    let attempts = if dialer_secret.lines().count() == 2 {
+        3
+    } else {
+        1
+    };
     let admitted = runtime::spawn(Queue::Latency, async move {
-        let accepted = listener.accept().await.expect("the dialer connects");
-        admit(accepted, &listening, &secret).await
+        let mut admitted = Err(Error::SecretMismatch);
+        for _ in 0..attempts {
+            if matches!(admitted, Err(Error::SecretMismatch)) {
+                let accepted = listener.accept().await.expect("the dialer connects");
+                admitted = admit(accepted, &listening, &secret).await;
+            }
+        }
+        admitted
     });
     let (dialer_secret, policy) = (Secret::new(dialer_secret), Policy::default());
     let connected = dial(
@@ -69,6 +81,44 @@ runtime::both_backends!(nodes_of_one_cluster_authenticate_each_other, |_| async 
             (admitted.purpose, admitted.shard),
             (Purpose::Calls, ShardId(1))
         );
+    }
+});
+
+runtime::both_backends!(nodes_connect_if_they_have_a_secret_in_common, |_| async {
+    let [old, new, other] = ["a", "b", "c"].map(|it| it.repeat(32));
+    let (before, after) = (format!("{old}\n{new}"), format!("{new}\r\n{old}"));
+    for (one, another, want) in [
+        (&old, &before, true),
+        (&before, &after, true),
+        (&after, &new, true),
+        (&before, &new, true),
+        (&old, &new, false),
+        (&before, &other, false),
+    ] {
+        for (dialer, listener) in [(one, another), (another, one)] {
+            let ends = handshake((node(1, 7), dialer), (node(2, 7), listener)).await;
+            assert_eq!((ends.0.is_ok(), ends.1.is_ok()), (want, want), "{ends:?}");
+        }
+    }
+});
+
+runtime::both_backends!(a_part_of_a_wrapped_secret_is_not_accepted, |_| async {
+    let line = "a".repeat(64);
+    for (part, file) in [
+        ("Aw==", format!("{line}\nAw==")),
+        (
+            "# the secret of the cluster",
+            format!("# the secret of the cluster\n{line}"),
+        ),
+        (
+            "-----END PRIVATE KEY-----",
+            format!("{line}\n{line}\n-----END PRIVATE KEY-----"),
+        ),
+    ] {
+        for (dialer, want) in [(part, false), (&*file, true)] {
+            let (_, admitted) = handshake((node(1, 7), dialer), (node(2, 7), &file)).await;
+            assert_eq!(admitted.is_ok(), want, "{dialer}");
+        }
     }
 });
 
