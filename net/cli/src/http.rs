@@ -1,15 +1,19 @@
 //! A minimal HTTP client for the admin port.
 
+use std::fmt;
 use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use broker::causes::with_causes;
+use client::admin::NodeListener;
 use client::blocking::{Cluster, Socket};
 use client::security::Security;
 use sasl::Credentials;
 use types::Secret;
 
 use crate::failure::Failure;
+use crate::port_owner;
 
 /// The default timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,6 +23,71 @@ const SIZE_MAX: u64 = 512 << 20;
 
 /// The number of characters of an error response that a message quotes.
 const REASON_LENGTH_MAX: usize = 200;
+
+/// The name of the listener that is a node's admin port.
+const ADMIN_LISTENER: &str = "ADMIN";
+
+/// The admin port of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct AdminPort {
+    own: NodeListener,
+    /// The other addresses of the same node, which tell where it runs.
+    others: Vec<NodeListener>,
+}
+
+impl AdminPort {
+    /// Finds the admin port among a node's listeners. `known` has further `host:port` addresses of
+    /// the node.
+    pub(crate) fn of(listeners: Vec<NodeListener>, known: &[String]) -> Option<Self> {
+        let (admin, mut others): (Vec<_>, Vec<_>) =
+            (listeners.into_iter()).partition(|it| it.name == ADMIN_LISTENER);
+        // A loopback address for other nodes says nothing about where a node runs.
+        let internal = others.split_off(others.len().min(1));
+        others.extend(internal.into_iter().filter(|it| !is_loopback(it)));
+        others.extend(known.iter().filter_map(|address| {
+            let (host, port) = address.rsplit_once(':')?;
+            Some(NodeListener {
+                name: String::new(),
+                host: host.trim_matches(['[', ']']).to_owned(),
+                port: port.parse().ok()?,
+            })
+        }));
+        let own = admin.into_iter().next()?;
+        Some(Self { own, others })
+    }
+
+    /// Fails for a loopback address of another machine, which would lead to some other program.
+    fn check_reachable(&self) -> Result<(), Failure> {
+        if !is_loopback(&self.own) || self.others.iter().any(is_local) {
+            return Ok(());
+        }
+        let hint = "run this command there, or set admin.listen to an address of that machine";
+        Err(format!("{self} is on the node's own machine; {hint}").into())
+    }
+
+    /// Returns whether a connection stays on this machine and ends at the node. Any local user can
+    /// listen on a free port, for example if only the Kafka port is forwarded to this machine.
+    fn is_private(&self, peer: SocketAddr) -> bool {
+        let is_node = |it: &NodeListener| is_local(it) && port_owner::is_same(it.port, peer.port());
+        peer.ip().to_canonical().is_loopback() && self.others.iter().any(is_node)
+    }
+}
+
+impl fmt::Display for AdminPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.own.host, self.own.port)
+    }
+}
+
+fn is_loopback(listener: &NodeListener) -> bool {
+    let address = listener.host.parse::<IpAddr>();
+    address.map_or(listener.host == "localhost", |it| it.is_loopback())
+}
+
+/// Returns whether a listener's host is this machine. Only its own addresses can be bound.
+fn is_local(listener: &NodeListener) -> bool {
+    UdpSocket::bind((listener.host.as_str(), 0)).is_ok()
+}
 
 /// The TLS settings and the credentials for admin ports.
 #[derive(Clone, Debug)]
@@ -42,7 +111,7 @@ impl AdminClient {
     }
 
     /// Returns the response body. Fails unless the status is 200.
-    pub(crate) fn get(&self, address: &str, path: &str) -> Result<String, Failure> {
+    pub(crate) fn get(&self, address: &AdminPort, path: &str) -> Result<String, Failure> {
         match self.get_with_status(address, path)? {
             (200, body) => Ok(body),
             (status, body) => {
@@ -56,9 +125,10 @@ impl AdminClient {
     /// Returns the status and the body of the response.
     pub(crate) fn get_with_status(
         &self,
-        address: &str,
+        address: &AdminPort,
         path: &str,
     ) -> Result<(u16, String), Failure> {
+        address.check_reachable()?;
         let first = self.request(address, path, &self.security);
         let Err(error) = first else {
             return first;
@@ -73,19 +143,21 @@ impl AdminClient {
 
     fn request(
         &self,
-        address: &str,
+        address: &AdminPort,
         path: &str,
         transport: &Security,
     ) -> Result<(u16, String), Failure> {
-        let socket = Socket::connect(address, transport, self.timeout);
+        let socket = Socket::connect(&address.to_string(), transport, self.timeout);
         let mut socket = socket.map_err(|error| match error {
             client::Error::Unreachable { source, .. } => format!("{address}: {source}").into(),
             other => Failure::from(other),
         })?;
-        let host = socket.tcp().peer_addr()?.ip();
+        let peer = socket.tcp().peer_addr()?;
+        let host = peer.ip();
         let mut head = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n");
         // Credentials never cross a network in the clear.
-        if (transport.has_tls() || host.to_canonical().is_loopback())
+        if self.security.has_sasl()
+            && (transport.has_tls() || address.is_private(peer))
             && let Some(credentials) = self.security.credentials()?
         {
             head = head + "authorization: " + authorization(credentials).expose() + "\r\n";
@@ -111,5 +183,56 @@ fn authorization(credentials: Credentials) -> Secret {
             sasl::oauth::basic_authorization(&user, password.expose())
         }
         Credentials::Bearer { token, .. } => Secret::new(format!("Bearer {}", token.expose())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    fn listener(name: &str, host: &str, port: u16) -> NodeListener {
+        let (name, host) = (name.to_owned(), host.to_owned());
+        NodeListener { name, host, port }
+    }
+
+    /// Returns the request that a local admin port gets if the node's Kafka listener is `kafka`.
+    fn request_head(kafka: NodeListener) -> Result<String, Failure> {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let admin = listener(
+            ADMIN_LISTENER,
+            "127.0.0.1",
+            server.local_addr().unwrap().port(),
+        );
+        let port = AdminPort::of(vec![kafka, admin], &[]).unwrap();
+        let echo = move || {
+            let (stream, _) = server.accept().unwrap();
+            let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+            while reader.read_line(&mut head).unwrap() > 2 {}
+            write!(&stream, "HTTP/1.1 200 OK\r\n\r\n{head}").unwrap();
+        };
+        std::thread::Builder::new().spawn(echo).unwrap();
+        let (user, password) = ("alice".to_owned(), Secret::new("password"));
+        let client = AdminClient {
+            security: Security::default().with_credentials(Credentials::Plain { user, password }),
+            timeout: TIMEOUT,
+        };
+        client.get(&port, "/metrics")
+    }
+
+    #[test]
+    fn a_password_in_the_clear_goes_only_to_a_node_on_this_machine() {
+        let kafka = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = kafka.local_addr().unwrap().port();
+        let head = request_head(listener("PLAINTEXT", "127.0.0.1", port)).unwrap();
+        assert!(head.contains("authorization: Basic"), "{head}");
+        // The host is only compared with this machine's addresses, and never contacted.
+        let error = request_head(listener("PLAINTEXT", "203.0.113.1", port)).unwrap_err();
+        assert!(error.to_string().contains("on the node's own machine"));
+        // Nothing listens on port 0, so the admin port belongs to another program.
+        let head = request_head(listener("PLAINTEXT", "127.0.0.1", 0)).unwrap();
+        assert!(!head.contains("authorization"), "{head}");
     }
 }

@@ -3,6 +3,7 @@
 //! `/proc/net/tcp` gives the socket's inode, and `/proc/<pid>/fd` the process that holds it. See
 //! proc(5).
 
+use std::collections::BTreeSet;
 use std::fs;
 
 /// A process that listens on a port.
@@ -15,11 +16,7 @@ pub(crate) struct Owner {
 
 /// Finds the process that listens on `port`.
 pub(crate) fn of(port: u16) -> Option<Owner> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    let inode = tables
-        .iter()
-        .filter_map(|table| fs::read_to_string(table).ok())
-        .find_map(|table| listening_inode(&table, port))?;
+    let inode = listening(port).first()?.inode;
     let socket = format!("socket:[{inode}]");
     let processes = fs::read_dir("/proc").ok()?;
     for process in processes.filter_map(Result::ok) {
@@ -45,16 +42,35 @@ pub(crate) fn of(port: u16) -> Option<Owner> {
     None
 }
 
-/// Finds the inode of the socket that listens on `port` in one of the kernel's tables.
-fn listening_inode(table: &str, port: u16) -> Option<u64> {
+/// Returns whether both ports are listened on by one user, and by one process if that is visible.
+pub(crate) fn is_same(one: u16, other: u16) -> bool {
+    let users = |port| -> BTreeSet<u32> { listening(port).iter().map(|it| it.user).collect() };
+    let owners = users(one);
+    owners.len() == 1 && owners == users(other) && of(one) == of(other)
+}
+
+/// A listening socket.
+struct Socket {
+    user: u32,
+    inode: u64,
+}
+
+/// Finds the sockets that listen on `port`, at any address.
+fn listening(port: u16) -> Vec<Socket> {
     const LISTEN: &str = "0A";
     let wanted = format!("{port:04X}");
-    table.lines().skip(1).find_map(|line| {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
+    let lines = tables.iter().flatten().flat_map(|it| it.lines().skip(1));
+    let sockets = lines.filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let local_port = fields.get(1)?.rsplit(':').next()?;
-        let listens = *fields.get(3)? == LISTEN && local_port == wanted;
-        listens.then(|| fields.get(9)?.parse().ok()).flatten()
-    })
+        let socket = Socket {
+            user: fields.get(7)?.parse().ok()?,
+            inode: fields.get(9)?.parse().ok()?,
+        };
+        (*fields.get(3)? == LISTEN && local_port == wanted).then_some(socket)
+    });
+    sockets.collect()
 }
 
 #[cfg(test)]

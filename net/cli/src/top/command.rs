@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use client::admin::NodeListener;
 use client::blocking::{Admin, Cluster};
 use types::NodeId;
 
@@ -16,6 +15,7 @@ use super::view::{Snapshot, text};
 use crate::args::Bootstrap;
 use crate::connect::connect;
 use crate::failure::Failure;
+use crate::http::AdminPort;
 use crate::interrupt::Interrupt;
 use crate::output::Stdout;
 use crate::{duration, http};
@@ -33,9 +33,6 @@ pub(crate) struct Top {
     #[arg(long)]
     pub(crate) once: bool,
 }
-
-/// The name of the listener that serves metrics.
-const ADMIN_LISTENER: &str = "ADMIN";
 
 /// The interval between checks for keys and signals.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -88,7 +85,7 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
 /// Takes snapshots on another thread, so that keys work while a node does not respond.
 fn sample(
     mut cluster: Cluster,
-    mut nodes: BTreeMap<NodeId, Option<String>>,
+    mut nodes: BTreeMap<NodeId, Option<AdminPort>>,
     interval: Duration,
 ) -> std::io::Result<Receiver<Snapshot>> {
     let (sender, receiver) = sync_channel(1);
@@ -113,17 +110,20 @@ fn sample(
 /// Returns the admin address of each node, or `None` for a node without one.
 pub(crate) fn admin_addresses(
     cluster: &mut Cluster,
-) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
+) -> Result<BTreeMap<NodeId, Option<AdminPort>>, Failure> {
     let nodes = Admin::new(cluster).quorum()?.listeners;
-    let admin = |(node, listeners): (NodeId, Vec<NodeListener>)| {
-        let found = listeners.iter().find(|it| it.name == ADMIN_LISTENER);
-        (node, found.map(|it| format!("{}:{}", it.host, it.port)))
+    // A single node is also at the bootstrap address, even if it advertises that of a proxy.
+    let known = if nodes.len() == 1 {
+        cluster.bootstrap()
+    } else {
+        &[]
     };
+    let admin = |(node, listeners)| (node, AdminPort::of(listeners, known));
     Ok(nodes.into_iter().map(admin).collect())
 }
 
 /// Fetches the metrics of every node.
-fn snapshot(cluster: &Cluster, nodes: &BTreeMap<NodeId, Option<String>>) -> Snapshot {
+fn snapshot(cluster: &Cluster, nodes: &BTreeMap<NodeId, Option<AdminPort>>) -> Snapshot {
     let mut snapshot = Snapshot::new();
     for (&node, address) in nodes {
         let page = match address {

@@ -7,7 +7,7 @@ use client::blocking::{Cluster, wall_clock};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::http;
+use crate::http::{self, AdminPort};
 use crate::top::{Counters, Histogram, admin_addresses};
 
 /// A node that hangs must not delay the charts of the others for long.
@@ -20,7 +20,7 @@ const NODES_AT_ONCE: usize = 16;
 pub(super) fn counters(cluster: &mut Cluster) -> Result<Value, Failure> {
     let (nodes, now) = (Vec::from_iter(admin_addresses(cluster)?), cluster.now());
     let client = http::AdminClient::of(cluster).within(TIMEOUT);
-    let read = |address: Option<&str>| {
+    let read = |address: Option<&AdminPort>| {
         let address = address.ok_or("it has no admin.listen")?;
         let page = client
             .get(address, "/metrics")
@@ -30,9 +30,9 @@ pub(super) fn counters(cluster: &mut Cluster) -> Result<Value, Failure> {
     let mut rows = Vec::new();
     for nodes in nodes.chunks(NODES_AT_ONCE) {
         thread::scope(|scope| {
-            let spawn = |(_, address): &(_, Option<String>)| {
+            let spawn = |(_, address): &(_, Option<AdminPort>)| {
                 let address = address.clone();
-                thread::Builder::new().spawn_scoped(scope, move || read(address.as_deref()))
+                thread::Builder::new().spawn_scoped(scope, move || read(address.as_ref()))
             };
             let threads: Vec<_> = nodes.iter().map(spawn).collect();
             for ((node, _), thread) in nodes.iter().zip(threads) {

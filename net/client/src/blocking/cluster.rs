@@ -29,6 +29,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Returns the addresses that were given to [`Self::connect`].
+    pub fn bootstrap(&self) -> &[String] {
+        &self.bootstrap
+    }
+
     /// Connects to the first reachable `host:port` in `bootstrap` and fetches the list of brokers.
     /// If no address is reachable, returns the error for the last one.
     pub fn connect(bootstrap: &[&str], options: ClusterOptions) -> Result<Self, Error> {
