@@ -17,7 +17,7 @@ use crate::support::nodes::Nodes;
 use crate::support::requests::{
     await_coordinators, commit, create_topic, fetch_request, produce_request,
 };
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Broker, Caller, Port, Scratch};
 
 pub(crate) const AUTHORIZER: &str =
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -298,31 +298,35 @@ fn a_waiting_fetch_and_its_session_lose_a_revoked_permission() {
     );
 }
 
-/// Two of the three nodes are not the controller, and only node 1 trusts the client.
+/// Node 1 is the controller. Only node 2 takes the client for a super user.
 #[test]
 fn the_controller_judges_a_forwarded_request_by_its_client_and_audits_it() {
-    let mut nodes = Nodes::reserve("acl-forwarded", 3);
-    let settings = [AUTHORIZER, SUPER_USER].map(str::to_owned);
-    for id in 1..=3 {
-        nodes.spawn(id, &settings[..if id == 1 { 2 } else { 1 }]);
-    }
-    let mut callers = [1, 2, 3].map(|id| {
+    let (mut nodes, port) = (Nodes::reserve("acl-forwarded", 2), Port::reserve());
+    let voters = nodes.voters();
+    let voters = format!("quorum.voters={}", voters.split(',').next().unwrap());
+    let listen = format!("cluster.listen={}", port.address());
+    let start = |nodes: &mut Nodes, id, settings: &[&str]| {
+        let all = [AUTHORIZER, &voters]
+            .into_iter()
+            .chain(settings.iter().copied());
+        nodes.spawn(id, &all.map(str::to_owned).collect::<Vec<_>>());
         nodes.await_log(id, " ready");
         Caller::new(nodes.client_port(id).address(), "client")
-    });
-    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
-    for caller in &mut callers[1..] {
-        assert_eq!(create(caller, "a"), TOPIC.1.code());
-    }
-    assert_eq!(create(&mut callers[0], "a"), 0);
-    grant(&mut callers[0], (CLUSTER, CREATE));
-    assert_eq!(
-        (create(&mut callers[1], "b"), create(&mut callers[2], "c")),
-        (0, 0)
+    };
+    grant(&mut start(&mut nodes, 1, &[SUPER_USER]), (CLUSTER, ALTER));
+    nodes.kill(1);
+    start(&mut nodes, 1, &[]);
+    let mut caller = start(
+        &mut nodes,
+        2,
+        &[SUPER_USER, "process.roles=broker", &listen],
     );
+    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
+    assert_eq!(create(&mut caller, "a"), TOPIC.1.code());
+    grant(&mut caller, (CLUSTER, CREATE));
+    assert_eq!(create(&mut caller, "b"), 0);
 
-    let controller = callers[0].call(&metadata("a", false), 12).controller_id;
-    let controller = usize::try_from(controller).unwrap();
+    let controller = 1;
     let denied = nodes.await_log(controller, "audit: request denied");
     for part in [
         "User:ANONYMOUS",

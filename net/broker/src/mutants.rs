@@ -35,5 +35,7 @@ types::mutants! {
         ForwardedClientTrusted,
         /// A starting node serves Metadata before it has loaded its ACLs.
         ServesBeforeMetadata,
+        /// A starting node checks passwords before it has loaded its users.
+        LoginBeforeMetadata,
     }
 }

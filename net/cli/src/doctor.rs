@@ -29,6 +29,7 @@ use crate::config::load;
 use crate::failure::{Failure, OutputError};
 use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
+use crate::secret_files::{self, PERMISSIONS};
 
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
@@ -106,6 +107,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     checks.push(check_open_files(&config)?);
     let can_start = checks.iter().all(Check::is_ok);
     checks.extend(check_certificates(&config));
+    checks.extend(secret_files::checks(&config));
     let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
@@ -174,7 +176,7 @@ fn check_discard(path: &Path) -> Option<Check> {
 }
 
 fn is_warning(check: &Check) -> bool {
-    [DISCARD, EXPIRY].contains(&check.name)
+    [DISCARD, EXPIRY, PERMISSIONS].contains(&check.name)
 }
 
 fn create_failed(path: &Path, error: &io::Error) -> Check {

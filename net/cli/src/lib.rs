@@ -33,6 +33,7 @@ mod quota;
 mod recover_quorum;
 mod rfc3339;
 mod run;
+mod secret_files;
 mod start;
 mod start_at;
 mod table;

@@ -2,25 +2,57 @@
 //!
 //! An attempt is counted after it has been checked and before the client learns the result. Any
 //! number of parallel attempts therefore yields results no faster than sequential ones.
+//!
+//! Many clients may share an address, so the guesses of one must not lock the others out. A right
+//! password waits as long as a wrong one would, but only failures make later attempts wait. An
+//! attempt is refused only because of failures for its own group of user names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroU32;
 use std::time::Duration;
 
+use ring::digest::{SHA256, digest};
 use types::Monotonic;
 
-/// An address is limited for [`WINDOW`] after this many failures within one.
-const FAILURES_MAX: u32 = 20;
+/// An address is limited for this long after too many failures within the same time.
 const WINDOW: Duration = Duration::from_mins(1);
 
-/// The time between two results for a limited address.
+/// The time between two failures of a limited address.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest that a result is held back. It leaves time to finish before the login's deadline.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The longest that a result is held back because of failures for other groups of names.
+const SHARED_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The number of groups of user names. Unlike a table of names, groups need bounded memory, and
+/// cannot be displaced by invented names.
+const GROUPS: u8 = 64;
+
 /// The maximum number of addresses. Beyond it, the one that failed longest ago is forgotten.
 const ADDRESSES_MAX: usize = 10_000;
+
+/// A login that has been checked.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt {
+    address: IpAddr,
+    group: u8,
+    is_failure: bool,
+}
+
+impl Attempt {
+    /// `user` is the name that the client has claimed, whether or not it exists.
+    pub fn new(address: IpAddr, user: Option<&str>, is_failure: bool) -> Self {
+        let hash = digest(&SHA256, user.unwrap_or_default().as_bytes());
+        Self {
+            address: network_of(address),
+            group: hash.as_ref().first().map_or(0, |it| it % GROUPS),
+            is_failure,
+        }
+    }
+}
 
 /// The recent failures of each address.
 #[derive(Debug, Default)]
@@ -29,36 +61,52 @@ pub struct Attempts {
     by_last_failure: BTreeSet<(Monotonic, IpAddr)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Source {
     window_start: Monotonic,
     failures: u32,
     last_failure: Monotonic,
     limited_until: Monotonic,
     next_result: Monotonic,
+    next_result_of_group: BTreeMap<u8, Monotonic>,
 }
 
 impl Attempts {
     /// Counts an attempt and returns the time for which its result must be held back, whether it is
     /// right or wrong. Returns `None` if too many are waiting, and the client must get no result.
-    pub fn count(&mut self, address: IpAddr, is_failure: bool, now: Monotonic) -> Option<Duration> {
-        let wait = self.turn(address, now);
-        if is_failure {
-            self.count_failure(address, now);
+    ///
+    /// An address is limited after `failures_max` failures in a minute, or never if that is `None`.
+    pub fn count(
+        &mut self,
+        attempt: Attempt,
+        failures_max: Option<NonZeroU32>,
+        now: Monotonic,
+    ) -> Option<Duration> {
+        if failures_max.is_none() {
+            return Some(Duration::ZERO);
+        }
+        let wait = self.wait(attempt, now);
+        if attempt.is_failure {
+            self.count_failure(attempt.address, failures_max, now);
         }
         wait
     }
 
     /// Like [`Self::count`], for an attempt whose result is not known yet.
     pub fn turn(&mut self, address: IpAddr, now: Monotonic) -> Option<Duration> {
-        match self.sources.get_mut(&network_of(address)) {
-            Some(source) if now < source.limited_until => source.take_turn(now),
-            _ => Some(Duration::ZERO),
-        }
+        self.wait(Attempt::new(address, None, true), now)
     }
 
     /// Records the failure of an attempt that has had its turn.
-    pub fn count_failure(&mut self, address: IpAddr, now: Monotonic) {
+    pub fn count_failure(
+        &mut self,
+        address: IpAddr,
+        failures_max: Option<NonZeroU32>,
+        now: Monotonic,
+    ) {
+        let Some(failures_max) = failures_max else {
+            return;
+        };
         let address = network_of(address);
         let source = self.sources.entry(address).or_insert(Source {
             window_start: now,
@@ -66,12 +114,13 @@ impl Attempts {
             last_failure: now,
             limited_until: Monotonic::ZERO,
             next_result: now,
+            next_result_of_group: BTreeMap::new(),
         });
         if now.since(source.window_start) >= WINDOW {
             (source.window_start, source.failures) = (now, 0);
         }
         source.failures = source.failures.saturating_add(1);
-        if source.failures >= FAILURES_MAX {
+        if source.failures >= failures_max.get() {
             source.limited_until = now.after(WINDOW);
         }
         let earlier = std::mem::replace(&mut source.last_failure, now);
@@ -83,15 +132,28 @@ impl Attempts {
             self.sources.remove(&oldest);
         }
     }
+
+    fn wait(&mut self, attempt: Attempt, now: Monotonic) -> Option<Duration> {
+        match self.sources.get_mut(&attempt.address) {
+            Some(source) if now < source.limited_until => source.wait(attempt, now),
+            _ => Some(Duration::ZERO),
+        }
+    }
 }
 
 impl Source {
-    fn take_turn(&mut self, now: Monotonic) -> Option<Duration> {
-        let wait = self.next_result.since(now);
-        (wait <= WAIT_MAX).then(|| {
-            self.next_result = now.after(wait + INTERVAL);
-            wait
-        })
+    fn wait(&mut self, attempt: Attempt, now: Monotonic) -> Option<Duration> {
+        let next_of_group = self.next_result_of_group.get(&attempt.group);
+        let own = next_of_group.map_or(Duration::ZERO, |it| it.since(now));
+        if own > WAIT_MAX {
+            return None;
+        }
+        let shared = self.next_result.since(now).min(SHARED_WAIT_MAX);
+        if attempt.is_failure {
+            self.next_result = now.after(shared + INTERVAL);
+            (self.next_result_of_group).insert(attempt.group, now.after(own + INTERVAL));
+        }
+        Some(own.max(shared))
     }
 }
 
@@ -109,43 +171,86 @@ mod tests {
 
     use super::*;
 
+    const LIMIT: Option<NonZeroU32> = NonZeroU32::new(20);
+
     fn at(seconds: u64) -> Monotonic {
         Monotonic::from_start(Duration::from_secs(seconds))
     }
 
+    fn attempt(address: &str, user: &str, is_failure: bool) -> Attempt {
+        Attempt::new(address.parse().unwrap(), Some(user), is_failure)
+    }
+
     fn limited(address: &str) -> Attempts {
         let mut attempts = Attempts::default();
-        for _ in 0..FAILURES_MAX {
-            let wait = attempts.count(address.parse().unwrap(), true, at(1));
+        for _ in 0..20 {
+            let wait = attempts.count(attempt(address, "alice", true), LIMIT, at(1));
             assert_eq!(wait, Some(Duration::ZERO));
         }
         attempts
     }
 
     fn is_limited(attempts: &mut Attempts, address: &str, now: Monotonic) -> bool {
-        attempts.count(address.parse().unwrap(), false, now);
-        attempts.count(address.parse().unwrap(), false, now) != Some(Duration::ZERO)
+        attempts.turn(address.parse().unwrap(), now);
+        attempts.turn(address.parse().unwrap(), now) != Some(Duration::ZERO)
     }
 
     #[test]
-    fn after_twenty_failures_an_address_gets_ten_results_a_second() {
+    fn after_twenty_failures_an_address_gets_ten_guesses_a_second() {
         let mut attempts = limited("10.0.0.1");
-        let address = "10.0.0.1".parse().unwrap();
-        for turn in 0..=50 {
-            let wait = attempts.count(address, turn % 2 == 0, at(2));
-            assert_eq!(wait, Some(INTERVAL * turn));
+        for turn in 0..=51 {
+            for is_failure in [false, true] {
+                let wait = attempts.count(attempt("10.0.0.1", "alice", is_failure), LIMIT, at(2));
+                assert_eq!(wait, (turn <= 50).then(|| INTERVAL * turn));
+            }
         }
-        assert_eq!(attempts.count(address, false, at(2)), None);
         assert!(!is_limited(&mut attempts, "10.0.0.2", at(2)));
         assert!(is_limited(&mut attempts, "::ffff:10.0.0.1", at(61)));
         assert!(!is_limited(&mut attempts, "10.0.0.1", at(62)));
     }
 
     #[test]
+    fn correct_logins_from_a_limited_address_are_all_served() {
+        let mut attempts = limited("10.0.0.1");
+        let correct = attempt("10.0.0.1", "alice", false);
+        for _ in 0..1_000 {
+            assert_eq!(attempts.count(correct, LIMIT, at(2)), Some(Duration::ZERO));
+        }
+        for _ in 0..1_000 {
+            attempts.count(attempt("10.0.0.1", "mallory", true), LIMIT, at(2));
+        }
+        assert_eq!(attempts.count(correct, LIMIT, at(2)), Some(SHARED_WAIT_MAX));
+    }
+
+    #[test]
+    fn guesses_for_many_names_are_limited_too() {
+        let mut attempts = limited("10.0.0.1");
+        let guess = |number: u32| {
+            let guess = attempt("10.0.0.1", &number.to_string(), true);
+            attempts.count(guess, LIMIT, at(2))
+        };
+        let waits: Vec<Duration> = (0..10_000).filter_map(guess).collect();
+        assert_eq!(waits.len(), 51 * usize::from(GROUPS));
+        assert_eq!(waits.iter().filter(|it| it.as_secs() == 0).count(), 10);
+    }
+
+    #[test]
+    fn the_limit_can_be_raised_or_turned_off() {
+        for limit in [None, NonZeroU32::new(101)] {
+            let mut attempts = Attempts::default();
+            for _ in 0..100 {
+                let wait = attempts.count(attempt("10.0.0.1", "alice", true), limit, at(1));
+                assert_eq!(wait, Some(Duration::ZERO));
+            }
+            assert!(!is_limited(&mut attempts, "10.0.0.1", at(1)));
+        }
+    }
+
+    #[test]
     fn occasional_failures_are_not_limited() {
         let mut attempts = Attempts::default();
         for round in 0..100 {
-            attempts.count("10.0.0.1".parse().unwrap(), true, at(round * 4));
+            attempts.count(attempt("10.0.0.1", "alice", true), LIMIT, at(round * 4));
             assert!(!is_limited(&mut attempts, "10.0.0.1", at(round * 4)));
         }
     }
@@ -161,7 +266,7 @@ mod tests {
     fn the_address_that_failed_longest_ago_is_forgotten() {
         let mut attempts = limited("10.0.0.1");
         for number in 0..10_000 {
-            attempts.count(Ipv4Addr::from_bits(number).into(), true, at(2));
+            attempts.count_failure(Ipv4Addr::from_bits(number).into(), LIMIT, at(2));
         }
         assert_eq!(attempts.sources.len(), ADDRESSES_MAX);
         assert_eq!(attempts.by_last_failure.len(), ADDRESSES_MAX);

@@ -79,6 +79,10 @@ impl KeySet {
         Ok(Self(keys))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Verifies a signature with the key that has the ID, or with any key if there is no ID.
     pub(crate) fn verify(
         &self,

@@ -23,7 +23,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use attempts::Attempts;
+pub use attempts::{Attempt, Attempts};
 pub use client::{ClientError, ClientExchange, Credentials};
 pub use mechanism::Mechanism;
 pub use reason::Reason;

@@ -21,6 +21,8 @@ pub enum Reason {
     MalformedToken,
     #[error("the token's algorithm is not one of RS256-RS512, PS256-PS512, ES256 and ES384")]
     Algorithm,
+    #[error("the node has not loaded a key set yet")]
+    NoKeySet,
     #[error("the key set has no key for the token")]
     UnknownKey,
     #[error("the token's signature is wrong")]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU32;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -9,6 +10,9 @@ use sasl::{Mechanism, ServerExchange, Step};
 use types::ByteCount;
 
 use crate::session::Session;
+
+/// Stands in for the name of a mechanism if a client logs in with a certificate.
+pub const CERTIFICATE_LOGIN: &str = "certificate";
 
 /// The future of an [`Authenticator`]. Logins are rare enough for it to be boxed.
 pub type LoginFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -22,6 +26,8 @@ pub struct LoginPolicy {
     pub frame_max: ByteCount,
     /// The delay before a client learns of a failure.
     pub failure_delay: Duration,
+    /// The number of failures in a minute after which an address is slowed down, if there is one.
+    pub failures_max: Option<NonZeroU32>,
 }
 
 /// Checks credentials and keeps track of failures.
@@ -41,8 +47,12 @@ pub trait Authenticator {
     fn count<'a>(
         &'a self,
         session: &'a Session,
+        user: Option<&'a str>,
         is_failure: bool,
     ) -> LoginFuture<'a, Option<Duration>>;
+
+    /// Records that the session's principal has logged in, with a mechanism or a certificate.
+    fn report_success(&self, session: &Session, mechanism: &str);
 
     /// Records a failure. The mechanism and the user come from the client and are not escaped.
     fn report(

@@ -25,6 +25,9 @@ pub enum Refusal {
     /// that is still waiting repeats it on a new connection.
     #[error("the client has used a newer connection since")]
     Superseded,
+    /// The request was still queued behind others when the client's SASL session ended.
+    #[error("the client's SASL session expired while the request was queued")]
+    SessionExpired,
 }
 
 impl Refusal {
@@ -35,7 +38,7 @@ impl Refusal {
                 at_bytes: header_size + malformed.at_bytes,
                 ..malformed
             }),
-            Self::NoResponse(_) | Self::Superseded => self,
+            Self::NoResponse(_) | Self::Superseded | Self::SessionExpired => self,
         }
     }
 }
@@ -177,11 +180,15 @@ impl Error {
                 HeaderError::UnknownKey { .. } => "unknown_key",
                 HeaderError::UnknownVersion { .. } => "unknown_version",
             },
+            Self::Login(LoginError::Expired)
+            | Self::Refused {
+                refusal: Refusal::SessionExpired,
+                ..
+            } => "session_expired",
             Self::Refused { .. } => "refused",
             Self::Tls(_) => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",
-            Self::Login(LoginError::Expired) => "session_expired",
             Self::Login(LoginError::TooManyAttempts) => "authentication_throttled",
             Self::Login(_) => "authentication_failed",
             Self::Io(_) => "io",

@@ -72,7 +72,7 @@ mod window;
 mod writing;
 
 pub use admission::{ConnectionBounds, ConnectionPermit};
-pub use authenticator::{Authenticator, LoginFuture, LoginPolicy};
+pub use authenticator::{Authenticator, CERTIFICATE_LOGIN, LoginFuture, LoginPolicy};
 pub use endpoint::{Encryption, Endpoint};
 pub use error::{Error, LoginError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, FrameReader};
-use sasl::{Identity, Mechanism, ServerExchange, Step};
+use sasl::{Identity, Mechanism, Reason, ServerExchange, Step};
 use types::{ByteCount, ErrorCode, Monotonic, Principal};
 use wire::api::ApiKey;
 use wire::header::{HeaderError, RequestHeader};
@@ -102,7 +102,7 @@ async fn unless_draining<S>(
 
 /// Responds to a SASL request that the connection does not expect. As in Kafka, it stays open.
 async fn refuse<S>(connection: &Connection<S>, frame: &Frame) -> Result<(), Error> {
-    if connection.session.has_expired(frame.received) {
+    if connection.session.has_expired() {
         return Err(LoginError::Expired.into());
     }
     let code = ErrorCode::IllegalSaslState;
@@ -218,6 +218,11 @@ impl<'a, S: Service> Dialog<'a, S> {
                     self.send_token(&frame, last, lifetime).await;
                     return Ok(());
                 }
+                Step::Rejected(rejection) if rejection.reason == Reason::NoKeySet => {
+                    // Clients give up after an error code, but retry after a closed connection.
+                    (self.authenticator).report(session, mechanism.name(), None, &rejection.reason);
+                    return Err(LoginError::Failed.into());
+                }
                 Step::Rejected(rejection) => {
                     let (user, reason) = (rejection.user.as_deref(), rejection.reason);
                     self.penalize(mechanism.name(), user, &reason).await?;
@@ -263,7 +268,7 @@ impl<'a, S: Service> Dialog<'a, S> {
         let (session, verified) = (&self.connection.session, runtime::now());
         let principal = Principal::user(&identity.user);
         if self.earlier.is_none() {
-            self.await_turn(false).await?;
+            self.await_turn(Some(&identity.user), false).await?;
         } else if *session.principal() != principal {
             let text = "Cannot change principals during re-authentication";
             self.penalize(mechanism.name(), Some(&identity.user), &text)
@@ -281,6 +286,7 @@ impl<'a, S: Service> Dialog<'a, S> {
             expires,
             renewed: self.earlier.map(|_| handshake.received),
         });
+        self.authenticator.report_success(session, mechanism.name());
         if let Some(ticket) = &self.connection.ticket {
             ticket.finish();
         }
@@ -295,14 +301,14 @@ impl<'a, S: Service> Dialog<'a, S> {
         reason: &dyn std::fmt::Display,
     ) -> Result<(), Error> {
         (self.authenticator).report(&self.connection.session, mechanism, user, reason);
-        self.await_turn(true).await?;
+        self.await_turn(user, true).await?;
         runtime::sleep(self.policy.failure_delay).await;
         Ok(())
     }
 
-    async fn await_turn(&self, is_failure: bool) -> Result<(), Error> {
+    async fn await_turn(&self, user: Option<&str>, is_failure: bool) -> Result<(), Error> {
         let session = &self.connection.session;
-        let wait = self.authenticator.count(session, is_failure).await;
+        let wait = self.authenticator.count(session, user, is_failure).await;
         runtime::sleep(wait.ok_or(LoginError::TooManyAttempts)?).await;
         Ok(())
     }

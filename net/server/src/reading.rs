@@ -165,7 +165,7 @@ async fn dispatch<S: Service>(
     if matches!(header.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
         return Ok(login_frame(&frame));
     }
-    if session.has_expired(received) {
+    if session.has_expired() {
         return Err(LoginError::Expired.into());
     }
     session.note_request(header.client_id.as_deref());

@@ -12,6 +12,7 @@ use std::time::Duration;
 use runtime::{Accepted, ChunkWriter, Either, FrameReader, Pacer, Queue, Task, Watch};
 use types::ShardId;
 
+use crate::authenticator::CERTIFICATE_LOGIN;
 use crate::connection::{Connection, Shared};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
@@ -307,7 +308,12 @@ async fn encrypt<S: Service>(
     match runtime::race(stopping, shaking).await {
         Either::Left(_) => Err(Error::Shutdown),
         Either::Right(principal) => {
-            session.set_principal(principal?.unwrap_or_default());
+            if let Some(principal) = principal? {
+                session.set_principal(principal);
+                if let Some(authenticator) = connection.shared.service.authenticator() {
+                    authenticator.report_success(session, CERTIFICATE_LOGIN);
+                }
+            }
             Ok(())
         }
     }

@@ -15,7 +15,7 @@
 //! 2. A `Later` is only polled after all earlier responses have been queued for writing. It must
 //!    therefore either *wait* for work that runs elsewhere, or do work that may start late. Its
 //!    deadlines count from [`Request::received`]. In return, a connection builds at most one
-//!    response at a time.
+//!    response at a time. If the SASL session has ended by then, it is dropped, except for Produce.
 //! 3. Both futures can be dropped at any `.await` if the connection is aborted. Work that must
 //!    complete belongs in its own task.
 //! 4. A request's memory is released when its reply resolves. Code that keeps a slice of

@@ -134,10 +134,15 @@ impl Session {
         self.login.set(Some(login));
     }
 
-    /// Returns whether the client must authenticate again before its next request.
-    pub(crate) fn has_expired(&self, now: Monotonic) -> bool {
-        let expires = self.login.get().and_then(|login| login.expires);
-        expires.is_some_and(|end| now >= end)
+    /// Returns the end of the SASL session, if it has one.
+    pub fn expires(&self) -> Option<Monotonic> {
+        self.login.get()?.expires
+    }
+
+    /// Returns whether the client must authenticate again. Only a session with an end reads the
+    /// clock.
+    pub fn has_expired(&self) -> bool {
+        self.expires().is_some_and(|end| runtime::now() >= end)
     }
 
     /// Returns the number of requests read, including the current one.

@@ -14,11 +14,12 @@ use std::task::Poll;
 use bytes::{BufMut, BytesMut};
 use runtime::{Chunk, ChunkWriter, Either};
 use types::ByteCount;
+use wire::api::ApiKey;
 use wire::frame::LENGTH_SIZE;
 use wire::header::ResponseHeader;
 
 use crate::connection::{Connection, Pending};
-use crate::error::{Error, RequestSummary};
+use crate::error::{Error, Refusal, RequestSummary};
 use crate::liveness::Writing;
 use crate::memory::{Account, Charge};
 use crate::service::{DeferredReply, Outcome, Reply, Response};
@@ -133,6 +134,13 @@ impl<S> WritingHalf<S> {
             Reply::Now(response) => DeferredReply::Response(response),
             Reply::None => DeferredReply::None,
             Reply::Close(refusal) => DeferredReply::Close(refusal),
+            // A Produce request has been executed already. Without its response, the client would
+            // send the records again.
+            Reply::Later(_)
+                if self.connection.session.has_expired() && pending.api.key != ApiKey::Produce =>
+            {
+                DeferredReply::Close(Refusal::SessionExpired)
+            }
             Reply::Later(mut later) => {
                 match poll_fn(|context| Poll::Ready(later.as_mut().poll(context))).await {
                     Poll::Ready(reply) => reply,

@@ -4,6 +4,7 @@ use sasl::oauth::basic_authorization;
 use wire::messages::create_acls;
 
 use super::fixture::{PASSWORD, Secured, log_in, scram};
+use crate::authorization::AUTHORIZER;
 
 /// Lets alice read the topic `open`.
 fn allow_alice(security: &client::security::Security, bootstrap: &str) {
@@ -125,4 +126,60 @@ fn a_client_certificate_logs_in_to_the_admin_port() {
         let settings = format!("ssl.keystore.location={keystore}\n");
         assert_eq!(node.get_with(&settings, "/metrics", None).0, status);
     }
+}
+
+/// Starts a node whose admin port asks for certificates, and returns the client properties with
+/// the certificate of `CN=operator,O=Example`.
+fn with_certificates(name: &str, settings: &[&str]) -> (Secured, String) {
+    let mut node = Secured::reserve(name, 1);
+    node.encrypt();
+    let trusted = tls::Authority::new("Clients").unwrap();
+    let truststore = node.write("clients.pem", &trusted.certificate_pem());
+    node.set(&[
+        "admin.ssl.client.auth=requested",
+        &format!("admin.ssl.truststore.location={truststore}"),
+        &format!("ssl.truststore.location={truststore}"),
+    ]);
+    node.set(settings);
+    node.start_all();
+    let issued = trusted.issue("CN=operator,O=Example", &[]).unwrap();
+    let keystore = node.write("client.pem", issued.keystore_pem().expose());
+    (node, format!("ssl.keystore.location={keystore}\n"))
+}
+
+#[test]
+fn the_admin_port_needs_a_certificate_and_a_password_if_the_listener_does() {
+    let required = "listener.name.sasl_ssl.ssl.client.auth=required";
+    let (node, certificate) = with_certificates("login-both", &[required]);
+    for user in ["alice", "admin"] {
+        let password = basic_authorization(user, &format!("{PASSWORD}{user}"));
+        assert_eq!(node.get("/metrics", Some(&password)).0, 401);
+        assert_eq!(
+            node.get_with(&certificate, "/metrics", Some(&password)).0,
+            200
+        );
+    }
+    assert_eq!(node.get_with(&certificate, "/metrics", None).0, 401);
+}
+
+#[test]
+fn the_admin_port_maps_a_certificate_by_the_rules_of_the_listeners() {
+    let rules = "ssl.principal.mapping.rules=RULE:^.*CN=([^,]+).*$/$1/";
+    let settings = [rules, AUTHORIZER, "super.users=User:operator"];
+    let (node, certificate) = with_certificates("login-mapping", &settings);
+    assert_eq!(node.get_with(&certificate, "/metrics", None).0, 200);
+    let line = node.await_log(1, "authentication succeeded");
+    assert!(
+        line.contains("\"User:operator\"") && line.contains("certificate"),
+        "{line}"
+    );
+}
+
+#[test]
+fn the_command_line_logs_in_to_a_local_admin_port_without_tls() {
+    let node = Secured::start("login-top", &[]);
+    let login = node.login("alice", "PLAIN");
+    let top = node.run_ok(&format!("top --once --interval 100ms {login}"), b"");
+    assert!(!top.contains("HTTP"), "{top}");
+    node.await_log(1, "mechanism=\"Basic\"");
 }

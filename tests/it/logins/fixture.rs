@@ -134,6 +134,13 @@ impl Secured {
         format!("--command-config {file}")
     }
 
+    /// Gives a node a setting that the others do not have, and starts it.
+    pub(super) fn spawn_with(&mut self, id: usize, own: &[&str]) {
+        let mut settings = self.settings_of(id);
+        settings.extend(own.iter().map(|&it| it.into()));
+        self.nodes.spawn(id, &settings);
+    }
+
     /// Connects to node 1.
     pub(super) fn caller(&self) -> Caller {
         Caller::new(self.address(1), "logins")

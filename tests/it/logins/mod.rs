@@ -1,7 +1,10 @@
 //! SASL authentication: on the wire, in the command line, and on the admin port.
 
 mod admin_port;
+mod audit;
 mod commands;
 mod fixture;
+mod nodes;
 mod protocol;
 mod tokens;
+mod ways_in;

@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use sasl::Credentials;
 use sasl::scram::{Credential, Hash};
 use wire::cluster::{Hello, Proof, VERSION_MAX, VERSION_MIN, encode};
-use wire::messages::{api_versions, metadata, sasl_authenticate, sasl_handshake};
+use wire::messages::{api_versions, fetch, metadata, sasl_authenticate, sasl_handshake};
 
 use super::fixture::{PASSWORD, Secured, handshake, is_served, log_in, plain, scram};
 use crate::support::raw::{self, Raw};
-use crate::support::requests::{create_topic, produce_request};
+use crate::support::requests::{create_topic, fetch_request, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
 #[test]
@@ -91,19 +92,65 @@ fn failures_look_alike_and_are_slowed_down() {
         assert_eq!(wrong.0, 58);
         assert_eq!(attempt("nobody", "wrong"), Err(wrong));
     }
-    let at_once = |count, user| {
-        let address = node.address(1);
-        std::thread::scope(|scope| {
-            let attempt = move || log_in(&mut Caller::new(address, "logins"), &plain(user));
-            let attempts: Vec<_> = (0..count).map(|_| scope.spawn(attempt)).collect();
-            let results = attempts.into_iter().map(|it| it.join().unwrap());
-            results.flatten().count()
-        })
-    };
-    assert_eq!(at_once(16, "nobody"), 0);
+    let wrong = scram(Hash::Sha256, "admin", "wrong");
+    assert_eq!(at_once(&node, 16, &wrong), 0);
     let started = Instant::now();
-    assert_eq!(at_once(6, "alice"), 6);
+    assert_eq!(at_once(&node, 6, &wrong), 0);
     assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+/// Returns how many of `count` simultaneous logins succeed. Each must get a verdict.
+fn at_once(node: &Secured, count: usize, credentials: &Credentials) -> usize {
+    let address = node.address(1);
+    std::thread::scope(|scope| {
+        let attempt = move || log_in(&mut Caller::new(address, "logins"), credentials);
+        let attempts: Vec<_> = (0..count).map(|_| scope.spawn(attempt)).collect();
+        let results = attempts.into_iter().map(|it| it.join().unwrap());
+        results.flatten().count()
+    })
+}
+
+#[test]
+fn failures_from_a_shared_address_do_not_lock_out_correct_logins() {
+    let wrong = Credentials::Plain {
+        user: "alice".to_owned(),
+        password: types::Secret::new("wrong"),
+    };
+    // Without a limit, even more failures than could wait at once all get their verdict.
+    for (limit, failures) in [(1, 3), (0, 100)] {
+        let setting = format!("connection.failed.authentication.max.per.minute={limit}");
+        let node = Secured::start("login-shared", &[&setting]);
+        assert_eq!(at_once(&node, failures, &wrong), 0);
+        assert_eq!(at_once(&node, 150, &plain("alice")), 150);
+    }
+}
+
+#[test]
+fn queued_and_waiting_fetches_get_no_records_after_the_session_has_ended() {
+    let node = Secured::start("login-fetches", &["connections.max.reauth.ms=2000"]);
+    let session = || {
+        let mut caller = node.caller();
+        assert!(log_in(&mut caller, &plain("alice")).is_ok());
+        caller
+    };
+    create_topic(&mut session(), "t", 1);
+    let waiting = fetch::Request {
+        max_wait_ms: 600_000,
+        min_bytes: 1 << 19,
+        ..fetch_request("t", 1 << 20)
+    };
+    let mut reader = session();
+    for _ in 0..3 {
+        reader.send(&waiting, 12);
+    }
+    // The last read finds this record, and cannot tell when it was written.
+    session().call(&produce_request("t", b"record"), 9);
+    let last = reader.receive::<fetch::Request>(12);
+    let partition = &last.responses[0].partitions[0];
+    assert_eq!((partition.error_code, partition.high_watermark), (0, 1));
+    assert_eq!(partition.records.as_ref().map_or(0, bytes::Bytes::len), 0);
+    assert_eq!(reader.try_receive::<fetch::Request>(12), None);
+    node.await_log(1, "session expired while the request was queued");
 }
 
 #[test]

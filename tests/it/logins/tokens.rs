@@ -11,34 +11,39 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as 
 use sasl::Credentials;
 use serde_json::{Value, json};
 use types::Secret;
+use wire::messages::sasl_authenticate;
 
-use super::fixture::{Secured, is_served, log_in};
+use super::fixture::{Secured, handshake, is_served, log_in};
 
-const RULES: [&str; 3] = [
+pub(super) const RULES: [&str; 3] = [
     "sasl.enabled.mechanisms=OAUTHBEARER",
     "sasl.oauthbearer.expected.issuer=idp",
     "sasl.oauthbearer.expected.audience=kafka",
 ];
 
-struct Key(&'static str, EcdsaKeyPair);
+pub(super) struct Key(&'static str, EcdsaKeyPair);
 
 impl Key {
-    fn new(id: &'static str) -> Self {
+    pub(super) fn new(id: &'static str) -> Self {
         let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random);
         Self(id, pair.unwrap())
     }
 
-    fn set(&self) -> Value {
+    pub(super) fn set(&self) -> Value {
         let (x, y) = self.1.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it));
         json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": self.0, "x": x, "y": y}]})
     }
 
     /// Returns a token that is valid for an hour.
-    fn token(&self, audience: &str) -> String {
-        let now = client::blocking::wall_clock().0 / 1_000;
+    pub(super) fn token(&self, audience: &str) -> String {
+        self.token_of_age(audience, 0)
+    }
+
+    pub(super) fn token_of_age(&self, audience: &str, seconds: i64) -> String {
+        let now = client::blocking::wall_clock().0 / 1_000 - seconds;
         let header = json!({"alg": "ES256", "kid": self.0});
         let claims =
             json!({"iss": "idp", "aud": audience, "sub": "app", "iat": now, "exp": now + 3_600});
@@ -52,7 +57,7 @@ impl Key {
     }
 }
 
-fn bearer(token: String) -> Credentials {
+pub(super) fn bearer(token: String) -> Credentials {
     let (token, extensions) = (Secret::new(token), Vec::new());
     Credentials::Bearer { token, extensions }
 }
@@ -109,6 +114,48 @@ fn a_new_key_is_fetched_on_demand_but_not_for_every_unknown_one() {
     let header = |key: &Key| Secret::new(format!("Bearer {}", key.token("kafka")));
     assert_eq!(node.get("/metrics", Some(&header(&new))).0, 200);
     assert_eq!(node.get("/metrics", Some(&header(&old))).0, 401);
+}
+
+#[test]
+fn a_node_is_ready_and_accepts_a_key_only_while_the_provider_publishes_it() {
+    let (key, (url, provider)) = (Key::new("k"), serve(json!("not a key set")));
+    let location = format!("sasl.oauthbearer.jwks.endpoint.url={url}");
+    let refresh = "sasl.oauthbearer.jwks.endpoint.refresh.ms=20";
+    let node = Secured::start(
+        "tokens-ready",
+        &[&RULES[..], &[&location, refresh]].concat(),
+    );
+    let (status, page) = node.get("/readyz", None);
+    assert!(status == 503 && page.contains("OAuth"), "{page}");
+    // An error code would make the client give up.
+    let mut early = node.caller();
+    assert_eq!(handshake(&mut early, "OAUTHBEARER").error_code, 0);
+    let auth_bytes = format!("n,,\x01auth=Bearer {}\x01\x01", key.token("kafka")).into();
+    assert_eq!(
+        early.try_call(&sasl_authenticate::Request { auth_bytes }, 2),
+        None
+    );
+
+    let header = Secret::new(format!("Bearer {}", key.token("kafka")));
+    for (document, line, is_usable) in [
+        (key.set(), "loaded the OAuth key set", true),
+        (json!("not a key set"), "stays in use", true),
+        (json!({"keys": []}), "has no usable key", false),
+    ] {
+        provider.lock().unwrap().0 = document;
+        node.await_log(1, line);
+        let login = log_in(&mut node.caller(), &bearer(key.token("kafka")));
+        let pages = [
+            node.get("/metrics", Some(&header)).0,
+            node.get("/readyz", None).0,
+        ];
+        assert_eq!(login.is_ok(), is_usable, "{line}");
+        assert_eq!(
+            pages,
+            if is_usable { [200, 200] } else { [401, 503] },
+            "{line}"
+        );
+    }
 }
 
 #[test]

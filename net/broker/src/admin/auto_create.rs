@@ -11,7 +11,7 @@ use types::limits::REQUEST_PARTITIONS_MAX;
 use wire::messages::create_topics;
 
 use super::topics;
-use crate::api::Access;
+use crate::api::{Access, Caller, RequestContext};
 use crate::config::{NodeConfig, OFFSETS_TOPIC, is_internal};
 use crate::controller::forwarding;
 use crate::shard::Shard;
@@ -22,9 +22,32 @@ const TIMEOUT_MS: u16 = 2_000;
 /// The error code and message for each topic that was not created.
 pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 
-/// Creates topics with the default settings. It is not a failure if a concurrent request has
-/// already created a topic. The caller must have checked that its client may cause this.
+/// Creates internal topics on the node's own behalf, as [`create_as`] does.
 pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
+    create_as(shard, &Caller::NODE, names).await
+}
+
+/// Creates the topics that a client has asked for and may create, as [`create_as`] does. The caller
+/// audits those that were created.
+pub(crate) async fn create_for(context: &RequestContext<'_>, names: &[&str]) -> Failures {
+    if names.is_empty() {
+        return Failures::new();
+    }
+    let describe = || format!("created topics {} automatically", names.join(", "));
+    let Ok(change) = context.begin_change(runtime::now(), describe).await else {
+        let failure = |&name: &&str| (name.to_owned(), (ErrorCode::LeaderNotAvailable, None));
+        return names.iter().map(failure).collect();
+    };
+    let failures = create_as(context.shard, &context.caller(), names).await;
+    if (failures.values()).all(|it| it.0 != ErrorCode::LeaderNotAvailable) {
+        change.finish(ErrorCode::None.code());
+    }
+    failures
+}
+
+/// Creates topics with the default settings. It is not a failure if a concurrent request has
+/// already created a topic. A controller on another node checks the ACLs of `caller` again.
+async fn create_as(shard: &Shard, caller: &Caller, names: &[&str]) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (internal, others): (Vec<&str>, Vec<&str>) =
         names.iter().partition(|&&name| is_internal(name));
@@ -36,7 +59,8 @@ pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
             timeout_ms: TIMEOUT_MS.into(),
             ..Default::default()
         };
-        let response = match forwarding::create_topics(shard, body.clone(), deadline).await {
+        let response = match forwarding::create_topics(shard, caller, body.clone(), deadline).await
+        {
             Some(response) => response,
             None => topics::create(shard, &Access::NODE, &body, deadline).await,
         };

@@ -30,7 +30,7 @@ use crate::config::{
     describe_loggers, describe_topic,
 };
 use crate::controller::{
-    LevelError, control_code, control_until, decide_code, default_deadline, require_level,
+    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
 };
 use crate::shard::Shard;
 
@@ -452,7 +452,14 @@ async fn execute(
         Mode::Commit
     };
     let alter = Control::AlterConfigs { resources, mode };
-    let reply = match control_until(&context.shard.mesh, alter, default_deadline(request)).await {
+    let reply = match control_for(
+        context,
+        &context.shard.mesh,
+        alter,
+        default_deadline(request),
+    )
+    .await
+    {
         Ok(Controlled::AlterConfigs(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => Err((control_code(&error), error_text(&error))),

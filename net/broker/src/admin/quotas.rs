@@ -14,7 +14,7 @@ use wire::primitive::Float64;
 use crate::api::{
     HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
 };
-use crate::controller::{control_code, control_until, decide_code, default_deadline};
+use crate::controller::{control_code, control_for, decide_code, default_deadline};
 use crate::shard::Shard;
 
 /// Handles DescribeClientQuotas.
@@ -140,7 +140,13 @@ async fn alter(
         alterations: alterations.clone(),
         mode,
     };
-    let results = match control_until(&context.shard.mesh, control, default_deadline(request)).await
+    let results = match control_for(
+        context,
+        &context.shard.mesh,
+        control,
+        default_deadline(request),
+    )
+    .await
     {
         Ok(Controlled::AlterQuotas(results)) => results,
         Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),

@@ -19,7 +19,7 @@ use crate::api::{
     Budget, HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text,
     respond,
 };
-use crate::controller::{control_code, control_until, deadline, decide_code};
+use crate::controller::{control_code, control_for, deadline, decide_code};
 use crate::shard::Shard;
 
 /// The first version in which the ElectLeaders response has a top-level error code.
@@ -37,7 +37,7 @@ pub(crate) async fn elect_leaders(
     let body: elect_leaders::Request = decode(request)?;
     let allowed = context.authorize(op::Alter, on::Cluster);
     let elected = match allowed {
-        Ok(_) => elect_in_cluster(shard, request, &body).await,
+        Ok(_) => elect_in_cluster(context, request, &body).await,
         Err(code) => Err((code, refusal_text(code))),
     };
     for (topic, results) in elected.iter().flatten() {
@@ -312,10 +312,11 @@ type Elected = BTreeMap<String, BTreeMap<i32, Outcome>>;
 /// Runs elections on the controller. If the request covers all partitions, the result has only
 /// those that needed an election.
 async fn elect_in_cluster(
-    shard: &Shard,
+    context: &RequestContext<'_>,
     request: &Request,
     body: &elect_leaders::Request,
 ) -> Result<Elected, (ErrorCode, String)> {
+    let shard = context.shard;
     let election = match body.election_type {
         elect_leaders::ELECTION_PREFERRED => Election::Preferred,
         // The controller fills in the log end offsets.
@@ -343,7 +344,7 @@ async fn elect_in_cluster(
         election,
         partitions,
     };
-    let results = match control_until(&shard.mesh, request, deadline).await {
+    let results = match control_for(context, &shard.mesh, request, deadline).await {
         Ok(Controlled::ElectLeaders(results)) => results,
         Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => return Err((control_code(&error), error_text(&error))),
@@ -380,7 +381,8 @@ async fn reassign_in_cluster(
         assignments,
         allow_replication_factor_change: body.allow_replication_factor_change,
     };
-    let done = control_until(
+    let done = control_for(
+        context,
         &context.shard.mesh,
         control_request,
         deadline(request, body.timeout_ms),

@@ -15,7 +15,7 @@ use crate::api::{
     refusal_text, respond,
 };
 use crate::config::{OFFSETS_TOPIC, is_internal};
-use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
+use crate::controller::{control_code, control_for, deadline, decide_code, fresh_topic_id};
 use crate::shard::Shard;
 
 /// The error code and message for one topic.
@@ -55,11 +55,12 @@ fn forbidden(code: ErrorCode) -> Failure {
 /// Sends a request to the controller. `pick` extracts the expected variant from the reply.
 async fn execute<T>(
     shard: &Shard,
+    access: &Access,
     request: Control,
     deadline: Monotonic,
     pick: impl Fn(Controlled) -> Option<T>,
 ) -> Result<T, Failure> {
-    match control_until(&shard.mesh, request, deadline).await {
+    match control_for(access, &shard.mesh, request, deadline).await {
         Ok(reply) => pick(reply).ok_or((ErrorCode::UnknownServerError, None)),
         Err(error) => Err((control_code(&error), Some(error_text(&error)))),
     }
@@ -130,7 +131,7 @@ pub(super) async fn create(
         Controlled::CreateTopics(results) => Some(results),
         _ => None,
     };
-    let batch_result = execute(shard, control, deadline, pick).await;
+    let batch_result = execute(shard, access, control, deadline, pick).await;
     let mut results = per_item(batch_result, count, refused).into_iter();
     let topics: Vec<create_topics::TopicResult> = body
         .topics
@@ -142,12 +143,8 @@ pub(super) async fn create(
                 result.map(|created| (created, topic.configs))
             });
             let name = &topic.name;
-            if result.is_ok() && !body.validate_only {
-                access.audit_either(
-                    op::Create,
-                    on::Topic(name),
-                    format_args!("created topic {name}"),
-                );
+            if let (Ok((created, configs)), false) = (&result, body.validate_only) {
+                audit_creation(access, name, created, configs);
             }
             created(shard, access, name, result)
         })
@@ -187,6 +184,16 @@ fn new_topic(
             .collect(),
         configs: configs.into_iter().collect(),
     })
+}
+
+fn audit_creation(access: &Access, name: &str, topic: &CreatedTopic, set: &[(String, String)]) {
+    let (partitions, replicas) = (topic.partition_count, topic.replication_factor);
+    let configs = set.iter().map(|(name, value)| format!(", {name}={value}"));
+    let configs = configs.fold(String::new(), |all, it| all + &it);
+    let change = format_args!(
+        "created topic {name}: partitions={partitions}, replication.factor={replicas}{configs}"
+    );
+    access.audit_either(op::Create, on::Topic(name), change);
 }
 
 fn parse_name(name: &str) -> Result<TopicName, Failure> {
@@ -257,7 +264,14 @@ pub(crate) async fn delete_topics(
         Controlled::DeleteTopics(results) => Some(results),
         _ => None,
     };
-    let batch_result = execute(shard, Control::DeleteTopics(references), deadline, pick).await;
+    let batch_result = execute(
+        shard,
+        context,
+        Control::DeleteTopics(references),
+        deadline,
+        pick,
+    )
+    .await;
     let mut results = per_item(batch_result, count, refused).into_iter();
     let responses: Vec<delete_topics::TopicResult> = requested
         .into_iter()
@@ -418,7 +432,14 @@ pub(crate) async fn create_partitions(
         topics,
         mode: mode(body.validate_only),
     };
-    let batch_result = execute(shard, control, deadline(request, body.timeout_ms), pick).await;
+    let batch_result = execute(
+        shard,
+        context,
+        control,
+        deadline(request, body.timeout_ms),
+        pick,
+    )
+    .await;
     let mut results = per_item(batch_result, count, refused).into_iter();
     let results: Vec<create_partitions::TopicResult> = body
         .topics

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use server::{Refusal, Reply, Session};
 
-use super::access::Access;
+use super::access::{Access, Caller};
 use super::quota::{Meter, Usage};
 use crate::shard::Shard;
 
@@ -37,6 +37,11 @@ impl<'a> RequestContext<'a> {
             meter,
             access,
         }
+    }
+
+    /// Returns the client, for checks or requests on another shard or node.
+    pub(crate) fn caller(&self) -> Caller {
+        Caller::of_session(&self.shard.config, self.session)
     }
 }
 

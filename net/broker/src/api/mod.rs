@@ -14,7 +14,7 @@ mod partitions;
 mod quota;
 mod read_only;
 
-pub(crate) use access::{Access, Allowed, Caller, Op, audit, on, op, refusal_text};
+pub(crate) use access::{Access, Allowed, Caller, Op, PendingChange, audit, on, op, refusal_text};
 pub(crate) use affinity::Requester;
 pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repeats};
 pub(crate) use context::{HandlerResult, RequestContext};

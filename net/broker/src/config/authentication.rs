@@ -1,6 +1,7 @@
 //! The SASL settings of each listener, parsed and checked.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub(crate) struct SaslConfig {
     pub(crate) passwords: plain::Users,
     /// Set if OAUTHBEARER is enabled.
     pub(crate) tokens: Option<TokenConfig>,
+    /// Whether the client also needs a certificate.
+    pub(crate) needs_certificate: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -49,14 +52,16 @@ impl SaslConfig {
     pub(crate) fn of_listeners(security: &Security) -> Result<Vec<Option<Self>>, String> {
         let listeners = security.listeners().iter().map(|listener| {
             let has_sasl = listener.protocol.has_sasl();
-            let config = has_sasl.then(|| Self::of(&security.listener(&listener.name)));
+            let needs_certificate = security.client_auth(listener) == tls::ClientAuth::Required;
+            let scope = security.listener(&listener.name);
+            let config = has_sasl.then(|| Self::of(&scope, needs_certificate));
             let config = config.transpose();
             config.map_err(|reason| format!("listener {}: {reason}", listener.name))
         });
         listeners.collect()
     }
 
-    fn of(listener: &Scope<'_>) -> Result<Self, String> {
+    fn of(listener: &Scope<'_>, needs_certificate: bool) -> Result<Self, String> {
         let mut mechanisms = BTreeMap::new();
         let (mut passwords, mut tokens) = (plain::Users::default(), None);
         for name in listener.list(MECHANISMS) {
@@ -80,12 +85,20 @@ impl SaslConfig {
             mechanisms,
             frame_max: ByteCount(count(listener, "sasl.server.max.receive.size")),
             failure_delay: milliseconds(listener, "connection.failed.authentication.delay.ms"),
+            failures_max: Self::failures_max(listener),
         };
         Ok(Self {
             policy,
             passwords,
             tokens,
+            needs_certificate,
         })
+    }
+
+    /// Returns the limit on failed logins, or `None` if it is off.
+    pub(crate) fn failures_max(scope: &Scope<'_>) -> Option<NonZeroU32> {
+        let limit = count(scope, "connection.failed.authentication.max.per.minute");
+        NonZeroU32::new(u32::try_from(limit).unwrap_or(u32::MAX))
     }
 }
 

@@ -144,7 +144,8 @@ node_keys! {
     /// ACLs always requires the secret.
     cluster_secret_required: bool = "cluster.secret.required", Kind::Boolean, None, Some("true");
     /// The path of a file with the shared secret that the nodes of a cluster use to authenticate
-    /// each other. Required if `quorum.voters` is set.
+    /// each other. Required if `quorum.voters` is set. While the secret is being replaced, a second
+    /// line has another one that is also accepted.
     cluster_secret_file: Option<PathBuf> = "cluster.secret.file",
         Kind::Paths { count_max: 1 }, None, None;
     /// Whether records are encrypted when they are replicated to or from this node. If not set, they

@@ -2,19 +2,57 @@
 
 use std::rc::Rc;
 
+use controller::request::Mode;
 use controller::{Reply, Request};
 use quorum::Status;
 use runtime::Queue;
-use types::{Monotonic, ShardId};
+use types::{ErrorCode, Monotonic, ShardId};
 
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
-use super::error::ControlError;
+use super::error::{ControlError, control_code};
 use super::lifecycle::BrokerLifecycle;
+use crate::api::Access;
 use crate::shard::{ShardMesh, run_on};
 
 /// Like [`control_until`], with a timeout of [`CONTROLLER_WAIT`].
 pub(super) async fn control(mesh: &ShardMesh, request: Request) -> Result<Reply, ControlError> {
     control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
+}
+
+/// Like [`control_until`], for a client. A change waits for room in the audit log, and gets a line
+/// if its result is unknown. The caller audits the items that have succeeded.
+pub(crate) async fn control_for(
+    access: &Access,
+    mesh: &ShardMesh,
+    request: Request,
+    deadline: Monotonic,
+) -> Result<Reply, ControlError> {
+    if changes_nothing(&request) {
+        return control_until(mesh, request, deadline).await;
+    }
+    let change = access.begin_change(deadline, || format!("{request:?}"));
+    let change = change.await.or(Err(ControlError::Unaudited))?;
+    let result = control_until(mesh, request, deadline).await;
+    change.finish(
+        result
+            .as_ref()
+            .map_or_else(control_code, |_| ErrorCode::None)
+            .code(),
+    );
+    result
+}
+
+/// Returns whether a request only validates, or has no item that its client may change.
+fn changes_nothing(request: &Request) -> bool {
+    let (count, mode) = match request {
+        Request::CreateTopics { topics, mode } => (topics.len(), *mode),
+        Request::CreatePartitions { topics, mode } => (topics.len(), *mode),
+        Request::AlterConfigs { resources, mode } => (resources.len(), *mode),
+        Request::AlterQuotas { alterations, mode } => (alterations.len(), *mode),
+        Request::DeleteTopics(topics) => (topics.len(), Mode::Commit),
+        _ => return false,
+    };
+    count == 0 || mode == Mode::ValidateOnly
 }
 
 /// Executes a request on this node's controller. A standalone node does not depend on other nodes,

@@ -5,6 +5,7 @@ use controller::{ConfigRefusal, DecideError};
 use types::ErrorCode;
 
 use super::quorum::QuorumError;
+use crate::api::audit::Stalled;
 
 /// The reason why the controller did not execute a request.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +24,8 @@ pub enum ControlError {
     /// Another node is the active controller, and the request could not be sent to it.
     #[error("the controller is not available")]
     Unavailable,
+    #[error("{}", Stalled)]
+    Unaudited,
     #[error("the node is stopping")]
     Stopping,
 }
@@ -35,7 +38,7 @@ pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
             QuorumError::Storage(_) | QuorumError::Left => ErrorCode::KafkaStorageError,
             QuorumError::Refused(_) | QuorumError::Superseded => ErrorCode::NotController,
         },
-        ControlError::TimedOut => ErrorCode::RequestTimedOut,
+        ControlError::TimedOut | ControlError::Unaudited => ErrorCode::RequestTimedOut,
         ControlError::Unavailable | ControlError::Stopping => ErrorCode::NotController,
     }
 }

@@ -97,7 +97,7 @@ pub(crate) async fn update_features(
     let shard = context.shard;
     let body: update::Request = decode(request)?;
     let result = match context.authorize(op::Alter, on::Cluster) {
-        Ok(_) => update_all(shard, &body, deadline(request, body.timeout_ms)).await,
+        Ok(_) => update_for(context, &body, deadline(request, body.timeout_ms)).await,
         Err(code) => Err((code, refusal_text(code))),
     };
     if result.is_ok() && !body.validate_only {
@@ -157,6 +157,24 @@ pub(super) async fn update_all(
         Err(ControlError::Refused(refusal)) => Err(invalid(update, &error_text(&refusal))),
         Err(error) => Err((control_code(&error), error_text(&error))),
     }
+}
+
+/// Like [`update_all`], with an audit line if the result is unknown.
+async fn update_for(
+    context: &RequestContext<'_>,
+    body: &update::Request,
+    deadline: Monotonic,
+) -> Result<(), Failure> {
+    let change = context.begin_change(deadline, || format!("{body:?}")).await;
+    let change = change.map_err(|stalled| (ErrorCode::RequestTimedOut, stalled.to_string()))?;
+    let result = update_all(context.shard, body, deadline).await;
+    change.finish(
+        result
+            .as_ref()
+            .map_or_else(|it| it.0, |()| ErrorCode::None)
+            .code(),
+    );
+    result
 }
 
 fn invalid(update: &update::Update, reason: &str) -> Failure {

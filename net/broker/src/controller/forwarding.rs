@@ -1,5 +1,5 @@
 //! Forwards the requests that only the controller can execute, whichever node a client sends them
-//! to. The controller checks the ACLs for the client that the request names.
+//! to. The controller judges the client that the request names, by its own settings and ACLs.
 //!
 //! If no controller responds in time, the local handler builds the response. Its deadline has
 //! passed too, so it executes nothing, and reports a timeout for each item of the request.
@@ -80,6 +80,7 @@ pub(crate) async fn forward(
 /// does.
 pub(crate) async fn create_topics(
     shard: &Shard,
+    caller: &Caller,
     mut body: create_topics::Request,
     deadline: Monotonic,
 ) -> Option<create_topics::Response> {
@@ -90,7 +91,7 @@ pub(crate) async fn create_topics(
     }
     fill_defaults(&shard.config, &mut body);
     let body = body.encode(VERSION).ok()?.into_bytes();
-    let forward = Caller::NODE.forward(ApiKey::CreateTopics, VERSION, "", body);
+    let forward = caller.forward(ApiKey::CreateTopics, VERSION, "", body);
     let response = send(shard, forward, deadline).await?;
     create_topics::Response::decode(&response, VERSION).ok()
 }

@@ -135,7 +135,8 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
         let (policy, holds) = (self.dialer.policy(), |size| ticket.charge(size));
         let admitted = peer::admit(accepted, &identity, secret, policy, &self.pacer, holds).await;
         if matches!(admitted, Err(Error::SecretMismatch)) {
-            (self.attempts.borrow_mut()).count_failure(address, runtime::now());
+            let limit = self.dialer.settings().failures_max;
+            (self.attempts.borrow_mut()).count_failure(address, limit, runtime::now());
         }
         admitted
     }

@@ -15,7 +15,8 @@ use types::{ErrorCode, Monotonic, NodeId, VoterId};
 use wire::messages::unregister_broker::{Request as Body, Response};
 use wire::messages::{add_raft_voter as add, remove_raft_voter as remove};
 
-use super::client::{control, control_until, quorum_status};
+use super::client::{control, control_for, quorum_status};
+use super::driver::CONTROLLER_WAIT;
 use super::error::{control_code, decide_code};
 use super::forwarding::default_deadline;
 use crate::api::{
@@ -114,7 +115,20 @@ async fn change_voter(
     if let Err(code) = context.authorize(op::Alter, on::Cluster) {
         return (code.code(), Some(refusal_text(code)));
     }
-    match change.await {
+    let deadline = runtime::now().after(CONTROLLER_WAIT);
+    let pending = context.begin_change(deadline, || format!("{verb} voter {node}"));
+    let pending = match pending.await {
+        Ok(pending) => pending,
+        Err(stalled) => return (ErrorCode::RequestTimedOut.code(), Some(stalled.to_string())),
+    };
+    let result = change.await;
+    pending.finish(
+        result
+            .as_ref()
+            .map_or_else(|it| it.code, |()| ErrorCode::None)
+            .code(),
+    );
+    match result {
         Ok(()) => {
             context.audit_change(op::Alter, on::Cluster, format_args!("{verb} voter {node}"));
             (ErrorCode::None.code(), None)
@@ -284,7 +298,8 @@ pub(crate) async fn unregister_broker(
     let id = body.broker_id;
     let allowed = context.authorize(op::Alter, on::Cluster);
     if allowed.is_ok() && shard.is_clustered() {
-        let result = control_until(
+        let result = control_for(
+            context,
             &shard.mesh,
             controller::Request::UnregisterBroker(NodeId(id)),
             default_deadline(request),

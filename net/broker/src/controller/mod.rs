@@ -28,7 +28,7 @@ mod rpc_service;
 mod state;
 
 pub(crate) use active::ActiveController;
-pub(crate) use client::{control_until, quorum_status, with_lifecycle};
+pub(crate) use client::{control_for, control_until, quorum_status, with_lifecycle};
 pub use driver::ControllerDriver;
 pub(crate) use driver::fresh_topic_id;
 pub use error::ControlError;

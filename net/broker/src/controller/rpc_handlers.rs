@@ -35,6 +35,7 @@ fn rejection(error: &ControlError) -> CallRejection {
         ControlError::Quorum(_)
         | ControlError::Unavailable
         | ControlError::TimedOut
+        | ControlError::Unaudited
         | ControlError::Stopping => CallRejection::NotController,
     }
 }

@@ -212,7 +212,8 @@ fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
 fn deadline(view: &RequestView, received: Monotonic, session: &Session) -> Deadline {
     let wait = Duration::from_millis(u64::try_from(view.max_wait_ms()).unwrap_or(0));
     let wait_max = session.moves_to().map_or(wait, |_| MOVING_WAIT_MAX);
-    Deadline::new(received, wait.min(wait_max))
+    let session_left = session.expires().map_or(wait, |end| end.since(received));
+    Deadline::new(received, wait.min(wait_max).min(session_left))
 }
 
 /// Reads until there is enough data, a partition fails, or the deadline passes. Also returns the
@@ -299,12 +300,17 @@ fn build_response(
     let mut sessions = manager.sessions.borrow_mut();
     let image = shard.image();
     let mut leaders = LeaderHints::new(&image);
+    // The last read may have found records that were written after the end of the session.
+    let has_expired = session.has_expired();
     let outcomes = gathered
         .outcomes
         .into_iter()
         .zip(gathered.preferred_replicas);
     for ((partition, _), (outcome, preferred_replica)) in plan.requested.iter().zip(outcomes) {
         let (mut head, mut chunks) = partition_head(partition, outcome, read_committed);
+        if has_expired {
+            chunks.clear();
+        }
         if let Some(node) = preferred_replica.filter(|_| head.error_code == 0) {
             head.preferred_read_replica = node.0;
             chunks.clear();

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use controller::image::Topic;
 use server::Request;
-use types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use types::{
+    ErrorCode, LeaderEpoch, Monotonic, Offset, PartitionIndex, TimestampMs, TopicPartition,
+};
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::api::{
@@ -278,7 +280,7 @@ pub(crate) async fn delete_records(
     reject_duplicates(&mut planned);
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout);
-    let deleted = execute_all(shard, planned.clone()).await;
+    let deleted = delete_audited(context, &body, &planned, deadline).await;
     let confirm =
         |(planned, deleted): (PlannedOp, Result<PartitionOpResult, ErrorCode>)| match deleted? {
             PartitionOpResult::Start(start) => Ok((
@@ -301,14 +303,6 @@ pub(crate) async fn delete_records(
                     let op_result = op_results.next().expect("one result per partition");
                     let (low_watermark, error_code) = match op_result {
                         Ok(PartitionOpResult::Start(start)) => {
-                            let index = requested.partition_index;
-                            context.audit_change(
-                                op::Delete,
-                                on::Topic(&topic.name),
-                                format_args!(
-                                    "deleted the records of partition {index} below offset {start}"
-                                ),
-                            );
                             (start.get(), ErrorCode::None.code())
                         }
                         Ok(_) => (NONE, ErrorCode::UnknownServerError.code()),
@@ -330,6 +324,37 @@ pub(crate) async fn delete_records(
         ..Default::default()
     };
     respond(&response, request.version, outcome(codes))
+}
+
+/// Deletes records on the leaders. They are gone even if the followers do not confirm it in time,
+/// so the audit lines do not wait for that.
+async fn delete_audited(
+    context: &RequestContext<'_>,
+    body: &delete_records::Request,
+    planned: &[PlannedOp],
+    deadline: Monotonic,
+) -> Vec<Result<PartitionOpResult, ErrorCode>> {
+    if planned.iter().all(Result::is_err) {
+        return execute_all(context.shard, planned.to_vec()).await;
+    }
+    let Ok(change) = context.begin_change(deadline, || format!("{body:?}")).await else {
+        let refuse = |it: &PlannedOp| it.and(Err(ErrorCode::RequestTimedOut));
+        return planned.iter().map(refuse).collect();
+    };
+    let deleted = execute_all(context.shard, planned.to_vec()).await;
+    change.finish(ErrorCode::None.code());
+    let requested = body.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| (topic.name.as_str(), it.partition_index))
+    });
+    for ((topic, index), result) in requested.zip(&deleted) {
+        if let Ok(PartitionOpResult::Start(start)) = result {
+            let change =
+                format_args!("deleted the records of partition {index} below offset {start}");
+            context.audit_change(op::Delete, on::Topic(topic), change);
+        }
+    }
+    deleted
 }
 
 fn plan_deletion(

@@ -15,9 +15,10 @@ use super::coordinators::Coordinators;
 use super::error::code;
 use super::routing::{PendingResponse, allowed_group, list, submit};
 use crate::api::{
-    HandlerResult, Op, RequestContext, decode, limit_repeats, on, op, outcome, respond,
-    respond_later,
+    HandlerResult, Op, PendingChange, RequestContext, decode, limit_repeats, on, op, outcome,
+    respond, respond_later,
 };
+use crate::controller::default_deadline;
 
 /// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
@@ -183,27 +184,29 @@ pub(crate) async fn delete_groups(
     let names: BTreeSet<String> = body.groups_names.into_iter().collect();
     let mut submitted = Vec::with_capacity(names.len());
     for group in names {
-        let submission = submit_for_group(
-            context,
-            coordinators,
-            op::Delete,
-            &group,
-            GroupRequest::DeleteGroup,
-        )
-        .await;
+        let submission = submit_deletion(context, coordinators, request, &group).await;
         submitted.push((group, submission));
     }
+    let access = context.access.clone();
     Ok(Reply::later(async move {
         let mut results = Vec::with_capacity(submitted.len());
         for (group_id, submission) in submitted {
             let error_code = match submission {
                 Err(code) => code.code(),
-                Ok(pending) => match pending.response().await {
-                    Ok(GroupResponse::DeleteGroup(Ok(()))) => 0,
-                    Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => code(error),
-                    Ok(_) => ErrorCode::UnknownServerError.code(),
-                },
+                Ok((pending, change)) => {
+                    let error_code = match pending.response().await {
+                        Ok(GroupResponse::DeleteGroup(Ok(()))) => 0,
+                        Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => code(error),
+                        Ok(_) => ErrorCode::UnknownServerError.code(),
+                    };
+                    change.finish(error_code);
+                    error_code
+                }
             };
+            if error_code == 0 {
+                let change = format_args!("deleted group {group_id}");
+                access.audit_change(op::Delete, on::Group(&group_id), change);
+            }
             results.push(delete_groups::GroupResult {
                 group_id,
                 error_code,
@@ -216,4 +219,22 @@ pub(crate) async fn delete_groups(
         };
         respond_later(&response, version, codes)
     }))
+}
+
+async fn submit_deletion(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+    name: &str,
+) -> Result<(PendingResponse, PendingChange), ErrorCode> {
+    let group = allowed_group(context, op::Delete, name)?;
+    let change = context.begin_change(default_deadline(request), || {
+        format!("deleted group {name}")
+    });
+    let change = change.await.or(Err(ErrorCode::RequestTimedOut))?;
+    let delete = GroupRequest::DeleteGroup(GroupId::clone(&group));
+    Ok((
+        submit(context.shard, coordinators, &group, delete).await,
+        change,
+    ))
 }

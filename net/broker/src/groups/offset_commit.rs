@@ -1,5 +1,7 @@
 //! OffsetCommit (8) and OffsetDelete (47).
 
+use std::fmt::Display;
+
 use controller::Image;
 use coordinator::{
     Claim, GroupError, GroupId, MissingGroup, NewOffset, OffsetCommit, OffsetDelete,
@@ -14,9 +16,10 @@ use super::coordinators::Coordinators;
 use super::error::{code, code_of, parse, parse_optional};
 use super::routing::{allowed_group, submit};
 use crate::api::{
-    Access, HandlerResult, RequestContext, Requester, affinity, decode, op, outcome, respond,
+    Access, HandlerResult, RequestContext, Requester, affinity, decode, on, op, outcome, respond,
     respond_later,
 };
+use crate::controller::default_deadline;
 
 /// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
@@ -208,6 +211,15 @@ pub(crate) async fn offset_delete(
         Err(code) => return respond(&delete_error(code.code()), version, outcome([code.code()])),
     };
     let (validations, partitions) = validate_deletion(context, &shard.image(), &body);
+    let describe = || deleted_offsets(&body.group_id, partitions.iter().cloned());
+    let Ok(change) = context
+        .begin_change(default_deadline(request), describe)
+        .await
+    else {
+        let code = ErrorCode::RequestTimedOut.code();
+        return respond(&delete_error(code), version, outcome([code]));
+    };
+    let access = context.access.clone();
     let delete = OffsetDelete {
         group: GroupId::clone(&group),
         partitions,
@@ -227,8 +239,34 @@ pub(crate) async fn offset_delete(
             Ok(GroupResponse::OffsetDelete(Err(error))) | Err(error) => delete_error(code(error)),
             Ok(_) => delete_error(ErrorCode::UnknownServerError.code()),
         };
+        change.finish(response.error_code);
+        audit_deletion(&access, &body.group_id, &response);
         respond_later(&response, version, outcome([response.error_code]))
     }))
+}
+
+fn audit_deletion(access: &Access, group: &str, response: &offset_delete::Response) {
+    let deleted = response.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter().filter(|it| it.error_code == 0);
+        partitions.map(|it| (&topic.name, it.partition_index))
+    });
+    if deleted.clone().next().is_some() {
+        let change = deleted_offsets(group, deleted);
+        access.audit_change(op::Delete, on::Group(group), format_args!("{change}"));
+    }
+}
+
+fn deleted_offsets(
+    group: &str,
+    partitions: impl Iterator<Item = (impl Display, impl Display)>,
+) -> String {
+    let names: Vec<_> = partitions
+        .map(|(topic, index)| format!("{topic}-{index}"))
+        .collect();
+    format!(
+        "deleted the offsets of group {group} for {}",
+        names.join(", ")
+    )
 }
 
 fn validate_deletion(

@@ -69,13 +69,16 @@ impl Site {
             Ok(visit) => visit,
             Err(refusal) => return Ok((refusal, Held::default())),
         };
-        if visit.caller.is_some() {
+        if visit.visitor.is_some() {
             ticket.finish();
         }
         match within(STEP_TIMEOUT, self.page(request, visit)).await? {
             (Page::Ready(response), memory) => Ok((response, (memory, None))),
-            (Page::Console(query, caller), _) => {
-                let served = within(QUERY_TIMEOUT, self.pages.serve_console(query, &caller));
+            (Page::Console(query, visitor), _) => {
+                // A query must not outlive its token.
+                let left = visitor.expires.map(|end| end.since(runtime::now()));
+                let limit = left.map_or(QUERY_TIMEOUT, |it| it.min(QUERY_TIMEOUT));
+                let served = within(limit, self.pages.serve_console(query, &visitor.caller));
                 let (response, written) = served.await?.ok_or(io::ErrorKind::BrokenPipe)?;
                 Ok((response, (None, Some(written))))
             }

@@ -1,18 +1,26 @@
 //! Authenticates the clients of the admin port, by password, token or certificate.
 
-use std::net::SocketAddr;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use sasl::Reason;
-use types::Principal;
+use server::CERTIFICATE_LOGIN;
+use types::{Monotonic, Principal};
 
 use super::protocol::{Credentials, HttpRequest, Response, UNAUTHORIZED};
-use crate::api::{Caller, audit};
+use crate::api::Caller;
+use crate::api::audit::{self, ADMIN_LISTENER};
 use crate::config::NodeConfig;
-use crate::security::Logins;
+use crate::security::{AdminLogin, Logins};
 use crate::shard::Shard;
 
-/// The name of the admin port in the audit log.
-const LISTENER: &str = "ADMIN";
+/// Every request is a login, so a repeated one gets an audit line only this often.
+const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The maximum number of logins that are remembered. Beyond it, a new interval begins.
+const RECENT_MAX: usize = 1_000;
 
 /// The other end of a connection.
 pub(super) struct Peer {
@@ -30,15 +38,54 @@ pub(super) fn is_login_required(config: &NodeConfig) -> bool {
         || config.security.admin().client_auth() != tls::ClientAuth::None
 }
 
+/// A client that may use the admin port.
+pub(super) struct Visitor {
+    pub(super) caller: Caller,
+    /// The time at which the client's token expires, if it has one.
+    pub(super) expires: Option<Monotonic>,
+}
+
+/// An accepted credential.
+struct Login {
+    principal: Principal,
+    scheme: &'static str,
+    expires: Option<Monotonic>,
+}
+
+/// The logins that already have an audit line in the current interval.
+#[derive(Default)]
+pub(super) struct RecentLogins {
+    end: Cell<Option<Monotonic>>,
+    logins: RefCell<BTreeSet<(Principal, IpAddr, &'static str)>>,
+}
+
+impl RecentLogins {
+    fn audit(&self, login: &Login, peer: SocketAddr) {
+        let (mut logins, now) = (self.logins.borrow_mut(), runtime::now());
+        if logins.len() >= RECENT_MAX || self.end.get().is_none_or(|end| now >= end) {
+            logins.clear();
+            self.end.set(Some(now.after(REPEAT_INTERVAL)));
+        }
+        if logins.insert((login.principal.clone(), peer.ip(), login.scheme)) {
+            audit::login(peer, ADMIN_LISTENER, login.scheme, &login.principal);
+        }
+    }
+}
+
 /// Returns the client of a request, or the response that refuses it.
 pub(super) async fn identify(
     shard: &Shard,
+    recent: &RecentLogins,
     request: &HttpRequest,
     peer: &Peer,
-) -> Result<Caller, Response> {
+) -> Result<Visitor, Response> {
     let (config, address) = (&shard.config, peer.address.ip());
+    let visitor = |principal, expires| Visitor {
+        caller: Caller::of(config, principal, address),
+        expires,
+    };
     if !is_login_required(config) {
-        return Ok(Caller::NODE);
+        return Ok(visitor(Principal::ANONYMOUS, None));
     }
     if !shard.is_ready() {
         // The users and ACLs are not known yet.
@@ -50,40 +97,62 @@ pub(super) async fn identify(
                     this machine: see admin.ssl.keystore.location in the node's configuration\n";
         return Err(Response::text("403 Forbidden", text));
     }
-    let principal = match (&request.authorization, &peer.certificate) {
-        (Some(header), _) => authenticate(shard, header.expose(), peer).await?,
-        (None, Some(principal)) => principal.clone(),
-        (None, None) => return Err(Response::text(UNAUTHORIZED, "this page needs a login\n")),
+    let rules = AdminLogin {
+        shard,
+        logins: &shard.service::<Logins>(),
+        has_certificate: peer.certificate.is_some(),
     };
-    Ok(Caller::of(config, principal, address))
+    let login = match (&request.authorization, &peer.certificate) {
+        (Some(header), _) => authenticate(&rules, header.expose(), peer.address).await?,
+        (None, Some(principal)) if rules.accepts_certificate_alone() => Login {
+            principal: principal.clone(),
+            scheme: CERTIFICATE_LOGIN,
+            expires: None,
+        },
+        (None, _) => return Err(Response::text(UNAUTHORIZED, "this page needs a login\n")),
+    };
+    recent.audit(&login, peer.address);
+    Ok(visitor(login.principal, login.expires))
 }
 
 /// Checks an `Authorization` header, within the same limits as a SASL login.
-async fn authenticate(shard: &Shard, header: &str, peer: &Peer) -> Result<Principal, Response> {
-    let logins = shard.service::<Logins>();
+async fn authenticate(
+    rules: &AdminLogin<'_>,
+    header: &str,
+    peer: SocketAddr,
+) -> Result<Login, Response> {
     let credentials = Credentials::parse(header);
     let (scheme, user, result) = match &credentials {
         Some(Credentials::Basic { user, password }) => {
-            let checked = logins.check_password(shard, user, password).await;
-            ("Basic", Some(&**user), checked.map(|()| user.clone()))
+            let checked = rules.check_password(user, password).await;
+            let checked = checked.map(|()| (user.clone(), None));
+            ("Basic", Some(&**user), checked)
         }
         Some(Credentials::Bearer(token)) => {
-            ("Bearer", None, logins.check_token(shard, token).await)
+            let claims = rules.check_token(token).await;
+            let checked = claims.map(|it| (it.subject, Some(runtime::now().after(it.lifetime))));
+            ("Bearer", None, checked)
         }
         None => ("HTTP", None, Err(Reason::Malformed)),
     };
     if let Err(reason) = &result {
-        let reason = reason.to_string();
-        audit::failed_authentication(shard, peer.address, LISTENER, scheme, user, &reason);
+        let text = reason.to_string();
+        audit::failed_authentication(rules.shard, peer, ADMIN_LISTENER, scheme, user, &text);
+        if *reason == Reason::NoKeySet {
+            return Err(Response::text("503 Service Unavailable", text + "\n"));
+        }
     }
-    let Some(wait) = logins.count(peer.address.ip(), result.is_err()) else {
+    let counted = result.as_ref().map_or(user, |(user, _)| Some(user));
+    let Some(wait) = rules.count(peer.ip(), counted, result.is_err()) else {
         let text = "too many failed logins from this address\n";
         return Err(Response::text("429 Too Many Requests", text));
     };
     runtime::sleep(wait).await;
-    let Ok(user) = result else {
-        runtime::sleep(logins.failure_delay()).await;
-        return Err(Response::text(UNAUTHORIZED, "authentication failed\n"));
-    };
-    Ok(Principal::user(&user))
+    let failed = |_| Response::text(UNAUTHORIZED, "authentication failed\n");
+    let (user, expires) = result.map_err(failed)?;
+    Ok(Login {
+        principal: Principal::user(&user),
+        scheme,
+        expires,
+    })
 }

@@ -64,6 +64,9 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `refused` | the client sent an invalid request |
 | `tls` | the TLS handshake failed, or no mapping rule matched the certificate |
 | `authentication_timeout` | the client had not finished its handshake and login after 10 seconds |
+| `authentication_failed` | the client's login failed, or it did not follow the SASL protocol |
+| `authentication_throttled` | too many [failed logins](security.md#failed-logins) from the client's address were waiting |
+| `session_expired` | the client's SASL session had ended, and it did not authenticate again |
 | `evicted` | the client had not authenticated when the node ran out of connections or of memory for logins |
 | `shutdown` | the node stopped before the client had read its responses |
 

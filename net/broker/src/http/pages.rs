@@ -19,15 +19,16 @@ use wire::api::ApiKey;
 use super::console::{ConsoleQuery, ConsoleRequest, live_document, static_file};
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
-use super::login::{Peer, identify, is_login_required};
+use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
 use super::metrics::render;
 use super::protocol::{HttpRequest, Response};
-use super::relay::{Query, Written};
+use super::relay::{Query, Written, audit_read};
 use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
 use crate::controller::{ControllerDriver, PeerBackend};
 use crate::groups::LagMonitor;
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
+use crate::security::Logins;
 use crate::shard::Shard;
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -37,18 +38,18 @@ const UNAVAILABLE: &str = "503 Service Unavailable";
 const PARTITIONS_NAMED_MAX: usize = 100;
 
 /// The result of routing a request.
-pub(crate) enum Page {
+pub(super) enum Page {
     /// The response is ready.
     Ready(Response),
     /// The query must be handed to a console thread, which runs it as a Kafka client.
-    Console(ConsoleQuery, Caller),
+    Console(ConsoleQuery, Visitor),
 }
 
 /// A request that may be served.
 #[derive(Default)]
 pub(super) struct Visit {
     /// `None` if the page is public and must be served without what needs a login.
-    pub(super) caller: Option<Caller>,
+    pub(super) visitor: Option<Visitor>,
 }
 
 /// What executes the console's queries.
@@ -68,6 +69,7 @@ pub(crate) struct Pages {
     is_stopping: Rc<Watch<bool>>,
     lags: LagMonitor,
     incidents: Rc<Incidents>,
+    logins: RecentLogins,
 }
 
 impl Pages {
@@ -86,6 +88,7 @@ impl Pages {
             log_lines_lost,
             is_stopping,
             lags: LagMonitor::default(),
+            logins: RecentLogins::default(),
         }
     }
 
@@ -108,23 +111,24 @@ impl Pages {
         if is_metrics && shard.config.has_public_metrics {
             return Ok(Visit::default());
         }
-        let caller = identify(shard, request, peer).await;
+        let visitor = identify(shard, &self.logins, request, peer).await;
         if !is_console && !is_metrics {
             // Probes need no login, but only a user who may describe the cluster sees the details.
-            let describes = |it: &Caller| it.permits(&shard.image(), op::Describe, on::Cluster);
-            let caller = caller.ok().filter(describes);
-            return Ok(Visit { caller });
+            let describes =
+                |it: &Visitor| (it.caller).permits(&shard.image(), op::Describe, on::Cluster);
+            let visitor = visitor.ok().filter(describes);
+            return Ok(Visit { visitor });
         }
-        let caller = caller?;
+        let visitor = visitor?;
         if is_metrics || path == "/api/live" {
-            let access = Access::of_caller(shard, caller.clone(), ApiKey::DescribeCluster);
+            let access = Access::of_visitor(shard, visitor.caller.clone(), ApiKey::DescribeCluster);
             if access.authorize(op::Describe, on::Cluster).is_err() {
                 let text = "this page needs the permission Describe on the cluster\n";
                 return Err(Response::text("403 Forbidden", text));
             }
         }
-        let caller = Some(caller);
-        Ok(Visit { caller })
+        let visitor = Some(visitor);
+        Ok(Visit { visitor })
     }
 
     /// Builds the response to a request that [`Self::admit`] has accepted, or returns the console
@@ -140,13 +144,17 @@ impl Pages {
             document["cluster"] = self.incidents.document(&self.shard);
             return Page::Ready(Response::json("200 OK", &document));
         }
-        let is_detailed = visit.caller.is_some();
-        if let Some((query, caller)) = ConsoleQuery::parse(path, &request.query).zip(visit.caller) {
+        let is_detailed = visit.visitor.is_some();
+        if let Some((query, visitor)) = ConsoleQuery::parse(path, &request.query).zip(visit.visitor)
+        {
             if self.acceptor.local_addrs().is_empty() {
                 let text = "this node is a dedicated controller: use the console of a broker\n";
                 return Page::Ready(Response::text(UNAVAILABLE, text));
             }
-            return Page::Console(query, caller);
+            return match audit_read(&self.shard, &visitor.caller, &query) {
+                Ok(()) => Page::Console(query, visitor),
+                Err(refusal) => Page::Ready(refusal),
+            };
         }
         Page::Ready(self.monitoring_page(path, is_detailed).await)
     }
@@ -312,6 +320,8 @@ impl Pages {
             Response::text(UNAVAILABLE, "stopping\n")
         } else if !is_ready {
             Response::text(UNAVAILABLE, "starting\n")
+        } else if !shard.service::<Logins>().can_check_tokens() {
+            Response::text(UNAVAILABLE, "no OAuth key to check tokens with\n")
         } else if let Some(obstacle) = self.obstacle_in_cluster() {
             Response::text(UNAVAILABLE, format!("{obstacle}\n{details}"))
         } else {

@@ -120,7 +120,7 @@ async fn create_missing<'a>(
             Err(code) => drop(codes.insert(name, code)),
         }
     }
-    let failures = auto_create::create(shard, &allowed).await;
+    let failures = auto_create::create_for(context, &allowed).await;
     for name in allowed {
         let failure = failures.get(name).map(|it| it.0);
         if failure.is_none() {

@@ -279,6 +279,9 @@ fn start_quorum(
     let registry = Rc::downgrade(&controller);
     (transport.dialer)
         .use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
+    let stored = Rc::downgrade(&controller);
+    (transport.dialer)
+        .use_stored_level(move || stored.upgrade().map_or(0, |it| it.image().level()));
     Ok(controller)
 }
 

@@ -15,6 +15,7 @@ mod services;
 mod watchdog;
 mod worker;
 
+pub use crate::api::audit::CHANGE_FIELD as AUDIT_CHANGE_FIELD;
 pub use descriptors::DescriptorBudget;
 pub use plan::{Milestone, Plan, StartError};
 pub use quorum_recovery::recover_quorum;

@@ -125,6 +125,13 @@ async fn execute_forwarded(
     }
     let now = runtime::now();
     let caller = Caller::of_forwarded(&shard.config, &request);
+    if request.is_trusted && !caller.is_trusted() && worker.mismatch_warnings.is_due() {
+        tracing::warn!(
+            principal = ?caller.principal.name(),
+            "another node has forwarded a request of a client that it trusts, but this node does \
+             not: use the same authorizer.class.name and super.users on all nodes"
+        );
+    }
     let session = Rc::new(Session::new((caller.address, 0).into(), local, now));
     session.set_principal(caller.principal.clone());
     let request = Request {

@@ -33,6 +33,8 @@ pub struct Plan {
     pub failure: Mutex<Option<StartError>>,
     /// The number of log lines that could not be written.
     pub log_lines_lost: Arc<AtomicU64>,
+    /// The size of the audit lines for changes that have not been written yet, in bytes.
+    pub audit_backlog: Arc<AtomicU64>,
 }
 
 /// An event in a node's lifecycle.

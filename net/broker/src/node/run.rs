@@ -38,6 +38,7 @@ use super::plan::{Milestone, Plan, StartError};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, endpoints, mesh};
+use crate::api::audit;
 use crate::causes::with_causes;
 use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
@@ -68,6 +69,7 @@ pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
 /// state while they run.
 pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
+    shard.register(Rc::new(audit::Backlog(Arc::clone(&plan.audit_backlog))));
     node.start_background();
     let peers = runtime::spawn(Queue::Latency, mesh::serve(Rc::clone(&node)));
     if shard.id() == ShardId(0)

@@ -36,6 +36,8 @@ pub(super) struct Worker {
     server: Server<Handlers>,
     /// The number of requests received from other shards.
     pub(super) mesh_requests: Cell<u64>,
+    /// Limits the warnings about nodes with other authorization settings.
+    pub(super) mismatch_warnings: runtime::LogRateLimiter,
 }
 
 fn server_options(config: &NodeConfig) -> ServerOptions {
@@ -60,6 +62,7 @@ impl Worker {
             shard,
             server,
             mesh_requests: Cell::new(0),
+            mismatch_warnings: runtime::LogRateLimiter::default(),
         }
     }
 

@@ -1,12 +1,13 @@
 //! The cluster settings in a node's configuration.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use peer::Secret;
 use types::{NodeId, VoterId};
 use wire::cluster::calls::Introduction;
 
-use crate::config::{Address, AddressUse, NodeConfig, Voter};
+use crate::config::{Address, AddressUse, NodeConfig, SaslConfig, Voter};
 
 /// Stands in for the secret of a cluster that has none. It protects nothing.
 const PUBLIC_SECRET: &str = "this cluster does not authenticate its nodes";
@@ -22,6 +23,10 @@ pub struct ClusterSettings {
     pub secret: Secret,
     /// Whether this node asks for replicated records to be encrypted.
     pub(crate) encrypts_records: bool,
+    /// Whether this node has TLS, SASL or ACLs, which no release without encryption supports.
+    pub(crate) is_secured: bool,
+    /// The number of failed handshakes in a minute after which an address is slowed down.
+    pub(crate) failures_max: Option<NonZeroU32>,
 }
 
 /// The reason why the cluster settings are invalid.
@@ -96,6 +101,10 @@ impl ClusterSettings {
             secret: Secret::new(secret),
             encrypts_records: (config.cluster_encrypts_records)
                 .unwrap_or_else(|| config.security.has_tls_listener()),
+            is_secured: config.has_authorizer()
+                || config.security.authenticates()
+                || config.security.has_tls_listener(),
+            failures_max: SaslConfig::failures_max(&config.security.node()),
         })
     }
 

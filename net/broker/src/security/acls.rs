@@ -17,7 +17,7 @@ use crate::api::{
     respond,
 };
 use crate::controller::{
-    LevelError, control_code, control_until, decide_code, default_deadline, require_level,
+    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
 };
 
 /// The code that matches any value in a filter.
@@ -191,7 +191,13 @@ async fn execute(
     request: &Request,
     control: Control,
 ) -> Result<Controlled, Failure> {
-    let reply = control_until(&context.shard.mesh, control, default_deadline(request)).await;
+    let reply = control_for(
+        context,
+        &context.shard.mesh,
+        control,
+        default_deadline(request),
+    )
+    .await;
     reply.map_err(|error| (control_code(&error), error_text(&error)))
 }
 

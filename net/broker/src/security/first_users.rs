@@ -13,6 +13,7 @@ use sasl::scram::{self, Credential, Hash};
 use types::{ByteCount, Secret};
 
 use super::scram::change;
+use crate::api::audit;
 use crate::causes::with_causes;
 use crate::controller::{control_until, require_level};
 use crate::shard::Shard;
@@ -106,9 +107,9 @@ async fn store(shard: &Shard, passwords: &Passwords) -> Result<(), String> {
     )
     .await;
     if let Reply::BootstrapCredentials(true) = reply.map_err(|error| with_causes(&error))? {
-        let users: Vec<&String> = passwords.keys().take(10).collect();
-        let count = passwords.len();
-        tracing::info!(target: "audit", count, ?users, "created the users of {KEY}");
+        for user in passwords.keys() {
+            audit::own_change(format_args!("created the user {user} of {KEY}"));
+        }
     }
     Ok(())
 }

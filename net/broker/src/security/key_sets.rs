@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fmt, io, thread};
 
 use runtime::Semaphore;
-use sasl::jwks::KeySet;
+use sasl::jwks::{self, KeySet};
 use types::{ByteCount, Monotonic};
 
 use crate::causes::with_causes;
@@ -30,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// One key set and its location.
 pub(super) struct KeySource {
     origin: Origin,
-    /// The last set that was valid.
-    keys: RefCell<Arc<KeySet>>,
+    /// The last set that the provider has published, or `None` before the first.
+    keys: RefCell<Option<Arc<KeySet>>>,
     loading: Semaphore,
     /// The time of the last load that an unknown key has caused.
     last_miss: Cell<Option<Monotonic>>,
@@ -84,42 +84,55 @@ impl KeySource {
         }
     }
 
-    /// Returns the current set. `lacking` is a set in which the caller did not find a key, and
+    /// Returns whether any token could be valid.
+    pub(super) fn has_keys(&self) -> bool {
+        self.keys.borrow().as_ref().is_some_and(|it| !it.is_empty())
+    }
+
+    /// Returns the current set, or `None` if none has been loaded yet.
+    pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
+        self.keys.borrow().clone()
+    }
+
+    /// Returns a set that may be newer than `lacking`, in which the caller did not find a key. It
     /// causes a load unless there was one recently.
-    pub(super) async fn keys(&self, lacking: Option<Arc<KeySet>>) -> Arc<KeySet> {
-        if let Some(lacking) = lacking {
-            let _permit = self.loading.acquire(1).await;
-            let is_due = |last: Monotonic| runtime::now().since(last) >= RETRY_INTERVAL;
-            let is_current = Arc::ptr_eq(&lacking, &self.keys.borrow());
-            if is_current && self.last_miss.get().is_none_or(is_due) {
-                self.load().await;
-                self.last_miss.set(Some(runtime::now()));
-            }
+    pub(super) async fn newer_keys(&self, lacking: Option<Arc<KeySet>>) -> Option<Arc<KeySet>> {
+        let _permit = self.loading.acquire(1).await;
+        let is_due = |last: Monotonic| runtime::now().since(last) >= RETRY_INTERVAL;
+        if lacking == self.keys() && self.last_miss.get().is_none_or(is_due) {
+            self.load().await;
+            self.last_miss.set(Some(runtime::now()));
         }
-        Arc::clone(&self.keys.borrow())
+        self.keys()
     }
 
     async fn load(&self) {
+        const KEPT: &str = "cannot load the OAuth key set; the last one, if any, stays in use";
         let location = &self.origin;
-        let read = location.read().await.map_err(|error| with_causes(&error));
-        match read.and_then(|json| KeySet::parse(&json).map_err(|error| error.to_string())) {
-            Ok(keys) => {
-                if self.failure.take().is_some() || keys != **self.keys.borrow() {
+        match location.read().await.map(|json| KeySet::parse(&json)) {
+            Ok(Ok(keys)) => {
+                let keys = Some(Arc::new(keys));
+                if self.failure.take().is_some() || keys != self.keys() {
                     tracing::info!(%location, "loaded the OAuth key set");
-                    self.keys.replace(Arc::new(keys));
+                    self.keys.replace(keys);
                 }
             }
-            Err(reason) => {
-                if self.failure.borrow().as_ref() != Some(&reason) {
-                    tracing::error!(
-                        %location,
-                        reason,
-                        "cannot load the OAuth key set; the last valid one, if any, stays in use"
-                    );
-                }
-                self.failure.replace(Some(reason));
+            // The provider has withdrawn the earlier keys, perhaps because they were stolen.
+            Ok(Err(error @ jwks::Error::NoKeys)) => {
+                self.keys.replace(Some(Arc::default()));
+                let message = "the OAuth key set has no usable key, so every token is refused";
+                self.fail(message, error.to_string());
             }
+            Ok(Err(error @ jwks::Error::Malformed)) => self.fail(KEPT, error.to_string()),
+            Err(error) => self.fail(KEPT, with_causes(&error)),
         }
+    }
+
+    fn fail(&self, message: &str, reason: String) {
+        if self.failure.borrow().as_ref() != Some(&reason) {
+            tracing::error!(location = %self.origin, reason, "{message}");
+        }
+        self.failure.replace(Some(reason));
     }
 }
 

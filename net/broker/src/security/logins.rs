@@ -1,11 +1,11 @@
-//! Checks the credentials of clients, on the Kafka listeners and on the admin port.
+//! Checks the credentials of clients.
 //!
 //! Every shard has a [`Logins`]. The one on shard 0 also keeps what the node has only once: the key
 //! sets, and the count of failed attempts.
 
 use std::cell::RefCell;
 use std::fmt;
-use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use runtime::{Pacer, Queue, Semaphore};
 use sasl::jwks::KeySet;
 use sasl::scram::{Credential, Hash};
-use sasl::{Attempts, Mechanism, Reason, ServerExchange, Step, Verifier, jwt};
+use sasl::{Attempt, Attempts, Mechanism, Reason, Rejection, ServerExchange, Step, Verifier};
 use server::{Authenticator, LoginFuture, LoginPolicy, Session};
 use types::ShardId;
 
@@ -23,6 +23,7 @@ use super::key_sets::KeySource;
 use super::scram::stored_credential;
 use crate::api::audit;
 use crate::config::{KeyLocation, SaslConfig};
+use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
 /// The time that a login waits for a new cluster's first users.
@@ -68,89 +69,81 @@ impl Logins {
             let creating = first_users::create(Rc::clone(shard), passwords);
             shard.tasks.spawn(Queue::Background, creating);
         }
+        if !shard.config.has_authorizer() {
+            let warning = warn_about_unenforced_acls(Rc::clone(shard));
+            shard.tasks.spawn(Queue::Background, warning);
+        }
         Ok(())
     }
 
-    /// Counts an attempt, as [`Attempts::count`] does. Called on shard 0.
-    pub(crate) fn count(&self, address: IpAddr, is_failure: bool) -> Option<Duration> {
-        (self.attempts.borrow_mut()).count(address, is_failure, runtime::now())
+    /// Returns whether every listener that accepts tokens has a key for them. Called on shard 0.
+    pub(crate) fn can_check_tokens(&self) -> bool {
+        let sources = self.key_sources.borrow();
+        sources.iter().all(|(_, source)| source.has_keys())
     }
 
-    /// Checks a password in the clear against the PLAIN users of every listener and against the
-    /// SCRAM credentials.
-    pub(crate) async fn check_password(
+    /// Counts an attempt, as [`Attempts::count`] does. Called on shard 0.
+    pub(super) fn count(&self, attempt: Attempt, limit: Option<NonZeroU32>) -> Option<Duration> {
+        (self.attempts.borrow_mut()).count(attempt, limit, runtime::now())
+    }
+
+    /// Returns the SASL listeners with their positions.
+    pub(super) fn listeners(&self) -> impl Iterator<Item = (usize, &SaslConfig)> {
+        let all = self.listeners.iter().enumerate();
+        all.filter_map(|(index, config)| Some((index, config.as_ref()?)))
+    }
+
+    /// Checks a password in the clear against a user's SCRAM credentials. Every hash is computed,
+    /// so that the time reveals neither the result nor who exists.
+    pub(super) async fn check_scram(
         &self,
         shard: &Shard,
+        hashes: Vec<Hash>,
         user: &str,
         password: &str,
     ) -> Result<(), Reason> {
-        let mut failure = Reason::UnknownUser;
-        for config in self.configs() {
-            match config.passwords.verify(user, password) {
-                Ok(()) => return Ok(()),
-                Err(Reason::UnknownUser) => {}
-                Err(reason) => failure = reason,
-            }
-        }
         await_users(shard).await;
         let _permit = self.hashing.acquire(1).await;
-        // Both mechanisms are always hashed, so that the time does not reveal who exists.
-        let known = Hash::ALL.map(|hash| (hash, stored_credential(&shard.image(), user, hash)));
-        if known.iter().any(|(_, credential)| credential.is_some()) {
-            failure = Reason::WrongPassword;
-        }
+        let stored = |hash| (hash, stored_credential(&shard.image(), user, hash));
+        let known: Vec<_> = hashes.into_iter().map(stored).collect();
+        let failure = if known.iter().any(|(_, credential)| credential.is_some()) {
+            Reason::WrongPassword
+        } else {
+            Reason::UnknownUser
+        };
         let password = password.to_owned();
         let matches = runtime::offload(move || {
-            known.map(|(hash, credential)| {
-                let invented = || Credential::invented(hash, &[], "");
-                credential.unwrap_or_else(invented).matches(hash, &password)
-            })
+            let matching = known.into_iter().filter(|(hash, credential)| {
+                let invented = Credential::invented(*hash, &[], "");
+                (credential.as_ref().unwrap_or(&invented)).matches(*hash, &password)
+            });
+            matching.count()
         });
-        matches.await.contains(&true).then_some(()).ok_or(failure)
-    }
-
-    /// Checks a token against the rules of every listener that accepts tokens.
-    pub(crate) async fn check_token(&self, shard: &Shard, token: &str) -> Result<String, Reason> {
-        let mut failure = Reason::UnknownKey;
-        for (listener, config) in self.listeners.iter().enumerate() {
-            let Some(tokens) = config.as_ref().and_then(|it| it.tokens.as_ref()) else {
-                continue;
-            };
-            let (rules, token) = (tokens.rules.clone(), token.to_owned());
-            let validate = move |keys: &KeySet| rules.validate(&token, keys, runtime::wall_clock());
-            let is_unknown = |it: &Result<jwt::Claims, _>| *it == Err(Reason::UnknownKey);
-            match Self::with_keys(shard, listener, validate, is_unknown).await {
-                Ok(claims) => return Ok(claims.subject),
-                Err(reason) => failure = reason,
-            }
-        }
-        Err(failure)
-    }
-
-    /// Returns the longest delay that any listener applies to a failure.
-    pub(crate) fn failure_delay(&self) -> Duration {
-        let delays = self.configs().map(|it| it.policy.failure_delay);
-        delays.max().unwrap_or_default()
+        (matches.await > 0).then_some(()).ok_or(failure)
     }
 
     /// Runs a signature check with a listener's key set, and again if a newer set may have the key.
-    async fn with_keys<T: 'static>(
+    /// Returns `None` if the listener has no set yet.
+    pub(super) async fn with_keys<T: 'static>(
         shard: &Shard,
         listener: usize,
         check: impl Fn(&KeySet) -> T + 'static,
         is_unknown: impl Fn(&T) -> bool,
-    ) -> T {
+    ) -> Option<T> {
         let (check, pacer) = (Rc::new(check), shard.service::<Pacer>());
         let paced = |keys: Arc<KeySet>| {
             let check = Rc::clone(&check);
             pacer.run(move || check(&keys))
         };
-        let keys = key_set(shard, listener, None).await;
-        let result = paced(Arc::clone(&keys)).await;
-        if !is_unknown(&result) {
-            return result;
+        let keys = ask_key_source(shard, listener, async |source| source.keys()).await;
+        if let Some(keys) = &keys {
+            let result = paced(Arc::clone(keys)).await;
+            if !is_unknown(&result) {
+                return Some(result);
+            }
         }
-        paced(key_set(shard, listener, Some(keys)).await).await
+        let newer = async move |source: Rc<KeySource>| source.newer_keys(keys).await;
+        Some(paced(ask_key_source(shard, listener, newer).await?).await)
     }
 
     fn configs(&self) -> impl Iterator<Item = &SaslConfig> {
@@ -196,13 +189,28 @@ fn salt_key(shard: &Shard) -> Vec<u8> {
     [shard.cluster_id().as_bytes(), &private.unwrap_or_default()].concat()
 }
 
-async fn key_set(shard: &Shard, listener: usize, lacking: Option<Arc<KeySet>>) -> Arc<KeySet> {
+async fn ask_key_source(
+    shard: &Shard,
+    listener: usize,
+    ask: impl AsyncFnOnce(Rc<KeySource>) -> Option<Arc<KeySet>> + Send + 'static,
+) -> Option<Arc<KeySet>> {
     let pending = shard.run_on(ShardId(0), Queue::Background, move |shard| async move {
         let logins = shard.service::<Logins>();
-        let source = logins.key_source(&logins.config(listener)?.tokens.as_ref()?.keys)?;
-        Some(source.keys(lacking).await)
+        ask(logins.key_source(&logins.config(listener)?.tokens.as_ref()?.keys)?).await
     });
-    pending.await.await.ok().flatten().unwrap_or_default()
+    pending.await.await.ok()?
+}
+
+/// Warns once if the cluster has ACLs, which this node does not enforce.
+async fn warn_about_unenforced_acls(shard: Rc<Shard>) {
+    shard.ready().await;
+    while shard.image().acls().is_empty() {
+        shard.metadata_changed().await;
+    }
+    tracing::warn!(
+        "the cluster has ACLs, but this node has no authorizer, so its clients can read and write \
+         all of its partitions: set authorizer.class.name"
+    );
 }
 
 /// Authenticates the clients of the Kafka listeners.
@@ -222,7 +230,11 @@ impl SaslAuthenticator {
         };
         let is_unknown =
             |step: &Step| matches!(step, Step::Rejected(it) if it.reason == Reason::UnknownKey);
-        Logins::with_keys(&self.shard, listener, check, is_unknown).await
+        let step = Logins::with_keys(&self.shard, listener, check, is_unknown).await;
+        step.unwrap_or(Step::Rejected(Rejection {
+            user: None,
+            reason: Reason::NoKeySet,
+        }))
     }
 
     fn verify(
@@ -259,6 +271,9 @@ impl Authenticator for SaslAuthenticator {
     ) -> LoginFuture<'a, Step> {
         let (shard, listener) = (&self.shard, session.endpoint().index);
         Box::pin(async move {
+            if mutants::is_on(Mutant::LoginBeforeMetadata) {
+                return self.verify(listener, &KeySet::default(), exchange, message);
+            }
             shard.ready().await;
             match exchange.mechanism() {
                 Mechanism::Plain => {}
@@ -272,16 +287,23 @@ impl Authenticator for SaslAuthenticator {
     fn count<'a>(
         &'a self,
         session: &'a Session,
+        user: Option<&'a str>,
         is_failure: bool,
     ) -> LoginFuture<'a, Option<Duration>> {
-        let address = session.peer().ip();
+        let attempt = Attempt::new(session.peer().ip(), user, is_failure);
+        let limit = self.policy(session).and_then(|it| it.failures_max);
         let count = move |shard: Rc<Shard>| {
-            std::future::ready(shard.service::<Logins>().count(address, is_failure))
+            std::future::ready(shard.service::<Logins>().count(attempt, limit))
         };
         Box::pin(async move {
             let pending = self.shard.run_on(ShardId(0), Queue::Latency, count);
             pending.await.await.ok()?
         })
+    }
+
+    fn report_success(&self, session: &Session, mechanism: &str) {
+        let (peer, listener) = (session.peer(), &session.endpoint().name);
+        audit::login(peer, listener, mechanism, &session.principal());
     }
 
     fn report(

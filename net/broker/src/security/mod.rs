@@ -1,6 +1,7 @@
 //! Certificates, logins, and the ACL and SCRAM APIs.
 
 mod acls;
+mod admin_logins;
 mod certificates;
 mod first_users;
 mod key_sets;
@@ -10,6 +11,7 @@ mod reload;
 mod scram;
 
 pub(crate) use acls::{create_acls, delete_acls, describe_acls};
+pub(crate) use admin_logins::AdminLogin;
 pub use certificates::{CertificateError, Certificates, ListenerTls};
 pub(crate) use logins::{Logins, SaslAuthenticator};
 #[cfg(test)]

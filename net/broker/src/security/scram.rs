@@ -14,7 +14,7 @@ use wire::messages::{
 
 use crate::api::{HandlerResult, RequestContext, decode, error_text, on, op, outcome, respond};
 use crate::controller::{
-    LevelError, control_code, control_until, decide_code, default_deadline, require_level,
+    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
 };
 
 /// The error code and message for one user.
@@ -169,7 +169,7 @@ async fn commit(
         ErrorCode::ResourceNotFound => absent(),
         code => (code, error_text(&error)),
     };
-    match control_until(&shard.mesh, control, default_deadline(request)).await {
+    match control_for(context, &shard.mesh, control, default_deadline(request)).await {
         Ok(Controlled::AlterCredentials(results)) => {
             Ok(results.into_iter().map(|it| it.map_err(refusal)).collect())
         }

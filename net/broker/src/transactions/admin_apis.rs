@@ -227,18 +227,23 @@ async fn abort(
         })
     };
     let id = find().ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let describe = || {
+        format!(
+            "aborted the transaction of producer {} in {topic}-{index}",
+            producer.id
+        )
+    };
+    // One request may name many partitions, so none of them waits for the audit log.
+    let change = context.begin_change(runtime::now(), describe).await;
+    let change = change.or(Err(ErrorCode::RequestTimedOut))?;
     let work = move |shard| abort_here(shard, id, producer);
     let pending = shard
         .run_on(shard.router.owner(id), Queue::Latency, work)
         .await;
-    pending
-        .await
-        .unwrap_or(Err(ErrorCode::NotLeaderOrFollower))?;
-    let change = format_args!(
-        "aborted the transaction of producer {} in {topic}-{index}",
-        producer.id
-    );
-    context.audit_change(op::Alter, on::Cluster, change);
+    let result = pending.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower));
+    change.finish(result.err().unwrap_or(ErrorCode::None).code());
+    result?;
+    context.audit_change(op::Alter, on::Cluster, format_args!("{}", describe()));
     Ok(())
 }
 

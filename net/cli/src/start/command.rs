@@ -26,7 +26,7 @@ use super::logging::{LogWriter, Logging};
 use super::{dev_cluster, mounts};
 use crate::config::{Loaded, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
-use crate::{port_owner, web};
+use crate::{port_owner, secret_files, web};
 
 /// Runs a node for development.
 pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
@@ -168,7 +168,7 @@ fn run_node(
     let launch = launch_options(&config)?;
     warn_if_cores_are_shared(&launch)?;
     let log = logging.0.clone();
-    let log_lines_lost = log.lost();
+    let (log_lines_lost, audit_backlog) = (log.lost(), log.audit_backlog());
     let limit = runtime::raise_limits();
     DescriptorBudget::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let shards = u16::try_from(launch.cpus.len())?;
@@ -178,6 +178,7 @@ fn run_node(
     let announce = move |milestone| {
         // Log this only once listening, so that a failed start prints nothing but its error.
         if matches!(milestone, Milestone::Listening { .. }) {
+            secret_files::warn(&logged);
             logged.log_memory(shards);
         }
         announce(&log, milestone);
@@ -200,6 +201,7 @@ fn run_node(
         heartbeat,
         failure: Mutex::new(None),
         log_lines_lost,
+        audit_backlog,
     });
     match run_shards(&launch, &plan)? {
         None => Ok(()),

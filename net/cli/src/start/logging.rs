@@ -2,7 +2,8 @@
 //!
 //! A dedicated thread does the writing, so a slow reader cannot stall a shard. Lines that cannot be
 //! written or do not fit in the queue are dropped and counted. The count is logged after the next
-//! successful write.
+//! successful write. Audit lines have their own room in the queue, and those for changes always
+//! fit: the node watches their size, and makes further changes wait.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -15,8 +16,11 @@ use std::thread;
 use std::time::Duration;
 
 use broker::config::{LogFormat, NodeConfig};
+use broker::node::AUDIT_CHANGE_FIELD;
 use rustix::event::{PollFd, PollFlags, poll};
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use types::ByteCount;
 
 /// A guard that flushes the log when dropped.
@@ -34,7 +38,7 @@ impl Logging {
             .with_env_filter(filter)
             .with_ansi(is_coloured())
             .log_internal_errors(false)
-            .with_writer(move || writer.clone());
+            .with_writer(writer);
         match config.log_format {
             LogFormat::Human => builder.with_target(false).init(),
             LogFormat::Json => builder.json().init(),
@@ -69,8 +73,17 @@ fn is_coloured() -> bool {
     io::stderr().is_terminal() && !is_disabled
 }
 
-/// The maximum total size of queued lines.
+/// The maximum total size of queued ordinary lines.
 const QUEUE_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The maximum total size of queued audit lines for logins and refusals.
+const AUDIT_QUEUE_SIZE_MAX: ByteCount = ByteCount::mib(8);
+
+/// The time between two attempts to write the line for a change to a full disk.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The further time that a process which is exiting waits for the lines for changes.
+const CHANGES_FLUSH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The timeout of [`LogWriter::flush`].
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
@@ -84,14 +97,36 @@ struct Shared {
     state: Mutex<State>,
     changed: Condvar,
     lost: Arc<AtomicU64>,
+    /// The size of the queued lines of [`Class::Change`], including one that is being written.
+    backlog: Arc<AtomicU64>,
+}
+
+/// The kinds of lines, which differ in when they are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Class {
+    Ordinary,
+    Audit,
+    Change,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    queue: VecDeque<Vec<u8>>,
-    queue_size: ByteCount,
+    queue: VecDeque<(Class, Vec<u8>)>,
+    ordinary_size: ByteCount,
+    audit_size: ByteCount,
     /// Whether the writer thread is waiting for a line.
     is_idle: bool,
+}
+
+impl State {
+    /// Returns the size of the queued lines of a class and its limit, if it has one.
+    fn account(&mut self, class: Class) -> Option<(&mut ByteCount, ByteCount)> {
+        match class {
+            Class::Ordinary => Some((&mut self.ordinary_size, QUEUE_SIZE_MAX)),
+            Class::Audit => Some((&mut self.audit_size, AUDIT_QUEUE_SIZE_MAX)),
+            Class::Change => None,
+        }
+    }
 }
 
 impl LogWriter {
@@ -107,6 +142,7 @@ impl LogWriter {
             state: Mutex::default(),
             changed: Condvar::new(),
             lost: Arc::default(),
+            backlog: Arc::default(),
         }));
         let writing = log.clone();
         let builder = thread::Builder::new().name("console".to_owned());
@@ -126,16 +162,24 @@ impl LogWriter {
         Arc::clone(&self.0.lost)
     }
 
+    /// Returns the shared size of the lines for changes that have not been written yet.
+    pub(super) fn audit_backlog(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.0.backlog)
+    }
+
     /// Queues a line, which must end in a newline. Drops it if the queue is full.
     pub(super) fn push(&self, line: Vec<u8>) {
-        let mut state = self.state();
-        let size = ByteCount(state.queue_size.0 + ByteCount::of(&line).0);
-        if size > QUEUE_SIZE_MAX {
-            self.count_lost();
-            return;
+        self.push_as(Class::Ordinary, line);
+    }
+
+    fn push_as(&self, class: Class, line: Vec<u8>) {
+        let (mut state, size) = (self.state(), ByteCount::of(&line).0);
+        match state.account(class) {
+            Some((queued, limit)) if queued.0 + size > limit.0 => return self.count_lost(),
+            Some((queued, _)) => queued.0 += size,
+            None => _ = self.0.backlog.fetch_add(size, Ordering::Relaxed),
         }
-        state.queue_size = size;
-        state.queue.push_back(line);
+        state.queue.push_back((class, line));
         drop(state);
         self.0.changed.notify_all();
     }
@@ -144,6 +188,8 @@ impl LogWriter {
     pub(super) fn flush(&self) {
         let is_busy = |state: &mut State| !state.is_idle || !state.queue.is_empty();
         let changed = &self.0.changed;
+        let has_changes = |_: &mut State| self.0.backlog.load(Ordering::Relaxed) > 0;
+        drop(changed.wait_timeout_while(self.state(), CHANGES_FLUSH_TIME_MAX, has_changes));
         // Lines that are still queued after the timeout are lost on exit.
         let _waited = changed.wait_timeout_while(self.state(), FLUSH_TIME_MAX, is_busy);
     }
@@ -152,8 +198,16 @@ impl LogWriter {
         let mut reported = 0;
         let mut is_torn = false;
         loop {
-            let line = self.next_line();
-            if write_line(&mut output, &line, &mut is_torn).is_err() {
+            let (class, line) = self.next_line();
+            let mut written = write_line(&mut output, &line, &mut is_torn);
+            if class == Class::Change {
+                while (written.as_ref()).is_err_and(|it| it.kind() == io::ErrorKind::StorageFull) {
+                    thread::park_timeout(RETRY_INTERVAL);
+                    written = write_line(&mut output, &line, &mut is_torn);
+                }
+                (self.0.backlog).fetch_sub(ByteCount::of(&line).0, Ordering::Relaxed);
+            }
+            if written.is_err() {
                 self.count_lost();
                 continue;
             }
@@ -168,13 +222,15 @@ impl LogWriter {
         }
     }
 
-    fn next_line(&self) -> Vec<u8> {
+    fn next_line(&self) -> (Class, Vec<u8>) {
         let mut state = self.state();
         loop {
-            if let Some(line) = state.queue.pop_front() {
-                state.queue_size.0 -= ByteCount::of(&line).0;
+            if let Some((class, line)) = state.queue.pop_front() {
+                if let Some((queued, _)) = state.account(class) {
+                    queued.0 -= ByteCount::of(&line).0;
+                }
                 state.is_idle = false;
-                return line;
+                return (class, line);
             }
             state.is_idle = true;
             self.0.changed.notify_all();
@@ -193,10 +249,30 @@ impl LogWriter {
     }
 }
 
+impl<'a> MakeWriter<'a> for LogWriter {
+    type Writer = LineWriter<'a>;
+
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter(self, Class::Ordinary)
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter<'a> {
+        let class = match (event.target(), event.fields().field(AUDIT_CHANGE_FIELD)) {
+            ("audit", Some(_)) => Class::Change,
+            ("audit", None) => Class::Audit,
+            _ => Class::Ordinary,
+        };
+        LineWriter(self, class)
+    }
+}
+
+/// Queues the line of one event.
+pub(super) struct LineWriter<'a>(&'a LogWriter, Class);
+
 /// Each `write` must be one complete line, which is how `tracing` calls it.
-impl Write for LogWriter {
+impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line.to_vec());
+        self.0.push_as(self.1, line.to_vec());
         Ok(line.len())
     }
 

@@ -223,6 +223,7 @@ impl Process {
             heartbeat: None,
             failure: Mutex::default(),
             log_lines_lost: Arc::default(),
+            audit_backlog: Arc::default(),
         };
         Self {
             plan: Arc::new(plan),

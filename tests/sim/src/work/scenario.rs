@@ -347,6 +347,7 @@ fn start_node(simulation: &Simulation) -> SocketAddr {
         heartbeat: None,
         failure: Mutex::default(),
         log_lines_lost: Arc::default(),
+        audit_backlog: Arc::default(),
     });
     let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
     let node = simulation.spawn_node("broker", 1, main);

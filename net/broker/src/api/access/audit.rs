@@ -1,17 +1,21 @@
-//! The audit log: lines with the target `audit` for changes, refusals and failed authentications.
+//! The audit log: lines with the target `audit` for changes, logins and refusals.
 //!
-//! Anyone can cause a refusal, so those lines are rate-limited and the rest are counted. Text from
-//! clients is truncated and escaped.
+//! Anyone can cause a refusal, so those lines are rate-limited and truncated, and the rest are
+//! counted. A line with the field [`CHANGE_FIELD`] is complete, and the log's writer must not drop
+//! it. Instead, further changes wait while too many such lines are queued. All text from clients is
+//! escaped.
 
 use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use controller::acl::{Operation, ResourceType, Ruling};
 use runtime::Queue;
-use types::Monotonic;
+use types::{ByteCount, Monotonic, Principal};
 use wire::api::ApiKey;
 
 use super::caller::Caller;
@@ -20,8 +24,30 @@ use crate::shard::Shard;
 /// The number of refusals and failed authentications that a node logs per second.
 const LINES_PER_SECOND: u32 = 10;
 
-/// The length at which a field is cut, in characters.
+/// The length at which a field of a rate-limited line is cut, in characters.
 const FIELD_LENGTH_MAX: usize = 512;
+
+/// The size of the unwritten lines for changes at which further changes must wait.
+const BACKLOG_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The name of the admin port in the audit log.
+pub(crate) const ADMIN_LISTENER: &str = "ADMIN";
+
+/// The field that marks the lines which must not be dropped.
+pub const CHANGE_FIELD: &str = "change";
+
+/// A change cannot be made, because its audit line could not be written.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the audit log is stalled: nothing reads the node's standard error")]
+pub(crate) struct Stalled;
+
+/// The size of the lines for changes that the log's writer has not written yet, in bytes.
+pub(crate) struct Backlog(pub(crate) Arc<AtomicU64>);
+
+pub(super) fn is_stalled(shard: &Shard) -> bool {
+    let backlog = shard.try_service::<Backlog>();
+    backlog.is_some_and(|it| it.0.load(Ordering::Relaxed) >= BACKLOG_SIZE_MAX.0)
+}
 
 /// An operation of a client on a resource.
 pub(super) struct Event<'a> {
@@ -35,13 +61,70 @@ pub(super) struct Event<'a> {
 }
 
 pub(super) fn change(event: &Event<'_>, change: fmt::Arguments<'_>) {
-    write(event, "allowed", Some(&clean(change)));
+    let (kind, name) = event.resource;
+    tracing::info!(
+        target: "audit",
+        principal = escape(&event.caller.principal),
+        address = %event.caller.address,
+        listener = event.listener,
+        api = event.api.api().name,
+        operation = event.operation.name(),
+        resource = escape(format_args!("{kind}:{name}")),
+        result = "allowed",
+        rule = escape(rule(event)),
+        change = escape(change),
+        "audit: request allowed"
+    );
+}
+
+/// Logs a change that may or may not have been made.
+pub(super) fn unknown_result(caller: &Caller, listener: &str, api: ApiKey, change: &str) {
+    tracing::warn!(
+        target: "audit",
+        principal = escape(&caller.principal),
+        address = %caller.address,
+        listener,
+        api = api.api().name,
+        result = "unknown",
+        change = escape(change),
+        "audit: request may have taken effect"
+    );
+}
+
+/// Logs a change that the node's own configuration has caused.
+pub(crate) fn own_change(change: fmt::Arguments<'_>) {
+    tracing::info!(target: "audit", change = escape(change), "audit: change by the node");
 }
 
 pub(super) fn refusal(shard: &Shard, event: &Event<'_>) {
     if has_room(shard) {
-        write(event, "denied", None);
+        let (kind, name) = event.resource;
+        tracing::info!(
+            target: "audit",
+            principal = clean(&event.caller.principal),
+            address = %event.caller.address,
+            listener = event.listener,
+            api = event.api.api().name,
+            operation = event.operation.name(),
+            resource = clean(format_args!("{kind}:{name}")),
+            result = "denied",
+            rule = clean(rule(event)),
+            "audit: request denied"
+        );
     }
+}
+
+/// Logs a successful authentication.
+pub(crate) fn login(peer: SocketAddr, listener: &str, mechanism: &str, principal: &Principal) {
+    tracing::info!(
+        target: "audit",
+        principal = escape(principal),
+        address = %peer.ip().to_canonical(),
+        listener,
+        mechanism,
+        result = "authenticated",
+        "audit: authentication succeeded"
+    );
 }
 
 /// Logs a failed authentication. `reason` must not contain a secret.
@@ -67,40 +150,34 @@ pub(crate) fn failed_authentication(
     }
 }
 
-fn write(event: &Event<'_>, result: &str, change: Option<&str>) {
-    let rule = match event.ruling {
+fn rule(event: &Event<'_>) -> String {
+    match event.ruling {
         None => "super user, or no authorizer".to_owned(),
-        Some(Ruling::Allowed(acl) | Ruling::Denied(acl)) => clean(acl),
+        Some(Ruling::Allowed(acl) | Ruling::Denied(acl)) => acl.to_string(),
         Some(Ruling::NotAllowed) => "no ACL of the resource allows it".to_owned(),
         Some(Ruling::NoAcls) => "the resource has no ACLs".to_owned(),
-    };
-    let (kind, name) = event.resource;
-    tracing::info!(
-        target: "audit",
-        principal = clean(&event.caller.principal),
-        address = %event.caller.address,
-        listener = event.listener,
-        api = event.api.api().name,
-        operation = event.operation.name(),
-        resource = clean(format_args!("{kind}:{name}")),
-        result,
-        rule,
-        change,
-        "audit: request {result}"
-    );
+    }
 }
 
-/// Truncates text and escapes the characters that could forge a line or control a terminal.
+/// Truncates and escapes text.
 fn clean(text: impl fmt::Display) -> String {
-    let mut cleaned = String::new();
-    for (count, character) in text.to_string().chars().enumerate() {
+    let text = text.to_string();
+    match text.char_indices().nth(FIELD_LENGTH_MAX) {
+        Some((end, _)) => escape(&text[..end]) + "...",
+        None => escape(text),
+    }
+}
+
+/// Escapes the characters that could forge a line or control a terminal.
+fn escape(text: impl fmt::Display) -> String {
+    let mut escaped = String::new();
+    for character in text.to_string().chars() {
         match character {
-            _ if count == FIELD_LENGTH_MAX => return cleaned + "...",
-            '"' | '\'' => cleaned.push(character),
-            _ => cleaned.extend(character.escape_debug()),
+            '"' | '\'' => escaped.push(character),
+            _ => escaped.extend(character.escape_debug()),
         }
     }
-    cleaned
+    escaped
 }
 
 /// One shard's share of the rate limit. With N shards, each may write a second's lines every N

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use bytes::Bytes;
 use controller::Image;
 use controller::acl::{Operation, Ruling, Subject};
+use server::Session;
 use types::Principal;
 use wire::api::ApiKey;
 use wire::cluster::calls::Forward;
@@ -32,8 +33,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The node itself, and any client of a node without security settings. No login yields it on
-    /// a node with an authorizer, because it is trusted without being a super user.
+    /// The node itself. No client has its address.
     pub(crate) const NODE: Self = Self {
         principal: Principal::ANONYMOUS,
         address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -56,26 +56,35 @@ impl Caller {
         }
     }
 
-    /// Describes the client of a request that another node has forwarded. An older release does
-    /// not say who that is, so its clients are anonymous.
+    /// Describes the client of a connection to this node.
+    pub(crate) fn of_session(config: &NodeConfig, session: &Session) -> Self {
+        Self::of(config, session.principal().clone(), session.peer().ip())
+    }
+
+    /// Describes the client of a request that another node has forwarded.
+    ///
+    /// A node with an authorizer believes the sender about who the client is, but not about what it
+    /// may do. Version 0 does not say who it is, so its clients are anonymous.
     pub(crate) fn of_forwarded(config: &NodeConfig, request: &Forward) -> Self {
         let address = request.address.parse().unwrap_or(Self::NODE.address);
-        let standing = if mutants::is_on(Mutant::ForwardedClientTrusted) {
-            Standing::Trusted
-        } else if request.is_checked {
-            Standing::Checked {
-                allows_without_acls: request.allows_without_acls,
-            }
-        } else if request.is_trusted {
-            Standing::Trusted
+        let principal = if request.is_trusted || request.is_checked {
+            Principal::user(&request.principal)
         } else {
-            return Self::of(config, Principal::ANONYMOUS, address);
+            Principal::ANONYMOUS
         };
-        Self {
-            principal: Principal::user(&request.principal),
-            address,
-            standing,
+        let mut caller = Self::of(config, principal, address);
+        let is_node = request.is_trusted
+            && (&caller.principal, address) == (&Self::NODE.principal, Self::NODE.address)
+            && is_sent_by_nodes(request);
+        if is_node || mutants::is_on(Mutant::ForwardedClientTrusted) {
+            caller.standing = Standing::Trusted;
+        } else if request.is_checked && !config.has_authorizer() {
+            // Forwarding must not be a way around the sender's ACLs either.
+            caller.standing = Standing::Checked {
+                allows_without_acls: request.allows_without_acls,
+            };
         }
+        caller
     }
 
     /// Wraps a request of this client for another node.
@@ -145,6 +154,16 @@ impl Caller {
     }
 }
 
+/// Returns whether nodes send such a request on their own behalf. An older release without an
+/// authorizer forwards the requests of its anonymous clients as [`Caller::NODE`] too.
+fn is_sent_by_nodes(request: &Forward) -> bool {
+    matches!(
+        (ApiKey::from_wire(request.api_key), &*request.client_id),
+        (Some(ApiKey::CreateTopics | ApiKey::UpdateFeatures), "")
+            | (Some(ApiKey::ListOffsets), "metrics")
+    )
+}
+
 fn is_super_user(config: &NodeConfig, principal: &Principal) -> bool {
     let mut listed = config.super_users.iter().flat_map(|it| it.split(';'));
     listed.any(|it| it.trim().strip_prefix("User:") == Some(principal.name()))
@@ -191,13 +210,35 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_request_keeps_its_principal_address_and_standing() {
+    fn a_node_with_an_authorizer_ignores_what_the_sender_allows() {
         let open = [ON, "allow.everyone.if.no.acl.found=true"];
         for settings in [&[][..], &[ON], &open, &[ON, "super.users=User:alice"]] {
-            let caller = caller(settings, "alice");
-            assert_eq!(forwarded(&caller, 1), Some(caller));
+            for name in ["alice", "ANONYMOUS"] {
+                let arrived = forwarded(&caller(settings, name), 1);
+                assert_eq!(arrived, Some(caller(&[ON], name)));
+            }
         }
+    }
+
+    #[test]
+    fn a_node_without_an_authorizer_applies_the_acls_if_the_sender_does() {
+        let (sent, config) = (caller(&[ON], "alice"), NodeConfig::default());
+        let request = sent.forward(ApiKey::CreateTopics, 7, "", Bytes::new());
+        assert_eq!(Caller::of_forwarded(&config, &request), sent);
+    }
+
+    #[test]
+    fn a_node_is_trusted_only_with_the_requests_that_nodes_send() {
         assert_eq!(forwarded(&Caller::NODE, 1), Some(Caller::NODE));
+        let config = NodeConfig::parse("", &[ON]).unwrap();
+        for (key, client_id) in [
+            (ApiKey::AlterUserScramCredentials, ""),
+            (ApiKey::CreateTopics, "adminclient-1"),
+            (ApiKey::Fetch, "riverrun-console"),
+        ] {
+            let request = Caller::NODE.forward(key, 0, client_id, Bytes::new());
+            assert!(!Caller::of_forwarded(&config, &request).is_trusted());
+        }
     }
 
     #[test]

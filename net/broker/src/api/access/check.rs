@@ -6,20 +6,24 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::str::FromStr;
+use std::time::Duration;
 
 use controller::Image;
 use controller::acl::{Operation, ResourceType, Ruling};
 use controller::image::Topic;
 use server::Session;
-use types::{ErrorCode, Principal};
+use types::{ErrorCode, Monotonic, Principal};
 use wire::api::ApiKey;
 use wire::messages::topic::TopicRef;
 
-use super::audit::{self, Event};
+use super::audit::{self, Event, Stalled};
 use super::caller::Caller;
 use super::on::{self, Resource};
 use super::op::{self, Op};
 use crate::shard::Shard;
+
+/// The time between two looks at a stalled audit log.
+const AUDIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Proof that the client may apply the operation `O` to a value. It must not outlive its request.
 #[derive(Clone, Copy, Debug)]
@@ -65,10 +69,48 @@ struct Client {
     shard: Rc<Shard>,
     caller: Caller,
     api: ApiKey,
-    /// The listener that the client connected to, or `None` if the request was forwarded.
-    listener: Option<usize>,
+    origin: Origin,
     /// The last audited refusal. A request repeats it for each partition of a topic.
     refused: RefCell<Option<(Operation, ResourceType, String)>>,
+}
+
+/// Where a request has arrived.
+#[derive(Clone, Copy)]
+enum Origin {
+    Listener(usize),
+    AdminPort,
+    Forwarded,
+}
+
+/// A change whose result is not known yet. If it is dropped unfinished, as when the client resets
+/// its connection, it writes an audit line that says so.
+#[must_use = "dropping it writes an audit line"]
+pub(crate) struct PendingChange(Option<(Rc<Client>, String)>);
+
+impl PendingChange {
+    /// Records the result. A change that has succeeded still needs [`Access::audit_change`].
+    pub(crate) fn finish(mut self, error_code: i16) {
+        let is_unknown = matches!(
+            ErrorCode::from_wire(error_code).unwrap_or(ErrorCode::UnknownServerError),
+            ErrorCode::RequestTimedOut
+                | ErrorCode::NotController
+                | ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::UnknownServerError
+        );
+        if !is_unknown {
+            self.0 = None;
+        }
+    }
+}
+
+impl Drop for PendingChange {
+    fn drop(&mut self) {
+        if let Some((client, change)) = &self.0 {
+            audit::unknown_result(&client.caller, client.listener(), client.api, change);
+        }
+    }
 }
 
 impl Access {
@@ -82,33 +124,37 @@ impl Access {
             return Self(None);
         }
         let caller = Caller::of(&shard.config, principal.clone(), session.peer().ip());
-        Self::new(shard, caller, api, Some(session.endpoint().index))
+        Self::new(
+            shard,
+            caller,
+            api,
+            Origin::Listener(session.endpoint().index),
+        )
     }
 
-    /// Returns the access of a request that did not arrive on a client listener of this node.
+    /// Returns the access of a request that another node or the console has forwarded.
     pub(crate) fn of_caller(shard: &Rc<Shard>, caller: Caller, api: ApiKey) -> Self {
-        if caller == Caller::NODE {
+        Self::new(shard, caller, api, Origin::Forwarded)
+    }
+
+    /// Returns the access of a client of the admin port.
+    pub(crate) fn of_visitor(shard: &Rc<Shard>, caller: Caller, api: ApiKey) -> Self {
+        Self::new(shard, caller, api, Origin::AdminPort)
+    }
+
+    fn new(shard: &Rc<Shard>, caller: Caller, api: ApiKey, origin: Origin) -> Self {
+        let is_open = caller.is_trusted() && !shard.config.has_authorizer();
+        if caller == Caller::NODE || (is_open && caller.principal == Principal::ANONYMOUS) {
             return Self(None);
         }
-        Self::new(shard, caller, api, None)
-    }
-
-    fn new(shard: &Rc<Shard>, caller: Caller, api: ApiKey, listener: Option<usize>) -> Self {
         let (shard, refused) = (Rc::clone(shard), RefCell::default());
         Self(Some(Rc::new(Client {
             shard,
             caller,
             api,
-            listener,
+            origin,
             refused,
         })))
-    }
-
-    /// Returns the client, for checks or requests on another shard or node.
-    pub(crate) fn caller(&self) -> Caller {
-        self.0
-            .as_ref()
-            .map_or(Caller::NODE, |client| client.caller.clone())
     }
 
     /// Returns whether every check succeeds.
@@ -233,6 +279,28 @@ impl Access {
         allowed.fold(0, |bits, operation| bits | 1 << operation.wire())
     }
 
+    /// Returns false if this client's changes have audit lines, and the log has no room for them.
+    pub(crate) fn can_audit(&self) -> bool {
+        (self.0.as_ref()).is_none_or(|client| !audit::is_stalled(&client.shard))
+    }
+
+    /// Waits until the audit log has room for a change that has been authorized. `describe` must
+    /// not return a secret.
+    pub(crate) async fn begin_change(
+        &self,
+        deadline: Monotonic,
+        describe: impl FnOnce() -> String,
+    ) -> Result<PendingChange, Stalled> {
+        while !self.can_audit() {
+            // The log's thread cannot wake a shard.
+            runtime::sleep(AUDIT_POLL_INTERVAL).await;
+            if runtime::now() >= deadline {
+                return Err(Stalled);
+            }
+        }
+        Ok(PendingChange(self.0.clone().map(|it| (it, describe()))))
+    }
+
     /// Like [`Self::audit_change`], for a change that [`Self::authorize_either`] has allowed.
     pub(crate) fn audit_either(
         &self,
@@ -283,6 +351,14 @@ impl Client {
         false
     }
 
+    fn listener(&self) -> &str {
+        match self.origin {
+            Origin::Listener(index) => &self.shard.config.listen[index].name,
+            Origin::AdminPort => audit::ADMIN_LISTENER,
+            Origin::Forwarded => "forwarded",
+        }
+    }
+
     fn event<'a, R: Resource>(
         &'a self,
         operation: Operation,
@@ -291,9 +367,7 @@ impl Client {
     ) -> Event<'a> {
         Event {
             caller: &self.caller,
-            listener: self
-                .listener
-                .map_or("forwarded", |index| &self.shard.config.listen[index].name),
+            listener: self.listener(),
             api: self.api,
             operation,
             resource: (R::TYPE, resource.name()),

@@ -11,5 +11,5 @@ pub(crate) mod on;
 pub(crate) mod op;
 
 pub(crate) use caller::Caller;
-pub(crate) use check::{Access, Allowed, refusal_text};
+pub(crate) use check::{Access, Allowed, PendingChange, refusal_text};
 pub(crate) use op::Op;

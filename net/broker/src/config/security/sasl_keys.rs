@@ -120,4 +120,12 @@ pub(super) const SASL_KEYS: &[SecurityKey] = &[
         "100",
         "The delay before the response to a failed authentication.",
     ),
+    number(
+        "connection.failed.authentication.max.per.minute",
+        (0, INT_MAX),
+        Unit::None,
+        "20",
+        "After this many failed logins in a minute, the logins from an address are slowed down. \
+         With 0, they never are.",
+    ),
 ];

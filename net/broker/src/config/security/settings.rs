@@ -134,6 +134,12 @@ impl Security {
         self.listeners.iter().any(authenticates)
     }
 
+    /// Returns the listeners on which a certificate is a login.
+    pub(crate) fn certificate_listeners(&self) -> impl Iterator<Item = &ListenerSecurity> {
+        let listeners = self.listeners.iter();
+        listeners.filter(|it| !it.protocol.has_sasl() && self.client_auth(it) != ClientAuth::None)
+    }
+
     /// Returns whether a listener asks for client certificates.
     pub fn client_auth(&self, listener: &ListenerSecurity) -> ClientAuth {
         match listener.protocol {
@@ -253,7 +259,16 @@ impl<'a> Scope<'a> {
     }
 
     pub fn mapping_rules(&self) -> Result<MappingRules, tls::Error> {
-        MappingRules::parse(self.text("ssl.principal.mapping.rules").unwrap_or_default())
+        const KEY: &str = "ssl.principal.mapping.rules";
+        let security = self.security;
+        if self.prefixes == security.admin().prefixes && self.entry(KEY).is_none() {
+            // A certificate must have the same principal on the admin port as on the listeners, or
+            // it would escape the ACLs that deny something to that principal.
+            let first = security.certificate_listeners().next();
+            let scope = first.map_or_else(|| security.node(), |it| security.listener(&it.name));
+            return scope.mapping_rules();
+        }
+        MappingRules::parse(self.text(KEY).unwrap_or_default())
     }
 
     pub(crate) fn client_auth(&self) -> ClientAuth {

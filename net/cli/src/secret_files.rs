@@ -1,0 +1,47 @@
+//! Finds the files with a node's secrets that every user of the machine may read.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use broker::config::NodeConfig;
+use runtime::{Check, Outcome};
+
+/// The name of the checks of `riverrun doctor`, whose results are warnings.
+pub(crate) const PERMISSIONS: &str = "file permissions";
+
+/// The permission bit that lets users other than the owner and the group read a file.
+const OTHERS_READ: u32 = 0o004;
+
+/// Logs a warning for each such file.
+pub(crate) fn warn(config: &NodeConfig) {
+    for warning in warnings(config) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Returns a check for each such file. A node runs with them, so none fails.
+pub(crate) fn checks(config: &NodeConfig) -> impl Iterator<Item = Check> {
+    warnings(config).map(|detail| Check {
+        name: PERMISSIONS,
+        outcome: Outcome::Ok { detail },
+    })
+}
+
+fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {
+    let security = &config.security;
+    let listeners = security.listeners().iter();
+    let listeners = listeners.filter(|it| it.protocol.has_tls());
+    let scopes = listeners.map(|it| security.listener(&it.name));
+    let keystores = scopes.chain([security.admin()]);
+    let keystores = keystores.filter_map(|it| it.text("ssl.keystore.location"));
+    let users = security.node().text("sasl.scram.bootstrap.file");
+    let mut paths: BTreeSet<&Path> = keystores.chain(users).map(Path::new).collect();
+    paths.extend(config.cluster_secret_file.as_deref());
+    let is_exposed = |path: &&Path| fs::metadata(path).is_ok_and(|it| it.mode() & OTHERS_READ != 0);
+    paths.into_iter().filter(is_exposed).map(|path| {
+        let path = path.display();
+        format!("other users can read the secrets in {path}; to prevent that: chmod o-r {path}")
+    })
+}

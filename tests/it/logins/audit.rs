@@ -1,0 +1,165 @@
+//! What the audit log records, also while nobody reads it.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Stdio};
+
+use sasl::oauth::basic_authorization;
+use types::ErrorCode;
+use wire::messages as m;
+
+use super::fixture::{PASSWORD, Secured, log_in, plain};
+use crate::authorization::{AUTHORIZER, SUPER_USER};
+use crate::authorization_rules::{creation, metadata};
+use crate::support::Caller;
+use crate::support::nodes::Nodes;
+use crate::support::requests::{await_coordinators, commit, create_topic};
+
+fn assert_line(node: &Nodes, id: usize, parts: &[&str]) {
+    let line = node.await_log(id, parts[0]);
+    assert!(parts.iter().all(|it| line.contains(it)), "{line}");
+}
+
+#[test]
+fn logins_console_reads_and_deletions_of_groups_have_lines() {
+    let node = Secured::start("audit-lines", &["offsets.topic.num.partitions=1"]);
+    let mut alice = node.caller();
+    log_in(&mut alice, &plain("alice")).unwrap();
+    assert_line(
+        &node,
+        1,
+        &["authentication succeeded", "User:alice", "PLAIN"],
+    );
+
+    create_topic(&mut alice, "orders", 2);
+    assert_line(&node, 1, &["created topic orders", "partitions=2"]);
+    let bob = basic_authorization("bob", &format!("{PASSWORD}bob"));
+    assert_eq!(
+        node.get("/api/records?topic=orders&partition=1", Some(&bob))
+            .0,
+        200
+    );
+    assert_line(&node, 1, &["authentication succeeded", "User:bob", "ADMIN"]);
+    assert_line(
+        &node,
+        1,
+        &["read records of partition 1", "User:bob", "Topic:orders"],
+    );
+    assert_eq!(
+        node.get("/api/search?topic=orders&key=k", Some(&bob)).0,
+        200
+    );
+    assert_line(&node, 1, &["searched records", "User:bob", "Topic:orders"]);
+
+    await_coordinators(&mut alice);
+    let group = "g".repeat(600);
+    for partition in 0..2 {
+        commit(&mut alice, &group, "orders", partition, 0);
+    }
+    let offsets = m::offset_delete::Request {
+        group_id: group.clone(),
+        topics: vec![m::offset_delete::Topic {
+            name: "orders".to_owned(),
+            partitions: vec![m::offset_delete::Partition { partition_index: 1 }],
+        }],
+    };
+    assert_eq!(alice.call(&offsets, 0).error_code, 0);
+    assert_line(
+        &node,
+        1,
+        &[
+            "deleted the offsets",
+            "User:alice",
+            &format!("{group} for orders-1"),
+        ],
+    );
+    let groups_names = vec![group.clone()];
+    let deleted = alice.call(&m::delete_groups::Request { groups_names }, 2);
+    assert_eq!(deleted.results[0].error_code, 0);
+    assert_line(
+        &node,
+        1,
+        &["deleted group", "User:alice", &format!("Group:{group}")],
+    );
+}
+
+#[test]
+fn a_change_that_times_out_has_a_line_because_it_may_still_take_effect() {
+    let mut nodes = Nodes::reserve("audit-unknown", 2);
+    for id in 1..=2 {
+        nodes.spawn(id, &[AUTHORIZER, SUPER_USER].map(str::to_owned));
+    }
+    for id in 1..=2 {
+        nodes.await_log(id, " ready");
+    }
+    nodes.signal(2, "-STOP");
+    let mut request = creation("doubtful");
+    request.timeout_ms = 200;
+    let mut caller = Caller::new(nodes.client_port(1).address(), "client");
+    assert_ne!(caller.call(&request, 4).topics[0].error_code, 0);
+    assert_line(
+        &nodes,
+        1,
+        &["may have taken effect", "CreateTopics", "doubtful"],
+    );
+}
+
+/// Kills a process when it is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _already_exited = self.0.kill();
+        let _already_reaped = self.0.wait();
+    }
+}
+
+#[test]
+fn changes_wait_for_a_stalled_reader_and_none_loses_its_line() {
+    const COUNT: usize = 3_000;
+    let nodes = Nodes::reserve("audit-stalled", 1);
+    let mut command = nodes.command("serve", 1, &[AUTHORIZER, SUPER_USER].map(str::to_owned));
+    let mut node = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(node.0.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    assert!(lines.any(|it| it.contains(" ready")));
+
+    // Together, the lines are several times as large as the pipe and the queue.
+    let name = |number| format!("{}-{number}", "t".repeat(900));
+    let acl = |number| m::create_acls::Creation {
+        resource_type: 2,
+        resource_name: name(number),
+        resource_pattern_type: 3,
+        principal: "User:alice".to_owned(),
+        host: "*".to_owned(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let creations = (0..COUNT).map(acl).collect();
+    let mut caller = Caller::new(nodes.client_port(1).address(), "client");
+    let results = caller
+        .call(&m::create_acls::Request { creations }, 3)
+        .results;
+    assert!(results.iter().all(|it| it.error_code == 0));
+
+    let mut request = creation("later");
+    request.timeout_ms = 100;
+    let refused = caller.call(&request, 4).topics.remove(0);
+    assert_eq!(refused.error_code, ErrorCode::RequestTimedOut.code());
+    assert!(refused.error_message.unwrap().contains("audit log"));
+    assert_ne!(
+        caller.call(&metadata("later", true), 12).topics[0].error_code,
+        0
+    );
+
+    request.timeout_ms = 60_000;
+    caller.send(&request, 4);
+    let before = lines.take_while(|it| !it.contains("created topic later"));
+    let created: Vec<_> = before.filter(|it| it.contains("created ACL")).collect();
+    assert_eq!(created.len(), COUNT);
+    assert!((created.iter().enumerate()).all(|(number, it)| it.contains(&name(number))));
+    assert_eq!(
+        caller.receive::<m::create_topics::Request>(4).topics[0].error_code,
+        0
+    );
+}
