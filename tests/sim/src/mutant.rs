@@ -198,6 +198,10 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
         "serves-before-metadata",
         Mutant::Broker(Broker::ServesBeforeMetadata),
     ),
+    (
+        "login-before-metadata",
+        Mutant::Broker(Broker::LoginBeforeMetadata),
+    ),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

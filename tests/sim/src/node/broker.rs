@@ -215,7 +215,9 @@ impl Process {
         let plan = Plan {
             cluster,
             config: Arc::clone(config),
-            listen: vec![([0, 0, 0, 0], PORT).into()],
+            listen: (config.listen.iter())
+                .map(|it| ([0, 0, 0, 0], it.address.port()).into())
+                .collect(),
             admin: None,
             announce: Box::new(announce),
             // The simulator does not use the console.

@@ -56,6 +56,11 @@ impl Caller {
         Some(response)
     }
 
+    /// Makes the next request to a node use this connection.
+    pub(super) fn adopt(&mut self, node: NodeId, link: Link) {
+        self.links.insert(node, link);
+    }
+
     /// Closes every connection, so that a stale one cannot make the next request fail.
     pub(super) fn disconnect(&mut self) {
         self.links.clear();

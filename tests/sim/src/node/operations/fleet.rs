@@ -9,7 +9,7 @@ use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
 
 use super::plan::Plan;
-use super::security;
+use super::{logins, security};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::script::Directories;
 use crate::node::transactions::group_timeout_ms;
@@ -121,6 +121,7 @@ impl<'a> Fleet<'a> {
         ];
         if self.plan.has_acls {
             settings.extend(security::SETTINGS.map(str::to_owned));
+            settings.extend(logins::settings(&host.broker.node));
         }
         if has_voters {
             let voter = |voter: &NodeId| format!("{voter}@{}", address(&self.hosts[voter]));

@@ -17,6 +17,7 @@ mod caller;
 mod faults;
 mod fleet;
 mod ledger;
+mod logins;
 mod maintenance;
 mod monitor;
 mod operator;

@@ -1,9 +1,9 @@
 //! The ACLs and users that a run has changed, and the check of a node's response against them.
 //!
-//! Each entry is a Deny on a topic that does not exist, or a user. It is created once and deleted at
-//! most once, and its name is never used again. A response must reflect every change that was
-//! acknowledged before its horizon, which is the later of two times: the start of the node's
-//! process, and the creation of the newest entry that the response itself shows.
+//! Each entry is a Deny on a topic that does not exist, a user, or a password. It is created once
+//! and deleted at most once, and its name is never used again. A response must reflect every change
+//! that was acknowledged before its horizon, which is the later of two times: the start of the
+//! node's process, and the creation of the newest entry that the response itself shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,8 @@ use types::{Monotonic, NodeId};
 pub(super) enum Kind {
     Deny,
     User,
+    /// A password of the user with this number. Setting the next one deletes it.
+    Password(usize),
 }
 
 /// A request that creates or deletes an entry.
@@ -49,19 +51,23 @@ impl Rules {
         let entries = || self.entries[..count].iter().filter(|it| it.kind == kind);
         let seen = entries().filter(|it| shown.contains(&it.name));
         let horizon = seen.map(|it| it.creation.sent).fold(since, Monotonic::max);
+        entries().try_for_each(|it| it.check(shown.contains(&it.name), horizon))
+    }
+}
+
+impl Entry {
+    /// Checks whether the entry applies on a node that must know every change before `horizon`.
+    pub(super) fn check(&self, applies: bool, horizon: Monotonic) -> Result<(), String> {
         let is_known = |change: Change| change.acknowledged.is_some_and(|at| at < horizon);
-        for entry in entries() {
-            match (shown.contains(&entry.name), entry.deletion) {
-                (true, Some(deletion)) if is_known(deletion) => {
-                    return Err(format!("{entry:?} still applies after {horizon:?}"));
-                }
-                (false, None) if is_known(entry.creation) => {
-                    return Err(format!("{entry:?} does not apply after {horizon:?}"));
-                }
-                _ => {}
+        match (applies, self.deletion) {
+            (true, Some(deletion)) if is_known(deletion) => {
+                Err(format!("{self:?} still applies after {horizon:?}"))
             }
+            (false, None) if is_known(self.creation) => {
+                Err(format!("{self:?} does not apply after {horizon:?}"))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 

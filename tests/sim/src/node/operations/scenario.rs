@@ -10,7 +10,7 @@ use super::operator::Operator;
 use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::State;
-use super::{security, workload};
+use super::{logins, security, workload};
 use crate::history::{Durability, Event};
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
@@ -164,6 +164,7 @@ impl Run<'_> {
             self.spawn(|it| security::change(it.caller));
             for node in self.fleet.select(|_| true) {
                 self.spawn(|it| security::probe(it.caller, node));
+                self.spawn(|it| logins::probe(it.caller, node));
             }
         }
     }

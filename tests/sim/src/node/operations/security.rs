@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sasl::scram::{Hash, salted_password};
 use types::{ErrorCode, Monotonic, NodeId};
 use wire::messages::{
     alter_user_scram_credentials as users, create_acls, delete_acls,
@@ -15,6 +16,7 @@ use wire::messages::{
 };
 
 use super::caller::{Caller, REQUEST_TIMEOUT};
+use super::logins;
 use super::rules::{Change, Entry, Kind};
 
 /// The settings of the nodes in a run that changes ACLs.
@@ -49,32 +51,38 @@ async fn change_one(caller: &mut Caller) {
         sent: runtime::now(),
         acknowledged: None,
     };
-    let (index, entry) = {
+    let (deleted, created) = {
         let entries = &mut caller.state.rules.borrow_mut().entries;
         // A creation without a response may still take effect, so that entry is never deleted.
         let is_deletable = |it: &Entry| it.creation.acknowledged.is_some() && it.deletion.is_none();
-        let mut index = caller.rng.index(2 * entries.len() + 1).min(entries.len());
-        if entries.get(index).is_some_and(is_deletable) {
-            entries[index].deletion = Some(change);
-        } else {
-            index = entries.len();
-            let kind = caller.rng.pick(&[Kind::Deny, Kind::Deny, Kind::User]);
-            let name = format!("guarded-{index}");
-            entries.push(Entry {
-                kind,
-                name,
-                creation: change,
-                deletion: None,
-            });
-        }
-        (index, entries[index].clone())
+        let (index, next) = (caller.rng.index(2 * entries.len() + 1), entries.len());
+        let (deleted, kind) =
+            if let Some(entry) = entries.get_mut(index).filter(|it| is_deletable(it)) {
+                entry.deletion = Some(change);
+                let is_replaced = matches!(entry.kind, Kind::Password(_)) && caller.rng.percent(60);
+                (Some(index), is_replaced.then_some(entry.kind))
+            } else {
+                let kinds = [Kind::Deny, Kind::Deny, Kind::User, Kind::Password(next)];
+                (None, Some(caller.rng.pick(&kinds)))
+            };
+        entries.extend(kind.map(|kind| Entry {
+            kind,
+            name: format!("guarded-{next}"),
+            creation: change,
+            deletion: None,
+        }));
+        (deleted, kind.map(|_| next))
     };
+    let index = created.or(deleted).expect("an entry has changed");
+    let entry = caller.state.rules.borrow().entries[index].clone();
     let code = send(caller, &entry).await;
     let (now, state) = (runtime::now(), &caller.state);
     state.trace(now, &format!("{entry:?}: {code:?}"));
-    let entry = &mut state.rules.borrow_mut().entries[index];
-    let change = entry.deletion.as_mut().unwrap_or(&mut entry.creation);
-    change.acknowledged = (code == Some(0)).then_some(now);
+    for index in deleted.into_iter().chain(created) {
+        let entry = &mut state.rules.borrow_mut().entries[index];
+        let change = entry.deletion.as_mut().unwrap_or(&mut entry.creation);
+        change.acknowledged = (code == Some(0)).then_some(now);
+    }
 }
 
 /// Sends an entry's latest change to any broker, and returns the error code.
@@ -119,7 +127,15 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
                     .error_code,
             )
         }
-        (Kind::User, deletion) => {
+        (Kind::User | Kind::Password(_), deletion) => {
+            let (name, salted_password) = match entry.kind {
+                Kind::Password(user) if deletion.is_some() => (logins::user(user), Vec::new()),
+                Kind::Password(user) => {
+                    let salted = salted_password(Hash::Sha256, &name, b"salt", 4_096);
+                    (logins::user(user), salted)
+                }
+                Kind::Deny | Kind::User => (name, vec![7; 32]),
+            };
             let mut request = users::Request::default();
             if deletion.is_some() {
                 request.deletions.push(users::Deletion {
@@ -132,7 +148,7 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
                     mechanism: SHA_256,
                     iterations: 4_096,
                     salt: Bytes::from_static(b"salt"),
-                    salted_password: Bytes::from_static(&[7; 32]),
+                    salted_password: salted_password.into(),
                 });
             }
             let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;
@@ -161,6 +177,7 @@ pub(super) async fn audit(mut caller: Caller, nodes: Vec<NodeId>) {
         let now = runtime::now();
         if ask(&mut caller, node, now).await.is_none()
             || ask_controller(&mut caller, node, now).await.is_none()
+            || logins::audit(&mut caller, node, now).await.is_none()
         {
             caller.state.violate(
                 "healing",
@@ -170,7 +187,8 @@ pub(super) async fn audit(mut caller: Caller, nodes: Vec<NodeId>) {
     }
 }
 
-async fn ask(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {
+/// Checks the ACLs that apply to the caller's connection to a node.
+pub(super) async fn ask_acls(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {
     let (count, names) = denied_topics(caller);
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let request = client::metadata::request(Some(&names), false);
@@ -183,7 +201,12 @@ async fn ask(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> 
         &denied.filter_map(|it| it.name).collect(),
         since,
     );
+    Some(())
+}
 
+async fn ask(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {
+    let count = caller.state.rules.borrow().entries.len();
+    ask_acls(caller, node, since).await?;
     let request = describe_user_scram_credentials::Request { users: None };
     let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;
     let users = response.results.into_iter().map(|it| it.user).collect();
