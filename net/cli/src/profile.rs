@@ -294,7 +294,7 @@ fn parse(bytes: &[u8], directory: &Path) -> Result<Target, Failure> {
                 return Err(format!(
                     "{line}: unknown key {}; a profile has {SERVERS} and {COMMAND_CONFIG}, \
                      which names a file for all other client properties",
-                    property.name
+                    property.shown_name()
                 )
                 .into());
             }

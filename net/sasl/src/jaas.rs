@@ -1,4 +1,5 @@
-//! Parses the value of `sasl.jaas.config`: `class flag option="value" ...;`.
+//! Parses the value of `sasl.jaas.config`: `class flag option="value" ...;`. A JAAS file has such
+//! entries in sections: `name { entry ... };`.
 //!
 //! The syntax is that of Java's `StreamTokenizer`, with both kinds of quotes and of comments.
 
@@ -33,17 +34,52 @@ pub enum Error {
     NoSemicolon,
     #[error("it has more than one login module")]
     SeveralModules,
+    #[error("a section is not of the form Name {{ ... }};")]
+    Section,
+    #[error("two sections have the same name")]
+    RepeatedSection,
 }
 
 enum Token {
     Text(String),
     Equals,
     Semicolon,
+    Open,
+    Close,
 }
 
 /// Parses a value that has exactly one login module.
 pub fn parse(text: &str) -> Result<Entry, Error> {
-    let mut tokens = tokens(text)?.into_iter();
+    let mut tokens = tokens(text, false)?.into_iter();
+    let entry = entry(&mut tokens)?;
+    match tokens.next() {
+        Some(_) => Err(Error::SeveralModules),
+        None => Ok(entry),
+    }
+}
+
+/// Parses a JAAS file, and returns the login modules of each section.
+pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<Entry>>, Error> {
+    let mut tokens = tokens(text, true)?.into_iter().peekable();
+    let mut sections = BTreeMap::new();
+    while let Some(first) = tokens.next() {
+        let (Token::Text(name), Some(Token::Open)) = (first, tokens.next()) else {
+            return Err(Error::Section);
+        };
+        let mut entries = Vec::new();
+        while tokens.next_if(|it| matches!(it, Token::Close)).is_none() {
+            tokens.peek().ok_or(Error::Section)?;
+            entries.push(entry(&mut tokens)?);
+        }
+        tokens.next_if(|it| matches!(it, Token::Semicolon));
+        if sections.insert(name, entries).is_some() {
+            return Err(Error::RepeatedSection);
+        }
+    }
+    Ok(sections)
+}
+
+fn entry(tokens: &mut impl Iterator<Item = Token>) -> Result<Entry, Error> {
     let Some(Token::Text(class)) = tokens.next() else {
         return Err(Error::NoClass);
     };
@@ -56,17 +92,15 @@ pub fn parse(text: &str) -> Result<Entry, Error> {
         let name = match tokens.next().ok_or(Error::NoSemicolon)? {
             Token::Semicolon => break,
             Token::Text(name) => name,
-            Token::Equals => return Err(Error::Option(number)),
+            Token::Close => return Err(Error::NoSemicolon),
+            Token::Equals | Token::Open => return Err(Error::Option(number)),
         };
         let (Some(Token::Equals), Some(Token::Text(value))) = (tokens.next(), tokens.next()) else {
             return Err(Error::Option(number));
         };
         options.insert(name, Secret::new(value));
     }
-    match tokens.next() {
-        Some(_) => Err(Error::SeveralModules),
-        None => Ok(Entry { class, options }),
-    }
+    Ok(Entry { class, options })
 }
 
 /// Quotes an option's value so that [`parse`] reads it back unchanged.
@@ -76,13 +110,15 @@ pub fn quote(value: &str) -> String {
     format!("\"{escaped}\"")
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, Error> {
+fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, Error> {
     let mut chars = text.chars().peekable();
     let mut tokens = Vec::new();
     while let Some(first) = chars.next() {
         match (first, chars.peek()) {
             (..=' ', _) => {}
             ('=', _) => tokens.push(Token::Equals),
+            ('{', _) if has_sections => tokens.push(Token::Open),
+            ('}', _) if has_sections => tokens.push(Token::Close),
             (';', _) => tokens.push(Token::Semicolon),
             ('"' | '\'', _) => tokens.push(Token::Text(quoted(&mut chars, first)?)),
             ('/', Some('/')) => while chars.next_if(|it| !matches!(it, '\n' | '\r')).is_some() {},
@@ -94,7 +130,10 @@ fn tokens(text: &str) -> Result<Vec<Token>, Error> {
             }
             _ => {
                 let mut word = String::from(first);
-                let is_part = |it: &char| !matches!(it, '\0'..=' ' | '=' | ';' | '"' | '\'');
+                let is_part = |it: &char| {
+                    !matches!(it, '\0'..=' ' | '=' | ';' | '"' | '\'')
+                        && !(has_sections && matches!(it, '{' | '}'))
+                };
                 word.extend(std::iter::from_fn(|| chars.next_if(is_part)));
                 tokens.push(Token::Text(word));
             }

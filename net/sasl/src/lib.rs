@@ -1,7 +1,8 @@
 //! Both sides of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER.
 //!
-//! The crate has no I/O, clock or randomness. Callers pass in the time and random bytes, and carry
-//! the messages between a [`ClientExchange`] and a [`ServerExchange`].
+//! The mechanisms have no I/O, clock or randomness. Callers pass in the time and random bytes, and
+//! carry the messages between a [`ClientExchange`] and a [`ServerExchange`]. The crate also reads
+//! the formats in which Kafka keeps credentials.
 //!
 //! Invariants:
 //! 1. Secrets are compared in constant time.
@@ -17,6 +18,7 @@ mod mechanism;
 pub mod oauth;
 pub mod plain;
 pub mod properties;
+pub mod providers;
 mod reason;
 pub mod scram;
 mod server;

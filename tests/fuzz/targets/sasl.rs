@@ -18,7 +18,9 @@ const KEYS: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"k",
 // The input is a sequence of messages separated by the byte 255, which UTF-8 never contains.
 fuzz_target!(|input: &[u8]| {
     drop(KeySet::parse(input));
-    drop(jaas::parse(&String::from_utf8_lossy(input)));
+    let text = String::from_utf8_lossy(input);
+    drop((jaas::parse(&text), jaas::parse_file(&text)));
+    drop(sasl::providers::Providers::default().resolve(&text, &mut |_| ()));
     let rules = jwt::Rules {
         issuer: Some("issuer".to_owned()),
         audiences: Vec::new(),

@@ -35,12 +35,12 @@ pub enum NodeConfigError {
     #[error(transparent)]
     Encoding(#[from] EncodingError),
     /// The file is not valid TOML.
-    #[error("line {line}: {}", .error.message())]
+    #[error("line {line}: {message}")]
     Syntax {
         /// The line number, counted from 1.
         line: usize,
-        /// The parser's error. It is part of the message, so it is not also exposed as the source.
-        error: Box<toml::de::Error>,
+        /// The parser's message, without its excerpt of the file, which may hold a secret.
+        message: String,
     },
     /// The key is unknown.
     #[error("{location}: {unknown}")]
@@ -105,6 +105,11 @@ pub enum NodeConfigError {
         /// The names of the configured listeners.
         known: String,
     },
+    /// A listener would be plaintext, although its name or other settings suggest otherwise.
+    #[error(
+        "listen: the listener {name} has no security protocol; call it PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, or add it to listener.security.protocol.map"
+    )]
+    NoProtocol { name: String },
     /// An entry of `super.users` has no principal type.
     #[error(
         "super.users: {entry:?} is not a principal; write User:NAME, and separate users with semicolons"

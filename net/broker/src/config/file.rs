@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut, Range};
 
+use sasl::providers;
 use toml::de::{DeTable, DeValue};
 
 use super::advice;
@@ -16,6 +17,8 @@ use super::key::{Key, UnknownKey};
 pub(super) use super::key::{normalized, unquoted};
 use super::kind::Kind;
 use super::node::{self, NodeConfig};
+use super::placeholders::{RawSetting, Resolver};
+use super::secrets::shown_name;
 use super::security::{self, GivenSecurity, is_security_name};
 
 /// The explicitly set values, by key, in Kafka's text format.
@@ -53,12 +56,13 @@ impl NodeConfig {
     }
 
     /// Parses a configuration file and applies `key=value` settings on top. Later settings override
-    /// earlier ones.
+    /// earlier ones. Only [`NodeConfig::load`] has config providers.
     ///
     /// Returns the first error in the file or, if there is none, the first error in the settings.
     pub fn parse<S: AsRef<str>>(toml: &str, settings: &[S]) -> Result<Self, NodeConfigError> {
-        let mut given = read(toml)?;
-        self::settings(&mut given, settings)?;
+        let resolver = Resolver::default();
+        let mut given = read(toml, &resolver)?;
+        self::settings(&mut given, settings, &resolver)?;
         Self::from_checked(given)
     }
 
@@ -88,33 +92,67 @@ impl NodeConfig {
 pub(super) fn settings<S: AsRef<str>>(
     given: &mut Given,
     settings: &[S],
+    resolver: &Resolver,
 ) -> Result<(), NodeConfigError> {
     for setting in settings {
-        if let Some((name, value)) = setting.as_ref().split_once('=')
-            && is_security_name(&normalized(name.trim()))
-        {
-            given.security.set(Location::Setting, name.trim(), value);
+        let Some((name, value)) = setting.as_ref().split_once('=') else {
+            let text = shown_name(setting.as_ref(), false);
+            return Err(NodeConfigError::NotKeyValue { text });
+        };
+        let (location, name) = (Location::Setting, name.trim());
+        if providers::is_setting(name) {
             continue;
         }
-        let (name, text) = read_setting(setting.as_ref())?;
-        given.insert(name, text);
+        let value = resolver.resolve(location, name, value)?;
+        if is_security_name(&normalized(name)) {
+            given.security.set(location, name, &value);
+        } else {
+            let text = unquoted(value.trim());
+            let key = find(location, name, &DeValue::String(text.into()))?;
+            given.insert(key.name, check(location, key, text)?);
+        }
     }
     Ok(())
 }
 
-/// Parses a TOML file.
-pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
+/// Returns the settings of config providers in a TOML file.
+pub(super) fn provider_settings(toml: &str) -> Result<Vec<RawSetting>, NodeConfigError> {
     let toml = with_quotes(toml)?;
-    let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, error))?;
+    let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, &error))?;
+    let leaves = leaves(document.get_ref()).into_iter();
+    let setting = |leaf: Leaf<'_>| {
+        let location = Location::Line(line(&toml, leaf.position));
+        let value = verbatim(location, &leaf, &toml)?;
+        let name = leaf.name;
+        Ok(RawSetting {
+            location,
+            name,
+            value,
+        })
+    };
+    leaves
+        .filter(|it| providers::is_setting(&it.name))
+        .map(setting)
+        .collect()
+}
+
+/// Parses a TOML file.
+pub(super) fn read(toml: &str, resolver: &Resolver) -> Result<Given, NodeConfigError> {
+    let toml = with_quotes(toml)?;
+    let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, &error))?;
     let (mut given, mut locations) = (Given::new(), BTreeMap::new());
     for leaf in leaves(document.get_ref()) {
         let location = Location::Line(line(&toml, leaf.position));
+        if providers::is_setting(&leaf.name) {
+            continue;
+        }
         if is_security_name(&normalized(&leaf.name)) {
-            read_security(&mut given, location, &leaf, &toml)?;
+            read_security(&mut given, location, &leaf, &toml, resolver)?;
             continue;
         }
         let key = find(location, &leaf.name, leaf.value)?;
-        let text = check(location, key, &text(location, key, leaf.value)?)?;
+        let typed = resolver.resolve(location, key.name, &text(location, key, leaf.value)?)?;
+        let text = check(location, key, &typed)?;
         if let Some(first) = locations.insert(key.name, location) {
             let key = key.name;
             return Err(NodeConfigError::Duplicate {
@@ -128,18 +166,23 @@ pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     Ok(given)
 }
 
-/// Records a security setting. A password that looks like a number keeps its spelling.
+/// Records a security setting.
 fn read_security(
     given: &mut Given,
     location: Location,
     leaf: &Leaf<'_>,
     toml: &str,
+    resolver: &Resolver,
 ) -> Result<(), NodeConfigError> {
-    let error = |why: String| NodeConfigError::Security {
-        location,
-        name: leaf.name.clone(),
-        why,
-    };
+    let value = resolver.resolve(location, &leaf.name, &verbatim(location, leaf, toml)?)?;
+    match given.security.set(location, &leaf.name, &value) {
+        Some(first) => Err(leaf.error(location, format!("it is already set on {first}"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns a value as text. A password that looks like a number keeps its spelling.
+fn verbatim(location: Location, leaf: &Leaf<'_>, toml: &str) -> Result<String, NodeConfigError> {
     let value = match leaf.value {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Array(items) => {
@@ -148,23 +191,7 @@ fn read_security(
         }
         _ => toml.get(leaf.span.clone()).map(str::to_owned),
     };
-    let value = value.ok_or_else(|| error("a list cannot contain another".to_owned()))?;
-    match given.security.set(location, &leaf.name, &value) {
-        Some(first) => Err(error(format!("it is already set on {first}"))),
-        None => Ok(()),
-    }
-}
-
-/// Parses one `key=value` setting from the command line.
-fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError> {
-    let Some((name, text)) = setting.split_once('=') else {
-        let text = setting.to_owned();
-        return Err(NodeConfigError::NotKeyValue { text });
-    };
-    let (name, text) = (name.trim(), unquoted(text.trim()));
-    let value = DeValue::String(text.into());
-    let key = find(Location::Setting, name, &value)?;
-    Ok((key.name, check(Location::Setting, key, text)?))
+    value.ok_or_else(|| leaf.error(location, "a list cannot contain another".to_owned()))
 }
 
 /// Adds the missing quotes to a file's values, fixing one parse error at a time.
@@ -177,17 +204,17 @@ fn with_quotes(toml: &str) -> Result<Cow<'_, str>, NodeConfigError> {
         };
         let position = error.span().map_or(0, |span| span.start);
         let Some(quoted) = quoted(&toml, position) else {
-            return Err(syntax(&toml, error));
+            return Err(syntax(&toml, &error));
         };
         toml = Cow::Owned(quoted);
     }
     Ok(toml)
 }
 
-fn syntax(toml: &str, error: toml::de::Error) -> NodeConfigError {
+fn syntax(toml: &str, error: &toml::de::Error) -> NodeConfigError {
     NodeConfigError::Syntax {
         line: line(toml, error.span().map_or(0, |span| span.start)),
-        error: Box::new(error),
+        message: error.message().to_owned(),
     }
 }
 
@@ -201,7 +228,7 @@ fn find(
         return Ok(key);
     }
     let typed = scalar(value).unwrap_or_default();
-    let name = name.to_owned();
+    let name = shown_name(name, !typed.is_empty());
     if let Some(advice) = advice::instead(&normalized, &typed) {
         return Err(NodeConfigError::Foreign {
             location,
@@ -231,6 +258,17 @@ struct Leaf<'a> {
     /// The position of the value.
     span: Range<usize>,
     value: &'a DeValue<'a>,
+}
+
+impl Leaf<'_> {
+    fn error(&self, location: Location, why: String) -> NodeConfigError {
+        let name = shown_name(&self.name, true);
+        NodeConfigError::Security {
+            location,
+            name,
+            why,
+        }
+    }
 }
 
 /// Returns the values of a document in file order.

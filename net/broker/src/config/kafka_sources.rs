@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::file::{self, EncodingError, Ignored, Location, NodeConfigError, normalized, unquoted};
-use super::properties;
+use super::secrets::shown_name;
+use super::{properties, security};
 
-/// Variables after `KAFKA_` that configure the JVM, the image's scripts or clients, or that
-/// Kubernetes sets for a service named `kafka`. A name that ends in `_` is a prefix.
+/// Variables after `KAFKA_` that configure the JVM, the image's scripts or clients. A name that
+/// ends in `_` is a prefix.
 const NOT_SETTINGS: &[&str] = &[
     "HOME",
     "VERSION",
@@ -20,8 +21,6 @@ const NOT_SETTINGS: &[&str] = &[
     "DEBUG",
     "TOOLS_LOG4J_LOGLEVEL",
     "ENABLE_KRAFT",
-    "SERVICE_",
-    "PORT_",
     "BOOTSTRAP_",
     "BROKERS",
 ];
@@ -40,7 +39,7 @@ pub struct KafkaSetting {
 
 impl std::fmt::Debug for KafkaSetting {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.location, self.name)
+        write!(f, "{}: {}", self.location, self.shown_name())
     }
 }
 
@@ -48,6 +47,18 @@ impl KafkaSetting {
     /// Returns the property's name in lower case, with dots as separators.
     pub fn key(&self) -> String {
         normalized(&self.property)
+    }
+
+    /// Returns the name for messages, unless it may be a part of a secret.
+    pub fn shown_name(&self) -> String {
+        match self.location {
+            Location::Environment => self.name.clone(),
+            // The padding of Base64 looks like a separator and a value.
+            _ => shown_name(
+                self.name.trim_matches(is_blank),
+                !self.value().trim_matches('=').is_empty(),
+            ),
+        }
     }
 
     /// Returns the value without surrounding quotes, which Kafka keeps but are never intended.
@@ -71,7 +82,7 @@ impl KafkaSetting {
     }
 
     pub(super) fn ignored(self, why: impl Into<String>) -> Ignored {
-        let (location, name, why) = (self.location, self.name, why.into());
+        let (location, name, why) = (self.location, self.shown_name(), why.into());
         Ignored {
             location,
             name,
@@ -82,7 +93,7 @@ impl KafkaSetting {
     pub(super) fn refused(&self, why: impl Into<String>) -> NodeConfigError {
         NodeConfigError::Untranslatable {
             location: self.location,
-            name: self.name.clone(),
+            name: self.shown_name(),
             typed: self.value().to_owned(),
             why: why.into(),
         }
@@ -123,8 +134,6 @@ pub fn read_properties(bytes: &[u8]) -> Result<Vec<KafkaSetting>, EncodingError>
         }
         decoded => decoded?,
     };
-    // Joining files leaves byte-order marks in the middle, and web pages supply no-break spaces.
-    let is_blank = |it: char| it.is_whitespace() || it == '\u{feff}';
     let settings = properties::parse(&text).into_iter().map(|it| KafkaSetting {
         location: Location::Line(it.line),
         property: it.name.trim_matches(is_blank).to_owned(),
@@ -133,6 +142,37 @@ pub fn read_properties(bytes: &[u8]) -> Result<Vec<KafkaSetting>, EncodingError>
     });
     let is_setting = |it: &KafkaSetting| !it.property.starts_with('#');
     Ok(settings.filter(is_setting).collect())
+}
+
+/// Joining files leaves byte-order marks in the middle, and web pages supply no-break spaces.
+fn is_blank(character: char) -> bool {
+    character.is_whitespace() || character == '\u{feff}'
+}
+
+/// Returns whether a variable is one of those that Kubernetes sets for each Service in the
+/// namespace. `name` lacks the prefix `KAFKA_` or `RIVERRUN_`.
+pub(super) fn is_of_service(name: &str, value: &str) -> bool {
+    let key = normalized(name.strip_prefix("CFG_").unwrap_or(name));
+    if security::find(&key).is_some() {
+        return false;
+    }
+    let (words, value) = (name.split('_').collect::<Vec<_>>(), value.trim());
+    let is_port = |text: &str| text.parse::<u16>().is_ok();
+    let is_link = |port, protocol| is_port(port) && matches!(protocol, "TCP" | "UDP" | "SCTP");
+    let is_url = value
+        .split_once("://")
+        .is_some_and(|(it, _)| matches!(it, "tcp" | "udp" | "sctp"));
+    match words[..] {
+        [.., "SERVICE", "HOST" | "PORT"] => true,
+        [.., "PORT"] if is_url => true,
+        [.., "PORT", port, protocol] | [.., "PORT", port, protocol, "PROTO" | "PORT" | "ADDR"]
+            if is_link(port, protocol) =>
+        {
+            true
+        }
+        // A named port of a Service.
+        _ => is_port(value) && words.windows(2).any(|it| it == ["SERVICE", "PORT"]),
+    }
 }
 
 /// Returns a variable's name in upper case, without what an environment file may add to it.
@@ -156,7 +196,7 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
         name => name.strip_prefix("KAFKA_")?,
     };
     let is_listed = |it: &&str| *it == rest || it.ends_with('_') && rest.starts_with(it);
-    if NOT_SETTINGS.iter().any(is_listed) || value.trim().starts_with("tcp://") {
+    if NOT_SETTINGS.iter().any(is_listed) || is_of_service(rest, value) {
         return None;
     }
     // One underscore stands for a dot, two for an underscore, and three for a dash.

@@ -26,10 +26,12 @@ mod listeners;
 mod memory;
 mod node;
 mod paths;
+mod placeholders;
 mod quantity;
 #[cfg(test)]
 mod reference_doc;
 mod schema;
+mod secrets;
 mod security;
 mod server_properties;
 mod sources;

@@ -39,6 +39,9 @@ pub(super) fn read(
     reader.other_units()?;
     let rest = std::mem::take(&mut reader.properties.0);
     for (name, property) in rest {
+        if !property.value().is_empty() {
+            advice::refuse_misspelled_authorizer(property.location, &property.shown_name(), &name)?;
+        }
         let why = advice::no_effect(&name);
         let nearest = || match advice::nearest_key(&name) {
             Some(key) => format!("there is no such key; did you mean {key}?"),

@@ -1,11 +1,16 @@
 //! Loads the configuration from a file, environment variables and `--set`, in increasing order of
 //! precedence.
 
+use sasl::providers;
+
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::kafka_cluster::Context;
-use super::kafka_sources::{read_properties, read_variables, variable_name};
+use super::kafka_sources::{
+    KafkaSetting, is_of_service, read_properties, read_variables, variable_name,
+};
 use super::node::{self, NodeConfig};
-use super::security::is_security_name;
+use super::placeholders::{RawSetting, Resolver};
+use super::security::{JaasFile, is_security_name};
 use super::{advice, server_properties};
 
 /// The prefix of environment variables that set keys.
@@ -35,41 +40,107 @@ impl NodeConfig {
         environment: &[(String, String)],
         settings: &[S],
     ) -> Result<(Self, Vec<Ignored>), NodeConfigError> {
-        let overridden = |key: &str| overriding_value(key, environment, settings);
-        let host_name = environment.iter().find(|(name, _)| name == "HOSTNAME");
-        let context = Context {
-            host_name: host_name.map(|(_, value)| value.as_str()),
-            overridden: &overridden,
-        };
-        let variables = read_variables(environment);
-        let (mut given, mut ignored) = match text {
-            ConfigText::None => server_properties::read(variables, &context)?,
+        let sources = Sources::read(text, environment, settings)?;
+        let resolver = Resolver::new(&sources.provider_settings()?, environment)?;
+        let loaded = sources.interpret(environment, &resolver);
+        loaded.map_err(|error| resolver.without_supplied(error))
+    }
+}
+
+/// The settings of all sources, before they are interpreted.
+struct Sources<'a> {
+    text: ConfigText<'a>,
+    /// The decoded file, if it is in TOML.
+    toml: Option<String>,
+    /// Kafka's settings from a properties file, followed by those from variables.
+    kafka: Vec<KafkaSetting>,
+    variables: Vec<Variable<'a>>,
+    settings: Vec<&'a str>,
+}
+
+/// A variable with the prefix `RIVERRUN_`.
+struct Variable<'a> {
+    name: String,
+    key: String,
+    value: &'a str,
+    is_fallback: bool,
+}
+
+impl<'a> Sources<'a> {
+    fn read<S: AsRef<str>>(
+        text: ConfigText<'a>,
+        environment: &'a [(String, String)],
+        settings: &'a [S],
+    ) -> Result<Self, NodeConfigError> {
+        let (toml, mut kafka) = match text {
+            ConfigText::None => (None, Vec::new()),
             ConfigText::Toml(bytes) => {
                 let mut text = file::decode(bytes)?;
                 if !text.contains('\n') {
                     // Classic Mac OS editors end lines with a lone carriage return.
                     text = text.replace('\r', "\n");
                 }
-                let why = "Kafka's variables apply to `serve` with a .properties file or no file";
-                let ignored = variables.into_iter().map(|it| it.ignored(why));
-                (file::read(&text)?, ignored.collect())
+                (Some(text), Vec::new())
             }
-            ConfigText::Properties(bytes) => {
-                let mut all = read_properties(bytes)?;
-                all.extend(variables);
-                let (mut given, ignored) = server_properties::read(all, &context)?;
-                // This is Kafka's default.
-                given
-                    .entry("listen")
-                    .or_insert_with(|| "0.0.0.0:9092".to_owned());
-                (given, ignored)
-            }
+            ConfigText::Properties(bytes) => (None, read_properties(bytes)?),
         };
-        for (variable, value) in environment {
-            apply_variable(&variable_name(variable), value, &mut given, &mut ignored)?;
+        kafka.extend(read_variables(environment));
+        Ok(Self {
+            text,
+            toml,
+            kafka,
+            variables: environment.iter().filter_map(Variable::read).collect(),
+            settings: settings.iter().map(AsRef::as_ref).collect(),
+        })
+    }
+
+    /// Returns the names and values of the variables and of `--set`, which override the file.
+    fn overrides(&self) -> impl DoubleEndedIterator<Item = (Location, &str, &str)> {
+        let variables = self.variables.iter().filter(|it| !it.is_fallback);
+        let variables = variables.map(|it| (Location::Environment, it.key.as_str(), it.value));
+        let settings = self.settings.iter().filter_map(|it| it.split_once('='));
+        variables.chain(settings.map(|(name, value)| (Location::Setting, name.trim(), value)))
+    }
+
+    fn provider_settings(&self) -> Result<Vec<RawSetting>, NodeConfigError> {
+        let mut all = self
+            .toml
+            .as_deref()
+            .map_or(Ok(Vec::new()), file::provider_settings)?;
+        let kafka = self.kafka.iter().filter(|_| self.toml.is_none());
+        let kafka = kafka.map(|it| (it.location, it.property.as_str(), it.value()));
+        let others = kafka
+            .chain(self.overrides())
+            .filter(|it| providers::is_setting(it.1));
+        all.extend(others.map(|(location, name, value)| RawSetting {
+            location,
+            name: name.to_owned(),
+            value: value.to_owned(),
+        }));
+        Ok(all)
+    }
+
+    /// Returns the value that a `RIVERRUN_*` variable or a setting gives to a key.
+    fn overriding_value(&self, key: &str, resolver: &Resolver) -> Option<String> {
+        let own = self.overrides().filter(|it| file::normalized(it.1) == key);
+        // An error is reported when the value is applied.
+        let values =
+            own.filter_map(|(location, _, value)| resolver.resolve(location, key, value).ok());
+        let mut values = values.map(|value| file::unquoted(value.trim()).to_owned());
+        values.rfind(|it| !it.is_empty())
+    }
+
+    fn interpret(
+        &self,
+        environment: &[(String, String)],
+        resolver: &Resolver,
+    ) -> Result<(NodeConfig, Vec<Ignored>), NodeConfigError> {
+        let (mut given, mut ignored) = self.interpret_file(environment, resolver)?;
+        for variable in &self.variables {
+            variable.apply(&mut given, &mut ignored, resolver)?;
         }
-        file::settings(&mut given, settings)?;
-        let mut config = Self::from_checked(given)?;
+        file::settings(&mut given, &self.settings, resolver)?;
+        let mut config = NodeConfig::from_checked(given)?;
         // Whatever source enables security, an open port for nodes must not bypass it.
         let mut listeners = config.security.listeners().iter();
         config.cluster_secret_required |= listeners
@@ -78,65 +149,103 @@ impl NodeConfig {
         ignored.extend_from_slice(config.security.ignored());
         Ok((config, ignored))
     }
-}
 
-/// Returns the value that a `RIVERRUN_*` variable or a setting gives to a key.
-fn overriding_value<S: AsRef<str>>(
-    key: &str,
-    environment: &[(String, String)],
-    settings: &[S],
-) -> Option<String> {
-    let variables = environment.iter().filter_map(|(name, value)| {
-        Some((
-            variable_name(name)
-                .strip_prefix(VARIABLE_PREFIX)?
-                .to_owned(),
-            value.as_str(),
-        ))
-    });
-    let settings = settings.iter().filter_map(|it| it.as_ref().split_once('='));
-    let all = variables.chain(settings.map(|(name, value)| (name.to_owned(), value)));
-    let values = all.filter(|(name, _)| file::normalized(name.trim()) == key);
-    let mut values = values.map(|(_, value)| file::unquoted(value.trim()));
-    values.rfind(|it| !it.is_empty()).map(str::to_owned)
-}
-
-/// Applies an environment variable if it names a key. Other variables with the prefix are not
-/// errors, because Kubernetes sets `RIVERRUN_SERVICE_HOST` and others for a service named riverrun.
-fn apply_variable(
-    variable: &str,
-    value: &str,
-    given: &mut Given,
-    ignored: &mut Vec<Ignored>,
-) -> Result<(), NodeConfigError> {
-    let fallback = variable.strip_prefix(FALLBACK_PREFIX);
-    let Some(name) = fallback.or_else(|| variable.strip_prefix(VARIABLE_PREFIX)) else {
-        return Ok(());
-    };
-    let name = name.to_ascii_lowercase().replace('_', ".");
-    let is_of_service = name
-        .split('.')
-        .any(|word| ["service", "port"].contains(&word));
-    // Quotes and spaces may be part of a password.
-    let (verbatim, value) = (value, file::unquoted(value.trim()));
-    if is_security_name(&name) && !is_of_service && fallback.is_none() {
-        if !value.trim().is_empty() {
-            given.security.set(Location::Environment, &name, verbatim);
+    /// Interprets the file together with Kafka's variables.
+    fn interpret_file(
+        &self,
+        environment: &[(String, String)],
+        resolver: &Resolver,
+    ) -> Result<(Given, Vec<Ignored>), NodeConfigError> {
+        let variable = |wanted: &str| {
+            let found = environment
+                .iter()
+                .find(|(name, _)| variable_name(name) == wanted);
+            found.map(|(_, value)| value.as_str())
+        };
+        let jaas_file = variable("KAFKA_OPTS").and_then(JaasFile::in_options);
+        if let Some(toml) = &self.toml {
+            let why = "Kafka's variables apply to `serve` with a .properties file or no file";
+            let ignored = self.kafka.iter().map(|it| it.clone().ignored(why));
+            let ignored = ignored.chain(jaas_file.map(|it| it.ignored(why)));
+            return Ok((file::read(toml, resolver)?, ignored.collect()));
         }
-    } else if let Some(key) = node::find(&name) {
-        let is_overridden = fallback.is_some() && given.contains_key(key.name);
-        if !value.trim().is_empty() && !is_overridden {
-            given.insert(key.name, file::check(Location::Environment, key, value)?);
+        let mut kafka = self.kafka.clone();
+        kafka.retain(|it| !providers::is_setting(&it.property));
+        for it in &mut kafka {
+            it.verbatim = resolver.resolve(it.location, &it.property, &it.verbatim)?;
         }
-    } else if let Some(nearest) = advice::nearest_key(&name) {
-        let nearest = nearest.to_ascii_uppercase().replace('.', "_");
-        ignored.push(Ignored {
-            location: Location::Environment,
-            name: variable.to_owned(),
-            why: format!("there is no such key; did you mean {VARIABLE_PREFIX}{nearest}?"),
-        });
+        let host_name = environment.iter().find(|(name, _)| name == "HOSTNAME");
+        let context = Context {
+            host_name: host_name.map(|(_, value)| value.as_str()),
+            overridden: &|key| self.overriding_value(key, resolver),
+        };
+        let (mut given, ignored) = server_properties::read(kafka, &context)?;
+        given.security.jaas_file = jaas_file;
+        if matches!(self.text, ConfigText::Properties(_)) {
+            // This is Kafka's default.
+            given
+                .entry("listen")
+                .or_insert_with(|| "0.0.0.0:9092".to_owned());
+        }
+        Ok((given, ignored))
     }
-    Ok(())
+}
+
+impl<'a> Variable<'a> {
+    fn read((name, value): &'a (String, String)) -> Option<Self> {
+        let name = variable_name(name);
+        let fallback = name.strip_prefix(FALLBACK_PREFIX);
+        let rest = fallback.or_else(|| name.strip_prefix(VARIABLE_PREFIX))?;
+        let key = rest.to_ascii_lowercase().replace('_', ".");
+        let (is_fallback, is_skipped) = (fallback.is_some(), is_of_service(rest, value));
+        (!is_skipped).then_some(Self {
+            name,
+            key,
+            value,
+            is_fallback,
+        })
+    }
+
+    /// Applies the variable if it names a key. Others are not errors, because the command line and
+    /// scripts have variables with the same prefix.
+    fn apply(
+        &self,
+        given: &mut Given,
+        ignored: &mut Vec<Ignored>,
+        resolver: &Resolver,
+    ) -> Result<(), NodeConfigError> {
+        let (location, name) = (Location::Environment, &self.key);
+        // An environment file with Windows line endings leaves a carriage return.
+        let resolve = || resolver.resolve(location, name, self.value.trim_end_matches('\r'));
+        let is_empty = file::unquoted(self.value.trim()).trim().is_empty();
+        if is_security_name(name) {
+            let is_overridden = self.is_fallback && given.security.contains(name);
+            if !is_empty && !is_overridden {
+                // Quotes and spaces may be part of a password.
+                given.security.set(location, name, &resolve()?);
+            }
+        } else if let Some(key) = node::find(name) {
+            let is_overridden = self.is_fallback && given.contains_key(key.name);
+            if !is_empty && !is_overridden {
+                let value = resolve()?;
+                given.insert(
+                    key.name,
+                    file::check(location, key, file::unquoted(value.trim()))?,
+                );
+            }
+        } else if let Some(nearest) = advice::nearest_key(name) {
+            if !is_empty {
+                advice::refuse_misspelled_authorizer(location, &self.name, name)?;
+            }
+            let nearest = nearest.to_ascii_uppercase().replace('.', "_");
+            ignored.push(Ignored {
+                location,
+                name: self.name.clone(),
+                why: format!("there is no such key; did you mean {VARIABLE_PREFIX}{nearest}?"),
+            });
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

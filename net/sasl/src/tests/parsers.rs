@@ -32,6 +32,25 @@ fn jaas_lines_are_read_as_kafka_reads_them() {
     }
 }
 
+#[test]
+fn a_jaas_file_has_sections_of_login_modules() {
+    let file = "// x\nA{a.B required u=\"};\"; c.D optional;};\nin.A { };";
+    let sections = jaas::parse_file(file).unwrap();
+    assert_eq!(sections["A"][0].options["u"].expose(), "};");
+    assert_eq!(
+        (&*sections["A"][1].class, sections["in.A"].len()),
+        ("c.D", 0)
+    );
+    for (file, want) in [
+        ("M required;", Error::Section),
+        ("A { M required;", Error::Section),
+        ("A { M required u=x };", Error::NoSemicolon),
+        ("A { }; A { };", Error::RepeatedSection),
+    ] {
+        assert_eq!(jaas::parse_file(file), Err(want), "{file}");
+    }
+}
+
 fn message() -> impl Strategy<Value = Vec<u8>> {
     let fields = "([nyp],(a=.)?,)?([nrcpsi]=|auth=Bearer |=2C|=3D|[,=.ä\\x00\\x01]|e30|biws){0,12}";
     prop_oneof![fields.prop_map(String::into_bytes), any::<Vec<u8>>()]
@@ -76,5 +95,7 @@ proptest! {
         let entry = jaas::parse(&format!("M required p={};", jaas::quote(&value))).unwrap();
         prop_assert_eq!(entry.options["p"].expose(), &value);
         prop_assert!(jaas::parse(&value).is_err());
+        let file = format!("A {{ M required p={}; }};", jaas::quote(&value));
+        prop_assert_eq!(&jaas::parse_file(&file).unwrap()["A"], &[entry]);
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use types::Secret;
 
-use super::keys::{PROTOCOL_MAP, find, keys};
+use super::jaas_file::JaasFile;
+use super::keys::{PROTOCOL_MAP, find, keys, shown_name};
 use super::protocol::{Protocol, parse_map};
 use super::settings::{Entry, ListenerSecurity, Security, listener_prefix};
 use crate::config::error::{Ignored, Location, NodeConfigError};
@@ -35,6 +36,21 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("sasl.mechanism", FOR_CLIENTS),
 ];
 
+/// The beginnings of the settings by which Kafka's brokers log in to each other. They may have the
+/// prefix of a listener.
+const OWN_LOGIN: &[&str] = &[
+    "sasl.login.",
+    "sasl.client.",
+    "sasl.oauthbearer.token.endpoint.",
+    "sasl.oauthbearer.client.credentials.",
+    "sasl.oauthbearer.assertion.",
+    "sasl.oauthbearer.jwt.retriever.",
+    "sasl.oauthbearer.header.urlencode",
+];
+
+/// The beginnings of listener names that promise a protection.
+const PROTECTED_NAMES: &[&str] = &["SSL", "TLS", "MTLS", "SASL"];
+
 /// The reasons why some families of Kafka's settings are not supported.
 const UNSUPPORTED: &[(&str, &str)] = &[
     ("kerberos", "Kerberos is not supported"),
@@ -59,9 +75,16 @@ pub(in crate::config) fn is_security_name(name: &str) -> bool {
 
 /// Security settings as they were typed, by normalized name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::config) struct GivenSecurity(BTreeMap<String, Entry>);
+pub(in crate::config) struct GivenSecurity {
+    entries: BTreeMap<String, Entry>,
+    pub(in crate::config) jaas_file: Option<JaasFile>,
+}
 
 impl GivenSecurity {
+    pub(in crate::config) fn contains(&self, name: &str) -> bool {
+        self.entries.contains_key(&normalized(name))
+    }
+
     /// Records a setting, and returns the location of the one that it overrides.
     pub(in crate::config) fn set(
         &mut self,
@@ -71,10 +94,12 @@ impl GivenSecurity {
     ) -> Option<Location> {
         let entry = Entry {
             location,
-            name: name.to_owned(),
+            name: shown_name(name),
             value: Secret::new(value),
         };
-        self.0.insert(normalized(name), entry).map(|it| it.location)
+        self.entries
+            .insert(normalized(name), entry)
+            .map(|it| it.location)
     }
 
     /// Checks all settings against the table and the node's client listeners.
@@ -83,7 +108,7 @@ impl GivenSecurity {
         listen: &[ListenerAddress],
     ) -> Result<Security, NodeConfigError> {
         let listeners = self.listeners(listen)?;
-        let mut entries: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
+        let mut entries: Vec<_> = std::mem::take(&mut self.entries).into_iter().collect();
         entries.sort_by_key(|(_, entry)| match entry.location {
             Location::Line(line) => line,
             _ => usize::MAX,
@@ -96,13 +121,18 @@ impl GivenSecurity {
             }
             let is_empty = entry.value.expose().trim().is_empty();
             let Some((prefix, row)) = find(&name) else {
-                if is_empty {
+                // A key that runs on into its value lacks the separator, and is not empty.
+                if is_empty && !keys().any(|row| name.contains(row.key.name)) {
                     continue;
                 }
                 return Err(entry.error(unsupported(&name)));
             };
             if !row.is_secret {
                 let typed = unquoted(entry.value.expose().trim()).trim();
+                if typed.contains("PRIVATE KEY-----") {
+                    let why = "this is PEM text; use ssl.keystore.key for a private key";
+                    return Err(entry.error(why.to_owned()));
+                }
                 let text = match typed {
                     "" => Ok(String::new()),
                     _ => row.key.read(typed),
@@ -120,6 +150,9 @@ impl GivenSecurity {
             security.insert(name, entry);
         }
         security.check_tls()?;
+        if let Some(file) = &self.jaas_file {
+            file.apply(&mut security)?;
+        }
         Ok(security)
     }
 
@@ -127,7 +160,7 @@ impl GivenSecurity {
         &self,
         listen: &[ListenerAddress],
     ) -> Result<Vec<ListenerSecurity>, NodeConfigError> {
-        let entry = self.0.get(PROTOCOL_MAP);
+        let entry = self.entries.get(PROTOCOL_MAP);
         let parse =
             |it: &Entry| parse_map(unquoted(it.value.expose())).map_err(|why| it.error(why));
         let map = entry.map(parse).transpose()?.unwrap_or_default();
@@ -139,11 +172,29 @@ impl GivenSecurity {
                 (None, Some(entry)) if !map.is_empty() => {
                     return Err(entry.error(format!("the listener {name} is missing")));
                 }
-                (None, _) => Protocol::Plaintext,
+                (None, _) => self.default_protocol(&name)?,
             };
             Ok(ListenerSecurity { name, protocol })
         };
         listen.iter().map(listener).collect()
+    }
+
+    /// Returns the protocol of a listener that is not named after one and is not in the map. It is
+    /// plaintext, unless anything suggests that the operator expects more.
+    fn default_protocol(&self, listener: &str) -> Result<Protocol, NodeConfigError> {
+        let protects = |(name, entry): &(&String, &Entry)| {
+            let is_for_listeners = find(name).is_some_and(|(prefix, row)| {
+                prefix != "admin." && row.key.name != "sasl.scram.bootstrap.file"
+            });
+            is_for_listeners && !entry.value.expose().trim().is_empty()
+        };
+        if self.entries.iter().any(|it| protects(&it))
+            || PROTECTED_NAMES.iter().any(|it| listener.starts_with(it))
+        {
+            let name = listener.to_owned();
+            return Err(NodeConfigError::NoProtocol { name });
+        }
+        Ok(Protocol::Plaintext)
     }
 }
 
@@ -157,6 +208,13 @@ fn ignored(entry: &Entry, why: &str) -> Ignored {
 
 /// Returns the reason if a setting is not even checked, as those of a controller listener.
 fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
+    let is_own_login =
+        |start: &&str| name.starts_with(start) || name.contains(&format!(".{start}"));
+    if find(name).is_none()
+        && (OWN_LOGIN.iter().any(is_own_login) || name.ends_with("sasl.oauthbearer.scope"))
+    {
+        return Some(BETWEEN_NODES);
+    }
     if name.starts_with("listener.name.") {
         let mut listeners = security.listeners().iter();
         let is_own = |it: &ListenerSecurity| {

@@ -2,6 +2,7 @@
 
 use super::row::{SecurityKey, key, secret, text};
 use super::sasl_keys::SASL_KEYS;
+use crate::config::key::normalized;
 use crate::config::kind::Kind;
 
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -23,6 +24,18 @@ pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)
         .min_by_key(|(prefix, _)| prefix.len())
 }
 
+/// Returns the name of a security setting for messages. If it runs on after a secret key, a
+/// separator is missing, and the rest is a part of the secret.
+pub(in crate::config) fn shown_name(name: &str) -> String {
+    let key = normalized(name);
+    let secrets = keys().filter(|row| row.is_secret).map(|row| row.key.name);
+    let ends = secrets.filter_map(|secret| Some(key.find(secret)? + secret.len()));
+    match ends.min().filter(|&end| end < name.len()) {
+        Some(end) => format!("{}...", &name[..end]),
+        None => name.to_owned(),
+    }
+}
+
 const STORE_TYPES: Kind = Kind::Choice(&["JKS", "PKCS12", "PEM"]);
 const ALGORITHMS: Kind = Kind::Choice(&["SunX509", "NewSunX509", "PKIX", "X509"]);
 const BY_CONTENT: &str = "No effect: PEM and PKCS12 are recognized by their content. A file in \
@@ -34,8 +47,8 @@ const TLS_KEYS: &[SecurityKey] = &[
     text(
         PROTOCOL_MAP,
         "The security protocol of each listener, as in `inside:PLAINTEXT,outside:SASL_SSL`. A \
-         listener that is named after a protocol needs no entry. If this is not set, all other \
-         listeners use `PLAINTEXT`.",
+         listener that is named after a protocol needs no entry. On a node without any TLS or SASL \
+         setting, all other listeners use `PLAINTEXT`.",
     ),
     text(
         "ssl.keystore.location",

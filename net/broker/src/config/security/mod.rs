@@ -5,6 +5,7 @@
 //! ignoring it could leave a port less protected than its operator believes.
 
 mod given;
+mod jaas_file;
 mod keys;
 mod protocol;
 mod row;
@@ -14,7 +15,8 @@ mod settings;
 mod tests;
 
 pub(super) use given::{GivenSecurity, is_security_name};
-pub(super) use keys::{find, keys};
+pub(super) use jaas_file::JaasFile;
+pub(super) use keys::{find, keys, shown_name};
 pub use protocol::Protocol;
 pub(super) use row::SecurityKey;
 pub use settings::{ListenerSecurity, Scope, Security};

@@ -34,6 +34,15 @@ pub(super) const SASL_KEYS: &[SecurityKey] = &[
         "sasl.server.callback.handler.class",
         "The name of Kafka's own handler for the mechanism. Other classes are not supported.",
     ),
+    key(
+        "sasl.oauthbearer.jwt.validator.class",
+        Kind::Choice(&[
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+            "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+        ]),
+        None,
+        "No effect: only Kafka's own validators are supported.",
+    ),
     text(
         "sasl.login.callback.handler.class",
         "No effect: nodes authenticate each other with the cluster secret.",

@@ -160,8 +160,10 @@ impl Security {
         let entries = entries.filter(|(_, entry)| !entry.value.expose().is_empty());
         entries.filter_map(|(name, entry)| {
             let (_, row) = find(name)?;
-            let value = (!row.is_secret).then(|| entry.value.expose());
-            Some((entry.name.as_str(), row, value))
+            let value = entry.value.expose();
+            // A URL can have a password or a token in it.
+            let is_secret = row.is_secret || name.ends_with(".url") && value.contains(['@', '?']);
+            Some((entry.name.as_str(), row, (!is_secret).then_some(value)))
         })
     }
 

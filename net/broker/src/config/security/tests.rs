@@ -133,6 +133,14 @@ fn settings_without_an_effect_are_reported() {
             "cluster.secret.file",
         ),
         (
+            "sasl.login.refresh.window.factor=0.8",
+            "cluster.secret.file",
+        ),
+        (
+            "listener.name.sasl_ssl.sasl.oauthbearer.token.endpoint.url=https://h",
+            "cluster.secret.file",
+        ),
+        (
             "listener.name.in-1.ssl.client.auth=required",
             "no listener that uses TLS",
         ),

@@ -4,3 +4,4 @@ mod compose;
 mod kafka;
 mod precedence;
 mod reading;
+mod secrets;

@@ -1,0 +1,155 @@
+//! Reads the JAAS file that `KAFKA_OPTS` names for Kafka's JVM.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use sasl::{Mechanism, jaas, providers};
+use types::Secret;
+
+use super::settings::{Entry, Security, listener_prefix};
+use crate::config::error::{Ignored, Location, NodeConfigError};
+use crate::config::key::{normalized, unquoted};
+
+const PROPERTY: &str = "java.security.auth.login.config";
+const SECTION: &str = "KafkaServer";
+const KEY: &str = "sasl.jaas.config";
+
+/// A JAAS file that has not been read yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::config) struct JaasFile {
+    path: String,
+    /// The JVM's system properties, to which the file can refer as `${name}`.
+    properties: BTreeMap<String, Secret>,
+}
+
+impl JaasFile {
+    /// Finds the file among the options of a JVM.
+    pub(in crate::config) fn in_options(options: &str) -> Option<Self> {
+        let words = unquoted(options.trim()).split_whitespace().map(unquoted);
+        let pairs = words.filter_map(|it| it.strip_prefix("-D")?.split_once('='));
+        let properties: BTreeMap<_, _> = pairs
+            .map(|(name, value)| (name.to_owned(), Secret::new(unquoted(value))))
+            .collect();
+        // A second equals sign tells Java to read no other file.
+        let path = properties.get(PROPERTY)?.expose().trim_start_matches('=');
+        let url = tls::file_of_url(path).map(|it| it.display().to_string());
+        let path = url.unwrap_or_else(|| path.to_owned());
+        Some(Self { path, properties })
+    }
+
+    fn name(&self) -> String {
+        format!("the JAAS file {} in KAFKA_OPTS", self.path)
+    }
+
+    pub(in crate::config) fn ignored(&self, why: &str) -> Ignored {
+        Ignored {
+            location: Location::Environment,
+            name: self.name(),
+            why: why.to_owned(),
+        }
+    }
+
+    fn error(&self, why: String) -> NodeConfigError {
+        NodeConfigError::Security {
+            location: Location::Environment,
+            name: self.name(),
+            why,
+        }
+    }
+
+    /// Supplies the JAAS entry of each mechanism that needs one and has none in the settings.
+    pub(super) fn apply(&self, security: &mut Security) -> Result<(), NodeConfigError> {
+        let wanted = mechanisms_without_entry(security);
+        if wanted.is_empty() {
+            security.ignore(self.ignored(
+                "it is read only for PLAIN and OAUTHBEARER, unless sasl.jaas.config is set",
+            ));
+            return Ok(());
+        }
+        let text = providers::read_text(Path::new(&self.path));
+        let text = text.map_err(|error| self.error(format!("it cannot be read: {error}")))?;
+        let sections = jaas::parse_file(&text).map_err(|error| self.error(error.to_string()))?;
+        for (listener, mechanism) in wanted {
+            let own = format!("{}.{SECTION}", listener.to_ascii_lowercase());
+            let section = sections.get(&own).or_else(|| sections.get(SECTION));
+            let class = mechanism.login_module();
+            let mut modules = section
+                .into_iter()
+                .flatten()
+                .filter(|it| it.class == class)
+                .peekable();
+            if modules.peek().is_none() && mechanism == Mechanism::Plain {
+                return Err(self.error(format!("its section {own} or {SECTION} needs {class}")));
+            }
+            // As in Kafka, the first module that has an option decides.
+            let mut options = BTreeMap::new();
+            for (name, value) in modules.flat_map(|it| &it.options) {
+                let value = jaas::quote(&self.expand(value.expose())?);
+                options.entry(jaas::quote(name)).or_insert(value);
+            }
+            let options = options
+                .iter()
+                .flat_map(|(name, value)| [" ", name, "=", value]);
+            let line = format!("{class} required{};", options.collect::<String>());
+            let name = format!("{}{KEY}", mechanism_prefix(&listener, mechanism));
+            let entry = Entry {
+                location: Location::Environment,
+                name: name.clone(),
+                value: Secret::new(line),
+            };
+            security.insert(name, entry);
+        }
+        Ok(())
+    }
+
+    /// Replaces each `${name}` with a system property. As in Java, a missing one is an error.
+    fn expand(&self, value: &str) -> Result<String, NodeConfigError> {
+        let (mut expanded, mut rest) = (String::new(), value);
+        while let Some((before, after)) = rest.split_once("${")
+            && let Some((name, after)) = after.split_once('}')
+        {
+            let property = self.properties.get(name).ok_or_else(|| {
+                self.error("an option has a placeholder that no -D option defines".to_owned())
+            })?;
+            expanded.extend([before, property.expose()]);
+            rest = after;
+        }
+        Ok(expanded + rest)
+    }
+}
+
+fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
+    format!(
+        "{}{}.",
+        listener_prefix(listener),
+        normalized(mechanism.name())
+    )
+}
+
+/// SCRAM is left out, because its entry has no options that a server uses.
+fn mechanisms_without_entry(security: &Security) -> Vec<(String, Mechanism)> {
+    let mut wanted = Vec::new();
+    for listener in security
+        .listeners()
+        .iter()
+        .filter(|it| it.protocol.has_sasl())
+    {
+        let scope = security.listener(&listener.name);
+        for mechanism in [Mechanism::Plain, Mechanism::OAuthBearer] {
+            let mut enabled = scope.list("sasl.enabled.mechanisms").into_iter();
+            let scope = scope.mechanism(mechanism.name());
+            // Without a prefix or users, the entry is the one by which Kafka logs in as a client.
+            let is_for_server = |it: &Secret| {
+                scope.name_of(KEY).len() > KEY.len()
+                    || it.expose().contains("user_")
+                    || mechanism != Mechanism::Plain
+            };
+            if enabled.any(|it| it.eq_ignore_ascii_case(mechanism.name()))
+                && !scope.secret(KEY).is_some_and(is_for_server)
+            {
+                wanted.push((listener.name.clone(), mechanism));
+            }
+        }
+    }
+    wanted
+}
