@@ -308,7 +308,7 @@ fn an_unusable_store_stops_the_start() {
         (Some(1), 1),
         "{error}"
     );
-    assert!(error.contains("server.jks") && error.contains("keytool -importkeystore"));
+    assert!(error.contains("server.jks") && error.contains("the JKS store is damaged"));
 }
 
 #[test]

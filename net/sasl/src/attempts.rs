@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use types::Monotonic;
 
 /// An address is limited for this long after too many failures within the same time.

@@ -131,8 +131,8 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, Error> {
             _ => {
                 let mut word = String::from(first);
                 let is_part = |it: &char| {
-                    !matches!(it, '\0'..=' ' | '=' | ';' | '"' | '\'')
-                        && !(has_sections && matches!(it, '{' | '}'))
+                    !(matches!(it, '\0'..=' ' | '=' | ';' | '"' | '\'')
+                        || has_sections && matches!(it, '{' | '}'))
                 };
                 word.extend(std::iter::from_fn(|| chars.next_if(is_part)));
                 tokens.push(Token::Text(word));

@@ -1,8 +1,8 @@
 //! JSON Web Key Sets (RFC 7517), and the signatures that their keys verify (RFC 7518).
 
+use aws_lc_rs::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
 use crate::reason::Reason;
@@ -28,7 +28,7 @@ pub(crate) fn decode_base64(text: &str) -> Option<Vec<u8>> {
 pub enum Error {
     #[error("it is not a JSON object with an array named \"keys\"")]
     Malformed,
-    #[error("it has no signature key of type RSA (2,048 to 8,192 bits), P-256 or P-384")]
+    #[error("it has no signature key of type RSA (2,048 to 8,192 bits), P-256, P-384 or P-521")]
     NoKeys,
 }
 
@@ -58,6 +58,7 @@ enum Material {
 enum Curve {
     P256,
     P384,
+    P521,
 }
 
 #[derive(Clone, Copy)]
@@ -135,6 +136,7 @@ impl Key {
                 let (curve, size) = match text("crv")? {
                     "P-256" => (Curve::P256, 32_usize),
                     "P-384" => (Curve::P384, 48),
+                    "P-521" => (Curve::P521, 66),
                     _ => return None,
                 };
                 let mut point = vec![4];
@@ -164,6 +166,7 @@ impl Key {
                 let parameters = match curve {
                     Curve::P256 => &signature::ECDSA_P256_SHA256_FIXED,
                     Curve::P384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    Curve::P521 => &signature::ECDSA_P521_SHA512_FIXED,
                 };
                 UnparsedPublicKey::new(parameters, point).verify(message, signed)
             }
@@ -184,6 +187,7 @@ impl Algorithm {
             "PS512" => Self::Rsa(&signature::RSA_PSS_2048_8192_SHA512),
             "ES256" => Self::Ecdsa(Curve::P256),
             "ES384" => Self::Ecdsa(Curve::P384),
+            "ES512" => Self::Ecdsa(Curve::P521),
             _ => return None,
         })
     }

@@ -4,7 +4,7 @@
 //! `config.providers`. Kafka leaves a placeholder that it cannot resolve in the value, where its
 //! text can become a password. Here that is an error.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -76,11 +76,10 @@ impl Providers {
             .collect();
         settings.retain(|_, value| !value.is_empty());
         let mut providers = BTreeMap::new();
-        for alias in items(settings.remove(LIST).unwrap_or_default()).map(normalized) {
-            if !providers.contains_key(&alias) {
-                let prefix = format!("{LIST}.{alias}.");
-                providers.insert(alias, Provider::new(&prefix, &mut settings, environment)?);
-            }
+        let aliases = items(settings.remove(LIST).unwrap_or_default()).map(normalized);
+        for alias in aliases.collect::<BTreeSet<_>>() {
+            let prefix = format!("{LIST}.{alias}.");
+            providers.insert(alias, Provider::new(&prefix, &mut settings, environment)?);
         }
         // A misspelled allow list would otherwise allow everything.
         let is_own = |name: &String| {

@@ -6,9 +6,9 @@ use std::fmt;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
 use crate::reason::Reason;

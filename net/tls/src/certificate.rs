@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime, alg_id};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, OtherError};
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
 use crate::name::rfc2253;
+use crate::{der, pss};
 
 /// A parsed X.509 certificate. Its text comes from whoever made it, so escape it in logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +25,13 @@ pub struct Certificate {
     /// The DNS names and IP addresses among the subject's alternative names.
     pub hosts: Vec<String>,
     pub is_authority: bool,
-    /// Whether this is a version 1 certificate, which rustls accepts only as an authority.
+    /// Whether this is a version 1 certificate, which has no extensions.
     pub is_version_1: bool,
+    /// False if the certificate lists the uses of its key, and signing certificates is not one.
+    signs_certificates: bool,
     common_name: Option<String>,
+    pub(crate) encoded_issuer: Vec<u8>,
+    /// The encoded `SubjectPublicKeyInfo`.
     pub(crate) public_key: Vec<u8>,
     pub(crate) der: CertificateDer<'static>,
 }
@@ -70,6 +75,9 @@ impl Certificate {
             hosts: alternatives.filter_map(host).collect(),
             is_authority: parsed.is_ca(),
             is_version_1: parsed.version().0 == 0,
+            signs_certificates: (parsed.key_usage())
+                .is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign())),
+            encoded_issuer: parsed.issuer().as_raw().to_vec(),
             common_name: common_name.and_then(|it| it.as_str().ok()).map(Into::into),
             public_key: parsed.public_key().raw.to_vec(),
             der: der.to_vec().into(),
@@ -78,6 +86,22 @@ impl Certificate {
 
     pub fn is_self_issued(&self) -> bool {
         self.subject == self.issuer
+    }
+
+    /// Returns whether trusting this certificate extends to those that its key has signed. A root of
+    /// version 1 has no way to say so, and is taken for an authority, as in Java.
+    pub(crate) fn may_issue(&self) -> bool {
+        self.is_authority && self.signs_certificates || self.is_version_1 && self.is_self_issued()
+    }
+
+    /// If the public key is marked for RSASSA-PSS, returns it as an ordinary RSA key.
+    pub(crate) fn unmarked_pss_key(&self) -> Option<Vec<u8>> {
+        let [algorithm, key] = der::children(&self.public_key)?.try_into().ok()?;
+        der::content(algorithm)?.strip_prefix(pss::OID)?;
+        Some(der::sequence(&[
+            &der::sequence(&[&alg_id::RSA_ENCRYPTION]),
+            key,
+        ]))
     }
 
     /// Fails with a sentence if the certificate has expired or is not valid yet.
@@ -107,45 +131,6 @@ impl Certificate {
             && self.hosts.iter().all(|it| is_address(it))
             && self.common_name.as_ref().is_some_and(is_same)
     }
-}
-
-/// Replaces the error of a verifier with one that names the certificate and the fix.
-pub(crate) fn rejection(
-    error: &rustls::Error,
-    (own, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
-    now: UnixTime,
-) -> rustls::Error {
-    let Some(own) = Certificate::parse(own) else {
-        return rejected("the peer's certificate is malformed".to_owned());
-    };
-    let intermediates = intermediates.iter().filter_map(|it| Certificate::parse(it));
-    let chain: Vec<_> = std::iter::once(own).chain(intermediates).collect();
-    let now = now.as_secs().cast_signed();
-    let outdated = chain.iter().find_map(|it| it.check_validity(now).err());
-    let (own, issuer) = (&chain[0], &chain[chain.len() - 1].issuer);
-    let problem = match error {
-        _ if own.is_version_1 => "has X.509 version 1; reissue it with any extension, such as \
-            `openssl x509 -req -extfile <(echo basicConstraints=CA:FALSE)`"
-            .to_owned(),
-        rustls::Error::InvalidCertificate(
-            CertificateError::Expired
-            | CertificateError::ExpiredContext { .. }
-            | CertificateError::NotValidYetContext { .. },
-        ) if outdated.is_some() => return rejected(outdated.unwrap_or_default()),
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
-            "is not trusted: its issuer {issuer:?} is not in the trust store, or an intermediate \
-             certificate is missing"
-        ),
-        rustls::Error::InvalidCertificate(CertificateError::BadSignature) => {
-            format!("is not trusted: it was not signed by the {issuer:?} of the trust store")
-        }
-        rustls::Error::InvalidCertificate(CertificateError::Other(_)) if own.is_authority => {
-            "is that of an authority; reissue it with basicConstraints=CA:FALSE".to_owned()
-        }
-        rustls::Error::InvalidCertificate(other) => format!("is invalid: {other}"),
-        other => format!("is invalid: {other}"),
-    };
-    rejected(format!("the certificate of {:?} {problem}", own.subject))
 }
 
 /// Returns a verifier's error with the given text, which is cut because a peer chose parts of it.

@@ -1,18 +1,22 @@
 //! A blocking HTTP client for identity providers. It follows no redirects and uses no proxy.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use types::Secret;
 use ureq::http::Response;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
+    Transport, TransportAdapter,
+};
 use ureq::{Agent, Body};
 
+use crate::client::{ClientStream, ClientTls};
 use crate::error::{Error, explain};
 use crate::settings::Settings;
-use crate::stores::{StoreContents, Trusted};
 
 /// The time limit for a whole request.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,34 +55,18 @@ impl HttpClient {
     /// For HTTPS, this reads the trust store, or the system's authorities if there is none. The
     /// host name is always verified.
     pub fn new(url: &str, settings: &Settings) -> Result<Self, Error> {
-        let mut roots = Vec::new();
-        if has_scheme(url, "https://") {
-            let certificates = match &settings.truststore {
-                Some(store) => {
-                    let trusted =
-                        Trusted::parse(store, &StoreContents::read(settings)?.truststore)?;
-                    trusted.certificates.into_iter().map(|it| it.der).collect()
-                }
-                None => rustls_native_certs::load_native_certs().certs,
-            };
-            roots.extend(
-                certificates
-                    .iter()
-                    .map(|it| Certificate::from_der(it).to_owned()),
-            );
-        }
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(settings.provider())
-            .root_certs(RootCerts::Specific(Arc::new(roots)));
+        let mut settings = settings.clone();
+        settings.verifies_host = true;
+        let tls = has_scheme(url, "https://").then(|| ClientTls::new(&settings));
+        let connector = TcpConnector::default().chain(TlsConnector(tls.transpose()?));
         let config = Agent::config_builder()
-            .tls_config(tls.build())
             .timeout_global(Some(TIMEOUT))
             .max_redirects(0)
             .max_idle_connections(0)
             .http_status_as_error(false)
             .proxy(None);
         Ok(Self {
-            agent: config.build().into(),
+            agent: Agent::with_parts(config.build(), connector, DefaultResolver::default()),
             url: url.into(),
         })
     }
@@ -112,4 +100,67 @@ fn body(response: Result<Response<Body>, ureq::Error>) -> io::Result<Vec<u8>> {
     }
     let body = response.body_mut().with_config().limit(BODY_SIZE_MAX);
     body.read_to_vec().map_err(to_io)
+}
+
+/// Encrypts with [`ClientTls`], because ureq's own TLS would judge certificates by other rules.
+#[derive(Debug)]
+struct TlsConnector(Option<ClientTls>);
+
+impl<T: Transport> Connector<T> for TlsConnector {
+    type Out = Either<T, TlsTransport>;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        socket: Option<T>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        let socket = socket.ok_or(ureq::Error::ConnectionFailed)?;
+        let Some(tls) = &self.0 else {
+            return Ok(Some(Either::A(socket)));
+        };
+        let mut socket = TransportAdapter::new(socket.boxed(), Arc::clone(&details.current_time));
+        socket.set_timeout(details.timeout);
+        let config = details.config;
+        Ok(Some(Either::B(TlsTransport {
+            stream: tls.connect(details.uri.host().unwrap_or_default(), socket)?,
+            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
+        })))
+    }
+}
+
+struct TlsTransport {
+    stream: ClientStream<TransportAdapter>,
+    buffers: LazyBuffers,
+}
+
+impl std::fmt::Debug for TlsTransport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TlsTransport")
+    }
+}
+
+impl Transport for TlsTransport {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        Ok(self.stream.write_all(&self.buffers.output()[..amount])?)
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        let amount = self.stream.read(self.buffers.input_append_buf())?;
+        self.buffers.input_appended(amount);
+        Ok(amount > 0)
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.stream.sock.get_mut().is_open()
+    }
+
+    fn is_tls(&self) -> bool {
+        true
+    }
 }

@@ -3,6 +3,7 @@
 use regex::{Captures, Regex};
 
 use crate::error::Error;
+use crate::java_pattern::translate;
 
 const KEY: &str = "ssl.principal.mapping.rules";
 
@@ -62,9 +63,10 @@ impl MappingRules {
                     Some('U') => Some(Case::Upper),
                     _ => None,
                 };
+                let translated = translate(pattern);
                 let rule = Rule::Replace {
-                    pattern: compile(pattern, pattern)?,
-                    whole: compile(&format!(r"\A(?:{pattern})\z"), pattern)?,
+                    pattern: compile(&translated, pattern)?,
+                    whole: compile(&format!(r"\A(?:{translated})\z"), pattern)?,
                     replacement: replacement.to_owned(),
                     case,
                 };
@@ -190,6 +192,11 @@ mod tests {
             ("RULE:CN=(a{1,2})\\/(.*)/$2\\/$1/", "CN=aa/b", Some("b/aa")),
             ("RULE:CN=(.*)/$1_x$12$2\\$1/", "CN=a", Some("a_xa2$2$1")),
             ("RULE:CN=(?<user>.*)/${user}/", "CN=a", Some("a")),
+            (
+                "RULE:^CN=([\\w-.]+),\\QOU=A.\\E$/$1/",
+                "CN=a-b.c,OU=A.",
+                Some("a-b.c"),
+            ),
             ("RULE:.*/x/", "CN=a", Some("xx")),
         ] {
             let name = MappingRules::parse(rules).unwrap().apply(subject);

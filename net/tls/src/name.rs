@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-use crate::pem::tagged;
+use crate::der::tagged;
 
 /// The attribute types that RFC 2253 names. All others are written as numbers.
 const KEYWORDS: &[(&str, &str)] = &[

@@ -7,8 +7,8 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use ring::rand::SystemRandom;
-use ring::signature::Ed25519KeyPair;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::Ed25519KeyPair;
 use runtime::Cipher;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -45,9 +45,9 @@ impl NodeKey {
     }
 
     fn try_generate() -> Result<Self, rustls::Error> {
-        // rustls would prefer P-384, which takes many times as long.
+        // Every release has this group, so no handshake needs a second round trip.
         let provider = Arc::new(CryptoProvider {
-            kx_groups: vec![rustls::crypto::ring::kx_group::X25519],
+            kx_groups: vec![rustls::crypto::aws_lc_rs::kx_group::X25519],
             ..CryptoProvider::clone(&provider())
         });
         let pkcs8 = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
@@ -56,7 +56,7 @@ impl NodeKey {
         let private = provider.key_provider.load_private_key(private)?;
         let public = private
             .public_key()
-            .expect("ring exposes public keys")
+            .expect("the provider exposes public keys")
             .to_vec();
         let key = Arc::new(CertifiedKey::new(vec![public.clone().into()], private));
         let verifier = Arc::new(AnyKey(provider.signature_verification_algorithms));

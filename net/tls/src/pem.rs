@@ -2,17 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use p12_keystore::Pkcs12Archive;
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::PrivateKeyDer;
 use types::Secret;
 
-/// The keys and certificates of a store, in their stored order.
-#[derive(Default)]
-pub(crate) struct Entries {
-    pub(crate) keys: Vec<PrivateKeyDer<'static>>,
-    pub(crate) certificates: Vec<CertificateDer<'static>>,
-}
+use crate::entries::Entries;
+use crate::pkcs12;
 
 pub(crate) const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -79,37 +74,8 @@ fn decrypt(der: &[u8], password: &str) -> Option<Vec<u8>> {
     if let Ok(encrypted) = EncryptedPrivateKeyInfoRef::try_from(der) {
         return Some(encrypted.decrypt(password).ok()?.as_bytes().to_vec());
     }
-    // Kafka's manual encrypts keys with the 3DES scheme of PKCS12. Only the PKCS12 library
-    // implements it, so the key is given to it as a store with one entry.
-    let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(der), password).ok()?;
-    Some(archive.keys.first()?.key.as_der().to_vec())
-}
-
-/// Wraps an encrypted PKCS8 key in a PKCS12 store without a MAC (RFC 7292).
-fn as_pkcs12(key: &[u8]) -> Vec<u8> {
-    const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
-    const KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
-    const VERSION_3: &[u8] = b"\x02\x01\x03";
-    let sequence = |content: &[u8]| tagged(0x30, content);
-    let typed = |oid: &[u8], value: &[u8]| sequence(&[oid, &tagged(0xa0, value)].concat());
-    let list_of = |item: &[u8]| typed(DATA, &tagged(0x04, &sequence(item)));
-    let safes = list_of(&list_of(&typed(KEY_BAG, key)));
-    sequence(&[VERSION_3, &safes].concat())
-}
-
-/// Encodes a DER value with a one-byte tag.
-pub(crate) fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = content.len().to_be_bytes();
-    let digits: Vec<u8> = length.into_iter().skip_while(|&it| it == 0).collect();
-    let mut der = vec![tag];
-    if let Ok(short @ ..0x80) = u8::try_from(content.len()) {
-        der.push(short);
-    } else {
-        der.push(0x80 | digits.len().to_le_bytes()[0]);
-        der.extend(digits);
-    }
-    der.extend_from_slice(content);
-    der
+    // Kafka's manual encrypts keys with the 3DES scheme of PKCS12.
+    pkcs12::decrypt_key(der, password)
 }
 
 #[cfg(test)]

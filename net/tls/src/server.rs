@@ -4,18 +4,17 @@ use std::io;
 use std::sync::Arc;
 
 use runtime::Cipher;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
-use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
-use crate::certificate::{Certificate, rejection};
+use crate::certificate::Certificate;
 use crate::cipher;
 use crate::error::Error;
-use crate::settings::{Settings, provider};
-use crate::stores::{Identity, StoreContents, Trusted};
+use crate::settings::Settings;
+use crate::stores::{Identity, StoreContents, trusted};
+use crate::verifier::Verifier;
 
 /// Whether a listener asks for client certificates. An invalid certificate always fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,17 +49,20 @@ impl ServerTls {
             )
         })?;
         let identity = Identity::parse(keystore, &contents.keystore, now)?;
-        let trusted = settings.truststore.as_ref();
-        let trusted = trusted.map(|store| Trusted::parse(store, &contents.truststore));
-        let trusted = trusted.transpose()?;
-        let verifier = match (client_auth, &trusted) {
-            (ClientAuth::None, _) => WebPkiClientVerifier::no_client_auth(),
+        let store = settings.truststore.as_ref();
+        let trusted = store.map_or(Ok(Vec::new()), |it| trusted(it, &contents.truststore))?;
+        let verifier: Arc<dyn ClientCertVerifier> = match (client_auth, store) {
+            (ClientAuth::None, _) => Arc::new(NoClientAuth),
             // Java would accept a certificate from any public authority.
             (_, None) => {
                 let reason = "it is not set, but ssl.client.auth needs the clients' authorities";
                 return Err(Error::new("ssl.truststore.location", reason));
             }
-            (_, Some(trusted)) => client_verifier(trusted, client_auth)?,
+            (_, Some(store)) => {
+                let mut verifier = Verifier::new(trusted.clone()).map_err(|it| store.error(it))?;
+                verifier.requires_client_certificate = client_auth == ClientAuth::Required;
+                Arc::new(verifier)
+            }
         };
         let mut config = ServerConfig::builder_with_provider(settings.provider())
             .with_protocol_versions(&settings.versions)
@@ -71,7 +73,7 @@ impl ServerTls {
         Ok(Self {
             config: Arc::new(config),
             chain: identity.chain,
-            trusted: trusted.map(|it| it.certificates).unwrap_or_default(),
+            trusted,
         })
     }
 
@@ -114,66 +116,4 @@ impl ServerTls {
 pub(crate) fn disable_resumption(config: &mut ServerConfig) {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-}
-
-fn client_verifier(
-    trusted: &Trusted,
-    client_auth: ClientAuth,
-) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    let roots = Arc::clone(&trusted.roots);
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-    if client_auth == ClientAuth::Requested {
-        builder = builder.allow_unauthenticated();
-    }
-    let built = builder.build();
-    let built = built.map_err(|error| Error::new("ssl.truststore.location", error.to_string()))?;
-    Ok(Arc::new(Explaining(built)))
-}
-
-/// Verifies client certificates, with errors that name the certificate.
-#[derive(Debug)]
-struct Explaining(Arc<dyn ClientCertVerifier>);
-
-impl ClientCertVerifier for Explaining {
-    fn client_auth_mandatory(&self) -> bool {
-        self.0.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = self.0.verify_client_cert(own, intermediates, now);
-        verified.map_err(|error| rejection(&error, (own, intermediates), now))
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0
-            .verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0
-            .verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }

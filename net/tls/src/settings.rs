@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use types::Secret;
@@ -31,15 +32,7 @@ const OBSOLETE_VERSIONS: &[&str] = &["TLSv1", "TLSv1.1"];
 
 /// Returns the cryptography that all of riverrun's TLS uses.
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring_provider())
-}
-
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but needs only a C compiler"
-)]
-fn ring_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    Arc::new(default_provider())
 }
 
 /// The stores, versions and cipher suites of one side.
@@ -78,6 +71,11 @@ impl fmt::Display for Store {
 }
 
 impl Store {
+    /// Returns the property with the password of a store in a file.
+    pub(crate) fn password_key(&self) -> String {
+        self.key.replace("location", "password")
+    }
+
     pub(crate) fn error(&self, reason: impl Into<String>) -> Error {
         Error::new(self.to_string(), reason)
     }
@@ -144,7 +142,7 @@ impl Settings {
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         Arc::new(CryptoProvider {
             cipher_suites: self.suites.clone(),
-            ..ring_provider()
+            ..default_provider()
         })
     }
 }
@@ -210,7 +208,7 @@ fn versions(
 
 /// Returns the listed suites that rustls has. Leaving out the others only narrows the list.
 fn suites(list: Option<&str>) -> Result<Vec<SupportedCipherSuite>, Error> {
-    let all = rustls::crypto::ring::ALL_CIPHER_SUITES;
+    let all = ALL_CIPHER_SUITES;
     let Some(list) = list else {
         return Ok(all.to_vec());
     };

@@ -1,27 +1,21 @@
-//! Loads key stores and trust stores in PEM and PKCS12 format.
+//! Loads key stores and trust stores in PEM, PKCS12 and JKS format.
 
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use p12_keystore::Pkcs12Archive;
-use p12_keystore::error::Error as Pkcs12Error;
-use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use types::Secret;
 
 use crate::certificate::Certificate;
+use crate::entries::{Entries, Purpose};
 use crate::error::Error;
-use crate::pem::{self, Entries};
 use crate::settings::{Settings, Source, Store, provider};
+use crate::{jks, pem, pkcs12, pss};
 
 /// The maximum size of a store. A bundle of all public authorities has about 200 KiB.
 const SIZE_MAX: u64 = 16 << 20;
-
-/// The first bytes of Java's own formats, JKS and JCEKS.
-const JAVA_MAGIC: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 
 /// The unparsed bytes of both stores. Comparing them is a cheap way to detect a change.
 #[derive(Clone, PartialEq, Eq)]
@@ -71,7 +65,7 @@ pub(crate) struct Identity {
 impl Identity {
     /// Parses a key store, and checks that its key belongs to a certificate that is valid at `now`.
     pub(crate) fn parse(store: &Store, bytes: &[u8], now: i64) -> Result<Self, Error> {
-        let entries = entries(store, bytes, true)?;
+        let entries = entries(store, bytes, Purpose::Keys)?;
         let certificates = certificates(store, &entries)?;
         let mut problem = "there is no private key".to_owned();
         for key in entries.keys {
@@ -84,18 +78,24 @@ impl Identity {
     }
 
     fn of(key: PrivateKeyDer<'static>, all: &[Certificate], now: i64) -> Result<Self, String> {
-        let key = provider().key_provider.load_private_key(key).map_err(|_| {
-            "the private key is damaged or not supported; use RSA with 2048 to 4096 bits, ECDSA \
-             with P-256 or P-384, or Ed25519"
+        let key = pss::unmarked_key(&key).unwrap_or(key);
+        let mut key = provider().key_provider.load_private_key(key).map_err(|_| {
+            "the private key is damaged or not supported; use RSA with 2048 to 8192 bits, ECDSA \
+             with P-256, P-384 or P-521, or Ed25519"
         })?;
         let public = key.public_key().map(|it| it.to_vec()).unwrap_or_default();
-        let own = all.iter().filter(|it| it.public_key == public);
+        let own = all.iter().filter(|it| {
+            it.public_key == public || it.unmarked_pss_key().as_ref() == Some(&public)
+        });
         let own = own.max_by_key(|it| (it.check_validity(now).is_ok(), it.not_after));
         let own = own.ok_or_else(|| {
             let subject = &all[0].subject;
             format!("the private key does not match the certificate of {subject:?}")
         })?;
         own.check_validity(now)?;
+        if own.public_key != public {
+            key = Arc::new(pss::MarkedKey(key));
+        }
         // PKCS12 has no order, and may hold unrelated certificates.
         let mut chain = vec![own.clone()];
         while let Some(last) = chain.last().filter(|it| !it.is_self_issued())
@@ -113,41 +113,9 @@ impl Identity {
     }
 }
 
-/// The certificates that one side trusts.
-#[derive(Debug)]
-pub(crate) struct Trusted {
-    pub(crate) roots: Arc<RootCertStore>,
-    /// Empty for the system's authorities.
-    pub(crate) certificates: Vec<Certificate>,
-}
-
-impl Trusted {
-    pub(crate) fn parse(store: &Store, bytes: &[u8]) -> Result<Self, Error> {
-        let certificates = certificates(store, &entries(store, bytes, false)?)?;
-        let mut roots = RootCertStore::empty();
-        for certificate in &certificates {
-            roots.add(certificate.der.clone()).map_err(|error| {
-                let subject = &certificate.subject;
-                store.error(format!(
-                    "the certificate of {subject:?} is unusable: {error}"
-                ))
-            })?;
-        }
-        Ok(Self {
-            roots: Arc::new(roots),
-            certificates,
-        })
-    }
-
-    /// Returns the authorities of the operating system, which may be none.
-    pub(crate) fn system() -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Self {
-            roots: Arc::new(roots),
-            certificates: Vec::new(),
-        }
-    }
+/// Parses a trust store.
+pub(crate) fn trusted(store: &Store, bytes: &[u8]) -> Result<Vec<Certificate>, Error> {
+    certificates(store, &entries(store, bytes, Purpose::Trust)?)
 }
 
 /// Parses the certificates of a store, of which there must be at least one.
@@ -160,19 +128,15 @@ fn certificates(store: &Store, entries: &Entries) -> Result<Vec<Certificate>, Er
     parsed.ok_or_else(|| store.error("a certificate is damaged"))
 }
 
-fn entries(store: &Store, bytes: &[u8], has_keys: bool) -> Result<Entries, Error> {
+fn entries(store: &Store, bytes: &[u8], purpose: Purpose) -> Result<Entries, Error> {
     let text = String::from_utf8_lossy(bytes);
-    let parsed = if JAVA_MAGIC.iter().any(|magic| bytes.starts_with(magic)) {
-        let path = match &store.source {
-            Source::File(path) => path.display().to_string(),
-            Source::Inline(_) => "FILE".to_owned(),
-        };
-        Err(format!(
-            "the JKS format is not supported; convert it with `keytool -importkeystore \
-             -srckeystore {path} -destkeystore {path}.p12 -deststoretype PKCS12`"
-        ))
+    let parsed = if jks::is_store(bytes) {
+        jks::parse(store, bytes, purpose)
     } else if text.contains(pem::BEGIN) {
-        pem::parse(&text, has_keys.then_some(store.passwords.as_slice()))
+        pem::parse(
+            &text,
+            (purpose == Purpose::Keys).then_some(store.passwords.as_slice()),
+        )
     } else if bytes.is_empty() {
         Err("the file is empty".to_owned())
     } else if Certificate::parse(bytes).is_some() {
@@ -181,33 +145,9 @@ fn entries(store: &Store, bytes: &[u8], has_keys: bool) -> Result<Entries, Error
             certificates: vec![bytes.to_vec().into()],
         })
     } else if bytes.starts_with(&[0x30]) {
-        pkcs12(store, bytes)
+        pkcs12::parse(store, bytes, purpose)
     } else {
-        Err("the content is neither PEM nor PKCS12".to_owned())
+        Err("the content is neither PEM, PKCS12 nor JKS".to_owned())
     };
     parsed.map_err(|reason| store.error(reason))
-}
-
-fn pkcs12(store: &Store, bytes: &[u8]) -> Result<Entries, String> {
-    let open = |password: &str| Pkcs12Archive::from_pkcs12(bytes, password);
-    let first = open(store.passwords.first().map_or("", Secret::expose));
-    let others = || store.passwords.iter().skip(1).map(|it| open(it.expose()));
-    let opened = first.or_else(|error| others().find_map(Result::ok).ok_or(error));
-    let key = store.key.replace("location", "password");
-    let archive = opened.map_err(|error| match error {
-        Pkcs12Error::MacError(_) if store.passwords.is_empty() => {
-            format!("the PKCS12 store has a password, but {key} is not set")
-        }
-        Pkcs12Error::MacError(_) => format!("{key} is wrong, or the PKCS12 store is damaged"),
-        Pkcs12Error::UnpadError | Pkcs12Error::Pkcs5Error(_) => {
-            format!("an entry of the PKCS12 store cannot be decrypted with {key}")
-        }
-        other => format!("the PKCS12 store is damaged or not supported: {other}"),
-    })?;
-    let keys = archive.keys.iter().map(|it| it.key.as_der().to_vec());
-    let certificates = archive.certs.iter().map(|it| it.cert.as_der().to_vec());
-    Ok(Entries {
-        keys: keys.map(|it| PrivateKeyDer::Pkcs8(it.into())).collect(),
-        certificates: certificates.map(Into::into).collect(),
-    })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::Command;
 
 use proptest::prelude::*;
@@ -263,8 +264,8 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
         ),
         ("expired", "", "\"CN=old\" expired at 1970"),
         ("truncated", "", "may be truncated"),
-        ("java", "", "keytool -importkeystore -srckeystore /"),
-        ("text", "", "neither PEM nor PKCS12"),
+        ("java", "", "the JKS store is damaged"),
+        ("text", "", "neither PEM, PKCS12 nor JKS"),
         ("absent", "", "No such file"),
     ] {
         let path = directory.path().join(name).display().to_string();
@@ -360,7 +361,224 @@ fn an_identity_provider_must_have_a_trusted_certificate_for_its_name() {
     };
     assert_eq!(get(&root, "localhost").unwrap(), b"keys");
     let misnamed = get(&root, "127.0.0.1").unwrap_err();
-    assert!(misnamed.contains("not valid for name"), "{misnamed}");
+    assert!(misnamed.contains("is not for the host name"), "{misnamed}");
     let foreign = get(&Authority::new("Other").unwrap(), "localhost").unwrap_err();
-    assert!(foreign.contains("UnknownIssuer"), "{foreign}");
+    assert!(foreign.contains("is not trusted"), "{foreign}");
+}
+
+/// Runs a shell script in a new directory.
+fn made_by(script: &str) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().expect("there is room");
+    let mut shell = Command::new("sh");
+    let output = shell.args(["-ec", script]).current_dir(&directory).output();
+    assert!(
+        output.as_ref().is_ok_and(|it| it.status.success()),
+        "{output:?}"
+    );
+    directory
+}
+
+/// Uses a key store against a trust store, once as a client and once as a server, and in both
+/// versions of TLS unless `more` names one. Returns the verdicts of the trusting side.
+fn verdicts(
+    directory: &Path,
+    (own, trusted): (&str, &str),
+    more: &[(&'static str, &str)],
+) -> Vec<String> {
+    let root = Authority::new("Root").expect("the name is valid");
+    let other = root
+        .issue("CN=other", &["localhost"])
+        .expect("the subject is valid");
+    let path = |name| directory.join(name).display().to_string();
+    let mut verdicts = Vec::new();
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let (mut holder, mut truster) = (stores(None, &root), stores(Some(&other), &root));
+        holder.insert("ssl.keystore.location", path(own));
+        truster.remove("ssl.truststore.certificates");
+        truster.insert("ssl.truststore.location", path(trusted));
+        holder.insert("ssl.enabled.protocols", version.to_owned());
+        for &(key, value) in more {
+            let side = if key.starts_with("ssl.truststore") {
+                &mut truster
+            } else {
+                &mut holder
+            };
+            side.insert(key, value.to_owned());
+        }
+        for (from, to, side) in [(&holder, &truster, 1), (&truster, &holder, 0)] {
+            let verdict = match server(to, ClientAuth::Required) {
+                Ok(listener) if server(from, ClientAuth::None).is_ok() => {
+                    let ends = connect(
+                        client(from, "localhost"),
+                        listener.cipher().expect("it starts"),
+                    );
+                    ends.err()
+                        .map(|errors| format!("{} ({})", errors[side], errors[1 - side]))
+                }
+                Ok(_) => server(from, ClientAuth::None)
+                    .err()
+                    .map(|it| it.to_string()),
+                Err(error) => Some(error.to_string()),
+            };
+            verdicts.push(verdict.unwrap_or_default());
+        }
+    }
+    verdicts
+}
+
+fn assert_verdicts(verdicts: &[String], want: &str, name: &str) {
+    let is_right = |it: &String| it.contains(want) && it.is_empty() == want.is_empty();
+    assert!(verdicts.iter().all(is_right), "{name}: {verdicts:#?}");
+}
+
+/// `root NAME ARGUMENTS` makes a self-signed certificate, and `leaf NAME ISSUER ARGUMENTS` one for
+/// localhost. `NAME.pem` is a key store, and `NAME.crt` a trust store.
+const CERTIFICATES: &str = r#"
+EC="-newkey ec -pkeyopt ec_paramgen_curve"
+root() { n=$1; shift; openssl req -x509 -nodes -subj /CN=localhost/O=$n -keyout $n.key -out $n.crt "$@"; cat $n.key $n.crt > $n.pem; }
+leaf() {
+  n=$1 i=$2; shift 2
+  openssl req -nodes -subj /CN=localhost/O=$n -keyout $n.key ${KEY:-$EC:P-256} |
+    openssl x509 -req -CA $i.crt -CAkey $i.key -out $n.crt "$@"
+  cat $n.key $n.crt > $n.pem
+}
+echo basicConstraints=CA:FALSE > ext; V3="-extfile ext"
+root p384 $EC:P-384; root p521 $EC:P-521; root rsa -newkey rsa:2048; root pss -newkey rsa-pss
+root alice $EC:P-256 -addext basicConstraints=CA:FALSE
+root signer $EC:P-256 -addext keyUsage=digitalSignature
+root limited $EC:P-256 -addext 'nameConstraints=permitted;DNS:example.com'
+openssl req -x509 -nodes $EC:P-256 -subj /CN=localhost/O=p384 -keyout twin.key -out twin.crt
+openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=localhost/O=rsa -keyout rsa_twin.key -out rsa_twin.crt
+PSS="-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen"
+leaf sha512 p384 $V3 -sha512; KEY=$EC:P-521 leaf of_p521 p521 $V3 -sha512; KEY="-newkey ed25519" leaf sha1 rsa $V3 -sha1
+leaf salt_max rsa $V3 $PSS:max; leaf salt_20 rsa $V3 -sha384 $PSS:20; leaf salt_0 rsa $V3 -sha512 $PSS:0
+leaf forged_pss rsa_twin $V3 $PSS:max; leaf of_pss pss $V3; leaf md5 rsa $V3 -md5
+leaf of_alice alice $V3; leaf of_signer signer $V3; leaf of_leaf sha512 $V3; cat sha512.crt >> of_leaf.pem
+leaf plain p384; leaf plain_forged twin; leaf plain_limited limited; leaf of_plain plain $V3
+"#;
+
+#[test]
+fn certificates_are_judged_as_java_judges_them() {
+    let directory = made_by(CERTIFICATES);
+    let plain = CertificateDer::from_pem_file(directory.path().join("plain.crt")).unwrap();
+    // From release 3.2 on, OpenSSL issues version 3 even without extensions.
+    let is_version_1 = Certificate::parse(&plain).unwrap().is_version_1;
+    for (own, trusted, want) in [
+        ("sha512", "p384", ""),
+        ("of_p521", "p521", ""),
+        ("sha1", "rsa", ""),
+        ("salt_max", "rsa", ""),
+        ("salt_20", "rsa", ""),
+        ("salt_0", "rsa", ""),
+        ("of_pss", "pss", ""),
+        ("forged_pss", "rsa", "was not signed by"),
+        ("md5", "rsa", "signature algorithm that is not supported"),
+        ("alice", "alice", ""),
+        ("p384", "p384", ""),
+        ("sha512", "sha512", ""),
+        ("of_alice", "alice", "is not an authority"),
+        ("of_signer", "signer", "is not an authority"),
+        ("of_leaf", "sha512", "is not trusted"),
+        ("of_leaf", "p384", "EndEntityUsedAsCa"),
+        ("plain", "p384", ""),
+        ("plain_forged", "p384", "was not signed by"),
+        (
+            "plain_limited",
+            "limited",
+            if is_version_1 { "name constraints" } else { "" },
+        ),
+        ("of_plain", "plain", "is not an authority"),
+    ] {
+        let stores = (format!("{own}.pem"), format!("{trusted}.crt"));
+        let verdicts = verdicts(directory.path(), (&stores.0, &stores.1), &[]);
+        assert_verdicts(&verdicts, want, &format!("{own} by {trusted}"));
+    }
+    let newest = [("ssl.enabled.protocols", "TLSv1.3")];
+    assert_verdicts(
+        &verdicts(directory.path(), ("pss.pem", "pss.crt"), &newest),
+        "",
+        "a PSS key",
+    );
+
+    let own = Properties::from([(
+        "ssl.keystore.location",
+        directory.path().join("p384.pem").display().to_string(),
+    )]);
+    let port = serve_https(server(&own, ClientAuth::None).unwrap());
+    let pinned = Properties::from([(
+        "ssl.truststore.location",
+        own["ssl.keystore.location"].clone(),
+    )]);
+    let client = HttpClient::new(
+        &format!("https://localhost:{port}/"),
+        &settings(&pinned).unwrap(),
+    );
+    assert_eq!(client.unwrap().get().unwrap(), b"keys");
+}
+
+#[test]
+fn the_stores_of_keytool_are_read() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keytool");
+    let (store, trust) = (
+        ("ssl.keystore.password", "store-pass"),
+        ("ssl.truststore.password", "store-pass"),
+    );
+    let key = ("ssl.key.password", "key-pass");
+    for (own, trusted, more, want) in [
+        ("ec.p12", "ec.p12", &[store, trust][..], ""),
+        ("chain.jks", "trust.jks", &[store, key], ""),
+        ("chain.jks", "trust.jceks", &[store, key, trust], ""),
+        ("chain.p12", "trust.jks", &[store, key, trust], ""),
+        (
+            "chain.jks",
+            "trust.jks",
+            &[store],
+            "ssl.key.password is wrong",
+        ),
+        (
+            "chain.p12",
+            "trust.jks",
+            &[store],
+            "ssl.key.password is wrong",
+        ),
+        (
+            "chain.jks",
+            "trust.jks",
+            &[key],
+            "ssl.keystore.password is wrong",
+        ),
+        (
+            "chain.p12",
+            "trust.jks",
+            &[key],
+            "ssl.keystore.password is wrong",
+        ),
+        (
+            "chain.jks",
+            "trust.jks",
+            &[],
+            "ssl.keystore.password is not set",
+        ),
+        // A key store that serves as a trust store trusts its own certificate, but not its issuer.
+        ("chain.jks", "chain.p12", &[store, key, trust], ""),
+        ("sibling.jks", "trust.jks", &[store], ""),
+        (
+            "sibling.jks",
+            "chain.jks",
+            &[store, trust],
+            "is not trusted",
+        ),
+        (
+            "sibling.jks",
+            "chain.p12",
+            &[store, trust],
+            "is not trusted",
+        ),
+    ] {
+        assert_verdicts(
+            &verdicts(&directory, (own, trusted), more),
+            want,
+            &format!("{own} by {trusted}"),
+        );
+    }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::json;
 
 use super::support::{NOW, PROVIDER, Provider, base64, claims, rules};
@@ -27,6 +29,20 @@ fn rsa_signatures_made_by_openssl_are_verified() {
         let forged = rules().validate(&parts.join("."), &keys, NOW);
         assert_eq!(forged, Err(Reason::Signature));
     }
+}
+
+#[test]
+fn es512_is_verified() {
+    let pair = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
+    let (x, y) = pair.public_key().as_ref()[1..].split_at(66);
+    let keys = json!({"keys": [{"kty": "EC", "crv": "P-521", "x": base64(x), "y": base64(y)}]});
+    let keys = KeySet::parse(keys.to_string().as_bytes()).unwrap();
+    let signature = pair.sign(&SystemRandom::new(), b"a").unwrap();
+    let verify = |message| keys.verify("ES512", None, message, signature.as_ref());
+    assert_eq!(
+        [verify(b"a"), verify(b"b")],
+        [Ok(()), Err(Reason::Signature)]
+    );
 }
 
 #[test]

@@ -38,8 +38,7 @@ pub(in crate::config) fn shown_name(name: &str) -> String {
 
 const STORE_TYPES: Kind = Kind::Choice(&["JKS", "PKCS12", "PEM"]);
 const ALGORITHMS: Kind = Kind::Choice(&["SunX509", "NewSunX509", "PKIX", "X509"]);
-const BY_CONTENT: &str = "No effect: PEM and PKCS12 are recognized by their content. A file in \
-    the JKS format is rejected with the command that converts it.";
+const BY_CONTENT: &str = "No effect: the format of a store is recognized by its content.";
 const JAVA_ONLY: &str = "No effect: certificates are always verified as in RFC 5280.";
 const ANY_CHANGE: &str = "No effect: any valid certificate can replace the current one.";
 
@@ -52,16 +51,19 @@ const TLS_KEYS: &[SecurityKey] = &[
     ),
     text(
         "ssl.keystore.location",
-        "The path of a PEM or PKCS12 file with the listener's private key, its certificate and \
+        "The path of a PEM, PKCS12 or JKS file with the listener's private key, its certificate and \
          any intermediate certificates. Changes to the file apply to new connections within five \
          seconds.",
     ),
     key("ssl.keystore.type", STORE_TYPES, None, BY_CONTENT),
     secret(
         "ssl.keystore.password",
-        "The password of a PKCS12 key store.",
+        "The password of a PKCS12 or JKS key store.",
     ),
-    secret("ssl.key.password", "The password of an encrypted PEM key."),
+    secret(
+        "ssl.key.password",
+        "The password of the private key, if it has its own.",
+    ),
     secret(
         "ssl.keystore.key",
         "The private key as PEM text, in place of `ssl.keystore.location`.",
@@ -72,13 +74,14 @@ const TLS_KEYS: &[SecurityKey] = &[
     ),
     text(
         "ssl.truststore.location",
-        "The path of a PEM or PKCS12 file with the authorities that issue client certificates. \
+        "The path of a PEM, PKCS12 or JKS file with the authorities of clients, or their own \
+         certificates. \
          Changes to the file apply to new connections within five seconds.",
     ),
     key("ssl.truststore.type", STORE_TYPES, None, BY_CONTENT),
     secret(
         "ssl.truststore.password",
-        "The password of a PKCS12 trust store.",
+        "The password of a PKCS12 or JKS trust store.",
     ),
     secret(
         "ssl.truststore.certificates",
