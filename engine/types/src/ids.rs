@@ -214,6 +214,11 @@ impl Sequence {
         let wide = (i64::from(self.0) + i64::from(count)) % (i64::from(i32::MAX) + 1);
         Self(i32::try_from(wide).expect("the remainder is below 2^31"))
     }
+
+    /// Returns whether this comes after `other` by less than half of the range, which wraps.
+    pub fn follows(self, other: Self) -> bool {
+        (1..1 << 30).contains(&(self.0.wrapping_sub(other.0) & i32::MAX))
+    }
 }
 
 /// Identifies one registration of a broker. A later registration has a higher epoch, which fences

@@ -12,7 +12,7 @@ use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::AppendError;
 use crate::log_core::LogState;
-use crate::positions::{AppendContext, Appended, Duplicate, FirstSequence};
+use crate::positions::{AppendContext, Appended, Duplicate};
 use crate::producers::SequenceCheck;
 use crate::tail::copy_batch;
 use crate::transactions::Event;
@@ -107,10 +107,10 @@ impl Log {
         };
         let state = self.core.state.borrow();
         state.check_producers_known()?;
-        let (count, mut first) = (batch.offset_count(), context.first_sequence);
+        let (count, first) = (batch.offset_count(), context.first_sequence);
         let has_transactions = state.transactions.first().is_some();
         if has_transactions {
-            first = check_last_marker(&state, &producer, first)?;
+            check_last_marker(&state, &producer)?;
         }
         let checked = state.producers.check(&producer, count, first)?;
         let SequenceCheck::Duplicate(known) = checked else {
@@ -164,27 +164,17 @@ impl Log {
     }
 }
 
-/// Checks that no marker has fenced the producer, and returns the sequences that it may start with.
-fn check_last_marker(
-    state: &LogState,
-    producer: &Producer,
-    first: FirstSequence,
-) -> Result<FirstSequence, AppendError> {
-    let Some(marker) = state.transactions.last_marker(producer.id) else {
-        return Ok(first);
-    };
-    if producer.epoch < marker.epoch {
-        return Err(AppendError::InvalidProducerEpoch {
+/// Checks that no marker has fenced the producer. A marker says nothing about the next sequence,
+/// because the log may have forgotten the batches before it.
+fn check_last_marker(state: &LogState, producer: &Producer) -> Result<(), AppendError> {
+    match state.transactions.last_marker(producer.id) {
+        Some(marker) if producer.epoch < marker.epoch => Err(AppendError::InvalidProducerEpoch {
             producer: producer.id,
             got: producer.epoch,
             current: marker.epoch,
-        });
+        }),
+        _ => Ok(()),
     }
-    let is_new_epoch = producer.epoch > marker.epoch || !marker.has_batches;
-    Ok(match first {
-        FirstSequence::Any if is_new_epoch => FirstSequence::Zero,
-        first => first,
-    })
 }
 
 fn check_open_transaction(

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use types::{ByteCount, EpochOffset, Offset, ProducerEpoch, ProducerId};
+use types::{ByteCount, EpochOffset, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::handle::Log;
 use super::read::{ReadLimits, ReadResult};
@@ -18,6 +18,8 @@ pub struct ProducerTransactions {
     pub open: Option<OpenTransaction>,
     /// The latest decision of the producer's markers.
     pub last_decision: Option<EpochOffset>,
+    /// The epoch and the last sequence of the producer's last batch.
+    pub last_batch: Option<(ProducerEpoch, Sequence)>,
 }
 
 /// The transactions that affect a range of offsets.
@@ -95,12 +97,14 @@ impl Log {
         state.check_producers_known()?;
         let marker = state.transactions.last_marker(producer);
         let open = state.transactions.open_of(producer);
-        let of_batches = state.producers.get(producer).map(|it| it.epoch);
+        let known = state.producers.get(producer);
+        let of_batches = known.map(|it| it.epoch);
         let epoch = of_batches.max(open.map(|it| it.epoch));
         Ok(ProducerTransactions {
             epoch: epoch.max(marker.map(|it| it.epoch)),
             open,
             last_decision: marker.and_then(|it| it.decision),
+            last_batch: known.and_then(|it| Some((it.epoch, it.batches.back()?.last_sequence))),
         })
     }
 

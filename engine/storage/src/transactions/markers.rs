@@ -12,7 +12,7 @@ pub(crate) struct LastMarker {
     pub(crate) epoch: ProducerEpoch,
     /// The latest decision of the producer's markers.
     pub(crate) decision: Option<EpochOffset>,
-    /// Whether the producer had written a batch in `epoch`. If not, its next sequence is zero.
+    /// Whether the log had a batch of the producer in `epoch`. Only snapshots need this.
     pub(crate) has_batches: bool,
     /// The time of the append by this node's clock, or the marker's timestamp after recovery.
     pub(crate) seen: TimestampMs,

@@ -313,13 +313,10 @@ both_backends!(a_marker_fences_older_epochs, |dir| async move {
     assert_eq!(send(1, 0, true).await, Ok(Duplicate::No));
     let active = log.producers().await.unwrap();
     assert_eq!(active[0].transaction_start, Some(offset(4)));
-    // A producer that has only a marker starts at sequence 0 too.
+    // A producer that has only a marker may have had batches that the log has forgotten.
     end(&log, 2, 5, Abort).await;
-    let skipped = append(&log, &data(2, 5, 1, "k", true)).await;
-    assert!(matches!(
-        skipped,
-        Err(AppendError::OutOfOrderSequence { .. })
-    ));
+    let continued = append(&log, &data(2, 5, 100, "k", true)).await;
+    assert_eq!(continued.unwrap().duplicate, Duplicate::No);
     drop(log);
     node.close().await;
 });
