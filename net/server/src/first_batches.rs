@@ -1,4 +1,4 @@
-//! Stops later in-flight batches from overtaking a producer's first batch to a partition.
+//! Stops later in-flight batches from overtaking the first batch that a partition gets.
 //!
 //! A log accepts any sequence number from an unknown producer, because that producer's state may
 //! have expired. If it rejected the first batch and stored the second, every retry of the first
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use types::{ErrorCode, Monotonic};
+use types::{ErrorCode, Monotonic, Sequence};
 use wire::messages::topic::TopicRef;
 
 /// Bounds the memory used per connection.
@@ -18,32 +18,74 @@ const PARTITIONS_MAX: usize = 4_096;
 /// have stored the first one.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
-/// The partitions for which a connection has sent a batch with sequence number 0 that may still be
-/// retried.
+/// The partitions for which a connection has sent a batch that may still be retried.
 ///
 /// The key is a hash of the topic and partition as given in the request, because the topic may not
 /// exist yet and its name may be long.
 #[derive(Clone, Debug, Default)]
-pub struct FirstBatches(BTreeMap<u64, Monotonic>);
+pub struct FirstBatches(BTreeMap<u64, First>);
+
+#[derive(Clone, Copy, Debug)]
+struct First {
+    sequence: Sequence,
+    received: Monotonic,
+    /// The first batch that came behind it.
+    follower: Option<Sequence>,
+}
 
 impl FirstBatches {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Records a batch with sequence number 0. Call this when its request is read.
-    pub fn note(&mut self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) {
-        self.0.insert(key(topic, partition), received);
+    /// Records a batch that later ones must not overtake, unless it follows such a batch itself.
+    /// Call this when its request is read, after [`Self::is_behind`].
+    pub fn note(
+        &mut self,
+        topic: &TopicRef<'_>,
+        partition: i32,
+        sequence: Sequence,
+        received: Monotonic,
+    ) {
+        let first = First {
+            sequence,
+            received,
+            follower: None,
+        };
+        self.0.entry(key(topic, partition)).or_insert(first);
         if self.0.len() > PARTITIONS_MAX {
             self.0.pop_first();
         }
     }
 
-    /// Returns whether a batch received at `received` follows a first batch that may still be
-    /// retried.
-    pub fn is_unresolved(&self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) -> bool {
-        let is_recent = |&first: &Monotonic| received.since(first) < IN_FLIGHT_MAX;
-        !self.is_empty() && self.0.get(&key(topic, partition)).is_some_and(is_recent)
+    /// Returns whether a batch follows a first batch that may still be retried. Call this for every
+    /// batch, when its request is read.
+    pub fn is_behind(
+        &mut self,
+        topic: &TopicRef<'_>,
+        partition: i32,
+        sequence: Sequence,
+        received: Monotonic,
+    ) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let key = key(topic, partition);
+        let Some(first) = self.0.get_mut(&key) else {
+            return false;
+        };
+        // Clients retry in order, so a retry that skips the first batch shows that another broker
+        // has stored it.
+        let is_retry = first.follower.is_some_and(|it| !sequence.follows(it));
+        let is_behind = sequence.follows(first.sequence)
+            && !is_retry
+            && received.since(first.received) < IN_FLIGHT_MAX;
+        if is_behind {
+            first.follower.get_or_insert(sequence);
+        } else {
+            self.0.remove(&key);
+        }
+        is_behind
     }
 
     /// Records the result of the partition's next batch, and forgets the partition unless the
@@ -82,17 +124,26 @@ mod tests {
         TopicRef::Name(name.into())
     }
 
+    fn sequence(number: i32) -> Sequence {
+        Sequence::new(number).unwrap()
+    }
+
+    fn after(first: i32) -> FirstBatches {
+        let mut batches = FirstBatches::default();
+        batches.note(&topic("a"), 0, sequence(first), NOW);
+        batches
+    }
+
     #[test]
     fn a_first_batch_is_unresolved_until_it_is_stored_or_fails_permanently() {
         for last in [ErrorCode::None, ErrorCode::MessageTooLarge] {
-            let mut batches = FirstBatches::default();
-            batches.note(&topic("a"), 0, NOW);
-            assert!(!batches.is_unresolved(&topic("a"), 1, NOW));
-            assert!(!batches.is_unresolved(&topic("b"), 0, NOW));
+            let mut batches = after(0);
+            assert!(!batches.is_behind(&topic("a"), 1, sequence(1), NOW));
+            assert!(!batches.is_behind(&topic("b"), 0, sequence(1), NOW));
             batches.record_result(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
             batches.record_result(&topic("a"), 0, ErrorCode::OutOfOrderSequenceNumber);
             batches.record_result(&topic("b"), 0, last);
-            assert!(batches.is_unresolved(&topic("a"), 0, NOW));
+            assert!(batches.is_behind(&topic("a"), 0, sequence(1), NOW));
             batches.record_result(&topic("a"), 0, last);
             assert!(batches.is_empty());
         }
@@ -100,18 +151,28 @@ mod tests {
 
     #[test]
     fn a_first_batch_is_unresolved_for_at_most_30_seconds() {
-        let mut batches = FirstBatches::default();
-        batches.note(&topic("a"), 0, NOW);
+        let mut batches = after(0);
         let after = |millis| NOW.after(Duration::from_millis(millis));
-        assert!(batches.is_unresolved(&topic("a"), 0, after(29_999)));
-        assert!(!batches.is_unresolved(&topic("a"), 0, after(30_000)));
+        assert!(batches.is_behind(&topic("a"), 0, sequence(1), after(29_999)));
+        assert!(!batches.is_behind(&topic("a"), 0, sequence(2), after(30_000)));
+    }
+
+    #[test]
+    fn batches_are_behind_the_first_until_the_client_retries() {
+        for retried in [i32::MAX, 0] {
+            let mut batches = after(i32::MAX);
+            let behind =
+                [0, 1, retried].map(|it| batches.is_behind(&topic("a"), 0, sequence(it), NOW));
+            assert_eq!(behind, [true, true, false]);
+            assert!(batches.is_empty());
+        }
     }
 
     #[test]
     fn a_connection_remembers_4096_partitions() {
         let mut batches = FirstBatches::default();
         for partition in 0..5_000 {
-            batches.note(&topic("a"), partition, NOW);
+            batches.note(&topic("a"), partition, Sequence::ZERO, NOW);
         }
         assert_eq!(batches.0.len(), 4_096);
     }

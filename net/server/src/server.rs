@@ -346,6 +346,9 @@ async fn serve_connection<S: Service>(
             since: runtime::now(),
         });
     }
+    if matches!(read, Ok(ReadEnd::ByClient) | Err(Error::Io(_))) {
+        connection.session.note_closed_by_client();
+    }
     connection.window.end();
     // Abort only on an I/O error. After end of stream or a protocol error, earlier requests still
     // get their responses.

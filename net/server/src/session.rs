@@ -34,6 +34,7 @@ pub struct Session {
     client_id_raw: RefCell<String>,
     software: RefCell<Option<ClientSoftware>>,
     requests: Cell<u64>,
+    is_closed_by_client: Cell<bool>,
     muted_until: Cell<Monotonic>,
     remote_streak: Cell<Option<RemoteStreak>>,
     has_affinity: Cell<bool>,
@@ -73,6 +74,7 @@ impl Session {
             client_id_raw: RefCell::new(String::new()),
             software: RefCell::new(None),
             requests: Cell::new(0),
+            is_closed_by_client: Cell::new(false),
             muted_until: Cell::new(Monotonic::ZERO),
             remote_streak: Cell::new(None),
             has_affinity: Cell::new(false),
@@ -114,6 +116,16 @@ impl Session {
     /// Returns the time at which the connection was opened.
     pub fn opened(&self) -> Monotonic {
         self.opened
+    }
+
+    /// Returns whether the client has closed or reset the connection. Only a
+    /// [`crate::Reply::Later`] can see this, because nothing is read during a call.
+    pub fn is_closed_by_client(&self) -> bool {
+        self.is_closed_by_client.get()
+    }
+
+    pub(crate) fn note_closed_by_client(&self) {
+        self.is_closed_by_client.set(true);
     }
 
     /// Returns the user that the connection acts as. Do not hold the borrow across an `await`.

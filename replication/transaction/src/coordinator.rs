@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use types::{EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
+use types::{ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
 
 use crate::entry::{Entry, InitStage, Waiting, Write};
 use crate::identity::{PartitionName, Partitions, TransactionalId};
+use crate::memory::{Memory, id_size, partitions_size};
 use crate::mutants::{Mutant, is_on};
 use crate::record::Record;
 use crate::request::{
     Confirmation, Listed, Now, Request, RequestId, Resolution, Response, Settings, TransactionError,
 };
 use crate::rules::{self, Scope, Step};
-use crate::state::{Decision, Phase, Transaction};
+use crate::state::{Phase, Transaction};
 
 /// The time that a request waits for its ID's earlier requests, records and markers.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -35,6 +36,9 @@ pub enum Action {
     /// [`Coordinator::append_failed`] if it was not appended. If the outcome is unknown, the driver
     /// must drop the coordinator.
     Append(Record),
+    /// Like [`Self::Append`], but calls [`Coordinator::committed`] as soon as the record is in the
+    /// log. If it is lost, the next coordinator only repeats the markers.
+    AppendComplete(Record),
     /// Writes the marker to each partition, retrying until it is committed or the topic is deleted,
     /// and reports progress with [`Coordinator::markers_committed`].
     WriteMarkers {
@@ -57,6 +61,7 @@ pub enum Action {
 pub struct Counts {
     pub ids: usize,
     pub ongoing: usize,
+    pub memory: ByteCount,
     /// The start of the oldest ongoing transaction.
     pub oldest_start: Option<TimestampMs>,
 }
@@ -68,7 +73,9 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
-    entries: BTreeMap<TransactionalId, Entry>,
+    /// Boxed, because the nodes of a B-tree can be half empty.
+    entries: BTreeMap<TransactionalId, Box<Entry>>,
+    memory: Memory,
     /// The IDs by the producer IDs of their current epoch and of their latest decision.
     by_producer: BTreeMap<ProducerId, TransactionalId>,
     timers: BTreeSet<(Monotonic, TransactionalId)>,
@@ -90,6 +97,7 @@ impl Coordinator {
         Self {
             settings,
             entries: BTreeMap::new(),
+            memory: Memory::default(),
             by_producer: BTreeMap::new(),
             timers: BTreeSet::new(),
             idle: BTreeSet::new(),
@@ -103,11 +111,14 @@ impl Coordinator {
     }
 
     /// Applies a committed record of the log.
-    pub fn replay(&mut self, record: Record, at: EpochOffset) {
+    pub fn replay(&mut self, mut record: Record, at: EpochOffset) {
         let is_tombstone = record.state.is_none();
+        if let Some(state) = &mut record.state {
+            state.drop_completed();
+        }
         self.store(&record.id, record.state, at);
         if is_tombstone {
-            self.entries.remove(&record.id);
+            self.remove(&record.id);
         }
     }
 
@@ -127,8 +138,8 @@ impl Coordinator {
     pub fn request(&mut self, now: Now, request_id: RequestId, request: Request) -> Vec<Action> {
         match self.admit(now, &request) {
             Ok(id) => {
-                let entry = self.entries.entry(id.clone()).or_insert_with(Entry::new);
-                entry.waiting.push_back(Waiting {
+                self.insert(&id);
+                self.entry(&id).waiting.push_back(Waiting {
                     request_id,
                     request,
                     deadline: now.monotonic.after(WAIT_MAX),
@@ -159,15 +170,15 @@ impl Coordinator {
                 if !timeout.is_ok_and(|it| !it.is_zero() && it <= self.settings.timeout_max) {
                     return fail(TransactionError::InvalidTimeout);
                 }
-                if !self.entries.contains_key(id) && !self.make_room(now) {
-                    return fail(TransactionError::TooManyIds);
+                if !self.entries.contains_key(id) && !self.make_room(now, id) {
+                    return fail(TransactionError::Full);
                 }
                 id
             }
             Request::Add { id, .. } | Request::End { id, .. } => id,
             Request::Confirm { claim, .. } => &claim.id,
             Request::Describe { id } => {
-                let described = self.entries.get(id).and_then(Entry::describe);
+                let described = self.entries.get(id).and_then(|it| it.describe());
                 let response = described.map(Response::Described);
                 return Err(Box::new(response.ok_or(TransactionError::UnknownId)));
             }
@@ -183,21 +194,29 @@ impl Coordinator {
         Ok(id.clone())
     }
 
-    /// Returns whether another ID fits, expiring the longest idle one early if necessary.
-    fn make_room(&mut self, now: Now) -> bool {
-        if self.entries.len() < self.settings.ids_max {
+    /// Returns whether another ID fits, expiring the longest idle ones early if necessary.
+    fn make_room(&mut self, now: Now, new: &TransactionalId) -> bool {
+        let limit = self.settings.memory_max;
+        if self.entries.len() < self.settings.ids_max && self.memory.admits_id(new, limit) {
             return true;
         }
-        let Some((expiry, id)) = self.idle.first().cloned() else {
-            return false;
-        };
-        let left = expiry.since(now.monotonic);
-        // A producer may still repeat the commit of a more recent transaction.
-        if self.settings.id_expiration.saturating_sub(left) < self.settings.timeout_max {
-            return false;
+        let mut freed = 0;
+        while freed < id_size(new) {
+            let Some((expiry, id)) = self.idle.first().cloned() else {
+                return false;
+            };
+            let left = expiry.since(now.monotonic);
+            // A producer may still repeat the commit of a more recent transaction.
+            if self.settings.id_expiration.saturating_sub(left) < self.settings.timeout_max {
+                return false;
+            }
+            self.entry(&id).due = Some(now.monotonic);
+            self.advance(now, &id);
+            freed += id_size(&id);
+            if self.memory.admits_id(new, limit) {
+                break;
+            }
         }
-        self.entry(&id).due = Some(now.monotonic);
-        self.advance(now, &id);
         true
     }
 
@@ -241,7 +260,7 @@ impl Coordinator {
         partitions: &[PartitionName],
     ) -> Vec<Action> {
         if let Some(entry) = self.entries.get_mut(id)
-            && entry.decision().map(Decision::marker) == Some(*marker)
+            && entry.decision().map(|it| it.at) == marker.decision
         {
             for partition in partitions {
                 entry.unmarked.remove(partition);
@@ -297,12 +316,28 @@ impl Coordinator {
         Counts {
             ids: self.entries.len(),
             ongoing: self.ongoing.len(),
+            memory: self.memory.total(),
             oldest_start: self.ongoing.first().and_then(|(started, _)| *started),
         }
     }
 
     fn entry(&mut self, id: &TransactionalId) -> &mut Entry {
         self.entries.get_mut(id).expect("the ID has an entry")
+    }
+
+    /// Creates an ID's entry unless it has one.
+    fn insert(&mut self, id: &TransactionalId) {
+        if !self.entries.contains_key(id) {
+            self.entries.insert(id.clone(), Box::new(Entry::new()));
+            self.memory.ids += id_size(id);
+        }
+    }
+
+    /// Removes an entry that has no state.
+    fn remove(&mut self, id: &TransactionalId) {
+        self.entries.remove(id);
+        self.starved.remove(id);
+        self.memory.ids -= id_size(id);
     }
 
     fn take_actions(&mut self) -> Vec<Action> {
@@ -315,7 +350,8 @@ impl Coordinator {
 
     /// Sets an ID's committed state, and updates the indexes that depend on it.
     fn store(&mut self, id: &TransactionalId, state: Option<Transaction>, at: EpochOffset) {
-        let entry = self.entries.entry(id.clone()).or_insert_with(Entry::new);
+        self.insert(id);
+        let entry = self.entries.get_mut(id).expect("the ID has an entry");
         let producers = |state: &Transaction| {
             let decided = state.decision.as_ref().map(|it| it.producer.id);
             decided.into_iter().chain([state.producer.id])
@@ -325,8 +361,10 @@ impl Coordinator {
                 self.by_producer.remove(&producer);
             }
             self.ongoing.remove(&(old.started, id.clone()));
+            self.memory.partitions -= partitions_size(old);
         }
         if let Some(new) = &state {
+            self.memory.partitions += partitions_size(new);
             self.by_producer
                 .extend(producers(new).map(|producer| (producer, id.clone())));
             if new.phase == Phase::Ongoing {
@@ -341,8 +379,13 @@ impl Coordinator {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
-        let spare = &mut self.spare;
-        let mut scope = Scope { now, spare };
+        // The oldest transaction can always finish, and then makes room for the next.
+        let is_oldest = self.ongoing.first().is_none_or(|(_, oldest)| oldest == id);
+        let mut scope = Scope {
+            now,
+            spare: &mut self.spare,
+            may_grow: is_oldest || self.memory.admits_partitions(self.settings.memory_max),
+        };
         loop {
             while entry.writing.is_none() {
                 match rules::next_step(entry, &mut scope) {
@@ -368,9 +411,11 @@ impl Coordinator {
         let (wake, expiry) = (entry.next_wake(now.monotonic), entry.expiry());
         move_key(&mut self.timers, id, &mut entry.wake, wake);
         move_key(&mut self.idle, id, &mut entry.idle, expiry);
-        if entry.committed.is_none() && entry.writing.is_none() && entry.waiting.is_empty() {
-            self.entries.remove(id);
-            self.starved.remove(id);
+        if entry.waiting.is_empty() {
+            entry.waiting.shrink_to_fit();
+            if entry.committed.is_none() && entry.writing.is_none() {
+                self.remove(id);
+            }
         }
     }
 }
@@ -397,11 +442,15 @@ fn start_write(id: &TransactionalId, entry: &mut Entry, write: Write, actions: &
     if let Some(state) = &state {
         act_before_commit(id, entry, state, actions);
     }
+    entry.writing = Some(write);
+    let is_complete = state.as_ref().is_some_and(|it| it.phase == Phase::Complete);
+    let id = id.clone();
+    if is_complete {
+        return actions.push(Action::AppendComplete(Record { id, state }));
+    }
     for waiting in &mut entry.waiting {
         waiting.precedes_record = true;
     }
-    entry.writing = Some(write);
-    let id = id.clone();
     actions.push(Action::Append(Record { id, state }));
 }
 
@@ -435,26 +484,24 @@ fn act_before_commit(
         && let Some(Request::Confirm { partitions, .. }) =
             entry.waiting.front().map(|it| &it.request)
     {
-        let confirmed = vec![Some(Confirmation { at, previous: None }); partitions.len()];
+        let confirmed = vec![Some(Confirmation { at }); partitions.len()];
         let waiting = entry.waiting.pop_front();
         actions.extend(waiting.map(|it| reply(&it, Ok(Response::Confirmed(confirmed)))));
     }
 }
 
 fn markers(id: &TransactionalId, entry: &Entry) -> Option<Action> {
-    let decision = entry.decision().filter(|_| !entry.unmarked.is_empty())?;
+    let marker = entry.marker().filter(|_| !entry.unmarked.is_empty())?;
     Some(Action::WriteMarkers {
         id: id.clone(),
-        marker: decision.marker(),
+        marker,
         partitions: entry.unmarked.clone(),
     })
 }
 
 fn reply(waiting: &Waiting, response: Result<Response, TransactionError>) -> Action {
-    // A replaced coordinator can only confirm partitions that its successor also sends a marker to,
-    // and the leader refuses a confirmation that is older than that marker.
-    let is_safe_if_replaced = match &response {
-        Ok(Response::Confirmed(all)) => all.iter().all(Option::is_some),
+    let skips_check = match &response {
+        Ok(Response::Confirmed(all)) => is_on(Mutant::DeposedConfirms) && !all.contains(&None),
         Ok(Response::Added) => is_on(Mutant::DeposedAdds),
         Ok(Response::Producer(_)) => is_on(Mutant::DeposedRepeats),
         _ => false,
@@ -462,7 +509,7 @@ fn reply(waiting: &Waiting, response: Result<Response, TransactionError>) -> Act
     Action::Reply {
         request_id: waiting.request_id,
         response,
-        needs_leadership_check: !waiting.precedes_record && !is_safe_if_replaced,
+        needs_leadership_check: !waiting.precedes_record && !skips_check,
     }
 }
 

@@ -3,16 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use types::{EpochOffset, LeaderEpoch, Monotonic, Offset};
+use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset};
 
+use crate::connections::Connections;
 use crate::identity::Partitions;
 use crate::mutants::{Mutant, is_on};
 use crate::request::{Description, Now, Request, RequestId, Settings};
 use crate::state::{Decision, Phase, Transaction, TransactionState};
-
-/// The time after the last marker at which the Complete record is written, unless another record
-/// has made it unnecessary.
-const COMPLETE_DELAY: Duration = Duration::from_secs(1);
 
 /// A location that is filled in when the record is committed.
 pub(crate) const UNKNOWN_LOCATION: EpochOffset = EpochOffset {
@@ -22,8 +19,7 @@ pub(crate) const UNKNOWN_LOCATION: EpochOffset = EpochOffset {
 
 /// Invariants:
 /// 1. `committed` changes only when a record is committed, and at most one record is in flight.
-/// 2. `committed` names every partition in `added`, as its own or in its decision.
-/// 3. No decision is written while `unmarked` has partitions.
+/// 2. No record is written while `unmarked` has partitions.
 #[derive(Debug)]
 pub(crate) struct Entry {
     /// `None` until the first record is committed, and after the tombstone.
@@ -31,14 +27,9 @@ pub(crate) struct Entry {
     /// The location of the last committed record.
     pub(crate) at: EpochOffset,
     pub(crate) writing: Option<Write>,
-    /// The partitions of the ongoing transaction.
-    pub(crate) added: Partitions,
     /// The partitions in which the marker of the latest decision is not committed yet.
     pub(crate) unmarked: Partitions,
-    /// The newest connection that has added a partition.
-    pub(crate) connection: Monotonic,
-    /// The newest connection that has sent a version 1 EndTxn.
-    pub(crate) ended_on: Monotonic,
+    pub(crate) connections: Connections,
     pub(crate) waiting: VecDeque<Waiting>,
     /// When the phase ends by itself: with a timeout, a Complete record or the ID's expiry.
     pub(crate) due: Option<Monotonic>,
@@ -79,10 +70,8 @@ impl Entry {
             committed: None,
             at: UNKNOWN_LOCATION,
             writing: None,
-            added: Partitions::new(),
             unmarked: Partitions::new(),
-            connection: Monotonic::ZERO,
-            ended_on: Monotonic::ZERO,
+            connections: Connections::default(),
             waiting: VecDeque::new(),
             due: None,
             wake: None,
@@ -98,6 +87,10 @@ impl Entry {
         self.committed.as_ref()?.decision.as_ref()
     }
 
+    pub(crate) fn marker(&self) -> Option<Marker> {
+        self.committed.as_ref()?.marker()
+    }
+
     /// Replaces the state with that of a committed record.
     pub(crate) fn store(&mut self, mut state: Option<Transaction>, at: EpochOffset) {
         if let Some(state) = &mut state
@@ -105,6 +98,11 @@ impl Entry {
             && state.phase == Phase::Prepare
         {
             decision.at = at;
+        }
+        let producer = |state: &Option<Transaction>| state.as_ref().map(|it| it.producer);
+        if producer(&state) != producer(&self.committed) && !is_on(Mutant::ConnectionOutlivesEpoch)
+        {
+            self.connections = Connections::default();
         }
         self.committed = state;
         self.at = at;
@@ -119,14 +117,12 @@ impl Entry {
         };
         match state.phase {
             Phase::Ongoing => {
-                self.added.extend(state.partitions.iter().cloned());
                 if before != Some(Phase::Ongoing) {
                     self.due = Some(now.monotonic.after(state.timeout));
                 }
             }
             Phase::Prepare => {
-                assert!(self.unmarked.is_empty(), "invariant 3");
-                self.added.clear();
+                assert!(self.unmarked.is_empty(), "invariant 2");
                 self.unmarked = self.decided_partitions();
                 self.due = None;
                 self.on_marked(now);
@@ -142,7 +138,7 @@ impl Entry {
         let Some(state) = &self.committed else {
             return;
         };
-        self.ended_on = now.monotonic;
+        self.connections = Connections::inherited(now.monotonic);
         // The earlier coordinator's clock may have been ahead, so the elapsed time is at least
         // zero.
         let after = |since: Option<types::TimestampMs>, span: Duration| {
@@ -153,16 +149,7 @@ impl Entry {
         match state.phase {
             Phase::Ongoing => {
                 self.due = after(state.started, state.timeout);
-                self.added = state.partitions.clone();
-                if !is_on(Mutant::OnlyOwnPartitionsInherited) {
-                    self.added.append(&mut self.decided_partitions());
-                }
-                let is_incomplete = self.decision().is_some_and(|it| !it.is_complete);
-                if is_incomplete && !is_on(Mutant::PreviousDecisionForgotten) {
-                    self.unmarked = self.decided_partitions();
-                }
-                // Any connection so far may have been abandoned before this transaction began.
-                self.connection = now.monotonic;
+                self.unmarked = self.decided_partitions();
             }
             Phase::Prepare => {
                 self.unmarked = self.decided_partitions();
@@ -179,10 +166,10 @@ impl Entry {
         partitions.unwrap_or_default()
     }
 
-    /// Schedules the Complete record if the last marker has been committed.
+    /// Makes the Complete record due if the last marker has been committed.
     pub(crate) fn on_marked(&mut self, now: Now) {
         if self.unmarked.is_empty() && self.phase() == Some(Phase::Prepare) && self.due.is_none() {
-            self.due = Some(now.monotonic.after(COMPLETE_DELAY));
+            self.due = Some(now.monotonic);
         }
     }
 
@@ -199,7 +186,7 @@ impl Entry {
     pub(crate) fn describe(&self) -> Option<Description> {
         let state = self.committed.as_ref()?;
         let partitions = match state.phase {
-            Phase::Ongoing => &self.added,
+            Phase::Ongoing => &state.partitions,
             _ => &self.unmarked,
         };
         Some(Description {

@@ -12,19 +12,23 @@
 //!     │── EndTxn ────────┼───────────────────────►│── PrepareCommit ──────►│
 //!     │◄─────────────────┼────────────────────────│◄───────────────────────│
 //!     │                  │◄── marker ─────────────│
+//!     │                  │───────────────────────►│── CompleteCommit ─────►│
 //! ```
 //!
-//! The Prepare record is the *decision*. The next transaction's Ongoing record carries it along, so
-//! that record can be written while the markers are, and no Complete record is needed in between.
+//! The Prepare record is the *decision*. The next transaction begins only once all of its markers
+//! are committed, and inherits nothing from it.
 
+mod connections;
 mod coordinator;
 mod entry;
 mod identity;
 mod leader;
+mod memory;
 mod mutants;
 mod record;
 mod request;
 mod rules;
+mod sequences;
 mod state;
 
 pub use coordinator::{Action, Coordinator, Counts};
@@ -40,4 +44,5 @@ pub use request::{
     Confirmation, Description, Listed, Now, Request, RequestId, Resolution, Response, Settings,
     TransactionError,
 };
+pub use sequences::{FirstBatch, RefusedSequences};
 pub use state::{Decider, Decision, Phase, Transaction, TransactionState};

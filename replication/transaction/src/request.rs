@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use types::{EpochOffset, Marker, Monotonic, ProducerId, TimestampMs, TransactionResult};
+use types::{
+    ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs, TransactionResult,
+};
 
 use crate::identity::{Claim, PartitionName, Partitions, Producer, Protocol, TransactionalId};
 use crate::state::TransactionState;
@@ -15,6 +17,8 @@ pub struct Settings {
     pub id_expiration: Duration,
     /// `transactional.ids.max`
     pub ids_max: usize,
+    /// This coordinator's share of `transaction.memory.max.bytes`.
+    pub memory_max: ByteCount,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub enum Request {
         result: TransactionResult,
         protocol: Protocol,
         connection: Monotonic,
+        /// Whether the request is repeated after [`TransactionError::DoubtfulConnection`].
+        is_awaited: bool,
     },
     /// DescribeTransactions.
     Describe { id: TransactionalId },
@@ -85,15 +91,13 @@ pub enum Response {
 pub struct Confirmation {
     /// The location of the committed Ongoing record.
     pub at: EpochOffset,
-    /// The marker of the previous transaction, if that included the partition.
-    pub previous: Option<Marker>,
 }
 
 /// What a coordinator knows of a transaction that is open in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolution {
     Ongoing,
-    /// The transaction is not ongoing, and this is the producer's latest marker for the partition.
+    /// The transaction is not ongoing, and this marker ends it.
     Decided(Marker),
     Unknown,
 }
@@ -125,8 +129,8 @@ pub enum TransactionError {
     Loading,
     #[error("the transaction's coordinator is not available")]
     NotAvailable,
-    #[error("the coordinator has reached transactional.ids.max")]
-    TooManyIds,
+    #[error("the coordinator has reached transactional.ids.max or transaction.memory.max.bytes")]
+    Full,
     #[error("the producer's previous request or transaction has not completed yet")]
     Concurrent,
     #[error("the transaction timeout is not between 1 ms and transaction.max.timeout.ms")]
@@ -146,4 +150,22 @@ pub enum TransactionError {
     /// The driver closes the connection, so that a live client repeats the request on a new one.
     #[error("the producer has used a newer connection since")]
     OlderConnection,
+    /// The driver submits the request again with `is_awaited`, unless the client has closed the
+    /// connection.
+    #[error("the producer may have abandoned the connection under an earlier coordinator")]
+    DoubtfulConnection,
+}
+
+impl TransactionError {
+    /// Returns whether the same request may succeed later.
+    pub fn is_temporary(self) -> bool {
+        matches!(
+            self,
+            Self::NotCoordinator
+                | Self::Loading
+                | Self::NotAvailable
+                | Self::Full
+                | Self::Concurrent
+        )
+    }
 }

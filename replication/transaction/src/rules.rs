@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use types::{Marker, Monotonic, ProducerEpoch, ProducerId, TransactionResult};
+use types::{Monotonic, ProducerEpoch, ProducerId, TransactionResult};
 
 use crate::entry::{Entry, InitStage, UNKNOWN_LOCATION, Write};
 use crate::identity::{PartitionName, Partitions, Producer, Protocol};
@@ -34,6 +34,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) now: Now,
     /// A producer ID that has never been used.
     pub(crate) spare: &'a mut Option<ProducerId>,
+    /// Whether the transaction may take memory for more partitions.
+    pub(crate) may_grow: bool,
 }
 
 impl Scope<'_> {
@@ -76,14 +78,22 @@ pub(crate) fn next_step(entry: &mut Entry, scope: &mut Scope<'_>) -> Step {
             let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
             init(entry, scope, timeout, producer)
         }
-        Request::Add { .. } | Request::Confirm { .. } => add(entry, scope.now),
+        Request::Add { .. } | Request::Confirm { .. } => add(entry, scope),
         Request::End {
             producer,
             result,
             protocol,
             connection,
+            is_awaited,
             ..
-        } => end(entry, scope, producer, result, protocol, connection),
+        } => end(
+            entry,
+            scope,
+            producer,
+            result,
+            protocol,
+            (connection, is_awaited),
+        ),
         Request::Resolve {
             producer,
             ref partition,
@@ -117,20 +127,23 @@ fn idle(entry: &Entry) -> Step {
     match &entry.committed {
         Some(state) if state.phase == Phase::Prepare => write(Transaction {
             phase: Phase::Complete,
-            decision: carried(entry),
-            ..state.clone()
+            decision: state.decision.as_ref().map(completed),
+            partitions: Partitions::new(),
+            ..*state
         }),
         Some(_) => Step::Write(Write::Tombstone),
         None => Step::Wait,
     }
 }
 
-/// Returns the latest decision as the next record carries it along.
-fn carried(entry: &Entry) -> Option<Decision> {
-    entry.decision().map(|decision| Decision {
-        is_complete: entry.unmarked.is_empty(),
-        ..decision.clone()
-    })
+/// Returns what remains of a decision once its markers are committed: enough to respond to a
+/// repeated EndTxn.
+fn completed(decision: &Decision) -> Decision {
+    Decision {
+        partitions: Partitions::new(),
+        is_complete: true,
+        ..*decision
+    }
 }
 
 /// Aborts the ongoing transaction on the coordinator's own authority. Only `replaced` may learn the
@@ -176,7 +189,7 @@ fn decide(
             by,
             producer: state.producer,
             marker_epoch,
-            partitions: entry.added.clone(),
+            partitions: state.partitions.clone(),
             at: UNKNOWN_LOCATION,
             is_complete: false,
         }),
@@ -234,7 +247,7 @@ fn init(
         phase: Phase::Empty,
         protocol: Protocol::V1,
         partitions: Partitions::new(),
-        decision: carried(entry),
+        decision: None,
         started: None,
         updated: scope.now.wall,
     })
@@ -292,61 +305,48 @@ impl<'a> Addition<'a> {
     }
 }
 
-fn add(entry: &mut Entry, now: Now) -> Step {
+fn add(entry: &mut Entry, scope: &Scope<'_>) -> Step {
     let head = Addition::of(&entry.waiting[0].request).expect("the caller has matched the request");
     if let Err(error) = authenticate(entry, head.producer) {
         return fail(error);
     }
-    entry.connection = entry.connection.max(head.connection.unwrap_or_default());
-    let state = entry.committed.as_ref().expect("the producer is known");
-    let is_named =
-        |partition| state.partitions.contains(partition) || marker_for(entry, partition).is_some();
-    let is_ongoing = state.phase == Phase::Ongoing;
-    let is_recorded =
-        is_ongoing && head.protocol <= state.protocol && head.partitions.iter().all(is_named);
-    if head.adds() && !is_recorded {
-        return record_additions(entry, state, now);
+    if let Some(connection) = head.connection {
+        entry.connections.note_addition(connection);
     }
-    // A client that is told of success may write, and its batch must follow the previous marker.
-    if is_ongoing && !entry.unmarked.is_empty() {
+    let state = entry.committed.as_ref().expect("the producer is known");
+    let is_ongoing = state.phase == Phase::Ongoing;
+    // A transaction, and with it its timeout, starts only after the previous markers.
+    let starts_early = !is_ongoing && is_on(Mutant::OngoingBeforeMarkers);
+    if (head.adds() || is_ongoing) && !entry.unmarked.is_empty() && !starts_early {
         return Step::Wait;
     }
-    if head.adds() {
-        entry.added.extend(head.partitions.iter().cloned());
+    let is_added = |partition| is_ongoing && state.partitions.contains(partition);
+    let is_recorded =
+        is_ongoing && head.protocol <= state.protocol && head.partitions.iter().all(is_added);
+    if head.adds() && !is_recorded {
+        return record_additions(entry, state, scope);
     }
     if head.connection.is_some() {
         return Step::Reply(Ok(Response::Added));
     }
-    let confirm = |partition| {
-        entry.added.contains(partition).then(|| Confirmation {
-            at: entry.at,
-            previous: marker_for(entry, partition),
-        })
-    };
+    let confirm = |partition| is_added(partition).then_some(Confirmation { at: entry.at });
     let confirmed = head.partitions.iter().map(confirm).collect();
     Step::Reply(Ok(Response::Confirmed(confirmed)))
 }
 
-/// Returns the marker of the latest decision, if that includes the partition.
-fn marker_for(entry: &Entry, partition: &PartitionName) -> Option<Marker> {
-    let decision = entry.decision()?;
-    decision
-        .partitions
-        .contains(partition)
-        .then(|| decision.marker())
-}
-
 /// Writes one Ongoing record for the additions at the head of the queue.
-fn record_additions(entry: &Entry, state: &Transaction, now: Now) -> Step {
+fn record_additions(entry: &Entry, state: &Transaction, scope: &Scope<'_>) -> Step {
+    if !scope.may_grow {
+        return fail(TransactionError::Full);
+    }
     let is_ongoing = state.phase == Phase::Ongoing;
     let gather = |count: usize| {
         let waiting = entry.waiting.iter().take(count);
         let additions = waiting.map_while(|it| Addition::of(&it.request));
-        let mut partitions = entry.added.clone();
-        let mut protocol = if is_ongoing {
-            state.protocol
+        let (mut partitions, mut protocol) = if is_ongoing {
+            (state.partitions.clone(), state.protocol)
         } else {
-            Protocol::V1
+            (Partitions::new(), Protocol::V1)
         };
         for addition in additions.filter(|it| it.adds() && it.producer == state.producer) {
             partitions.extend(addition.partitions.iter().cloned());
@@ -357,16 +357,7 @@ fn record_additions(entry: &Entry, state: &Transaction, now: Now) -> Step {
     let Some((partitions, protocol)) = gather(usize::MAX).or_else(|| gather(1)) else {
         return fail(TransactionError::TooManyPartitions);
     };
-    let mut decision = carried(entry);
-    // The next coordinator would count both lists as added.
-    if let Some(decision) = &mut decision
-        && !is_within_limits(partitions.union(&decision.partitions))
-    {
-        if !decision.is_complete {
-            return Step::Wait;
-        }
-        decision.partitions.clear();
-    }
+    let now = scope.now.wall;
     write(Transaction {
         producer: state.producer,
         replaced: None,
@@ -374,9 +365,21 @@ fn record_additions(entry: &Entry, state: &Transaction, now: Now) -> Step {
         phase: Phase::Ongoing,
         protocol,
         partitions,
-        decision,
-        started: state.started.filter(|_| is_ongoing).or(Some(now.wall)),
-        updated: now.wall,
+        decision: carried(entry),
+        started: state.started.filter(|_| is_ongoing).or(Some(now)),
+        updated: now,
+    })
+}
+
+/// Returns `None` unless a mutant is enabled.
+fn carried(entry: &Entry) -> Option<Decision> {
+    let is_complete = is_on(Mutant::PreviousPartitionsInherited);
+    let is_carried =
+        is_complete || is_on(Mutant::PreviousMarkersSentAgain) || !entry.unmarked.is_empty();
+    let decision = entry.decision().filter(|_| is_carried)?;
+    Some(Decision {
+        is_complete,
+        ..decision.clone()
     })
 }
 
@@ -398,7 +401,7 @@ fn end(
     producer: Producer,
     result: TransactionResult,
     protocol: Protocol,
-    connection: Monotonic,
+    (connection, is_awaited): (Monotonic, bool),
 ) -> Step {
     if let Some(state) = &entry.committed
         && let Some(decision) = state.current_decision()
@@ -411,7 +414,7 @@ fn end(
         return fail(error);
     }
     if protocol == Protocol::V1 {
-        entry.ended_on = entry.ended_on.max(connection);
+        entry.connections.note_end(connection, is_awaited);
     }
     let state = entry.committed.as_ref().expect("the producer is known");
     match (protocol, state.phase, result) {
@@ -420,20 +423,13 @@ fn end(
         }
         (Protocol::V2, _, TransactionResult::Commit) => fail(TransactionError::InvalidState),
         (Protocol::V1, Phase::Ongoing, _) => {
-            // Version 1 cannot tell a delayed request for an earlier transaction from a current
-            // one, but a client never returns to a connection that it has abandoned. Version 2
-            // writes do not use this connection, so there the previous EndTxn shows which one is
-            // current.
-            let (by, newest) = match state.protocol {
-                Protocol::V2 if !is_on(Mutant::MixedEndOnOlderConnection) => {
-                    (Decider::Mixed, entry.connection.max(entry.ended_on))
-                }
-                Protocol::V2 => (Decider::Mixed, entry.connection),
-                Protocol::V1 => (Decider::V1, entry.connection),
-            };
-            if connection < newest && !is_on(Mutant::EndOnOlderConnection) {
-                return fail(TransactionError::OlderConnection);
+            if let Err(error) = entry.connections.check_end(connection, state.protocol) {
+                return fail(error);
             }
+            let by = match state.protocol {
+                Protocol::V1 => Decider::V1,
+                Protocol::V2 => Decider::Mixed,
+            };
             decide(entry, scope, result, by, None)
         }
         (Protocol::V1, _, _) => match state.current_decision() {
@@ -472,11 +468,19 @@ fn repeat_after_bump(
         .ok_or(TransactionError::Fenced)
 }
 
-pub(crate) fn resolve(entry: &Entry, producer: Producer, partition: &PartitionName) -> Resolution {
-    let is_current = entry.committed.as_ref().map(|it| it.producer) == Some(producer);
-    if is_current && entry.added.contains(partition) {
+fn resolve(entry: &Entry, producer: Producer, partition: &PartitionName) -> Resolution {
+    let Some(state) = &entry.committed else {
+        return Resolution::Unknown;
+    };
+    let is_ongoing = state.phase == Phase::Ongoing && state.producer == producer;
+    if is_ongoing && state.partitions.contains(partition) {
         return Resolution::Ongoing;
     }
-    let marker = marker_for(entry, partition).filter(|it| it.producer == producer.id);
+    // After completion the partitions are gone, but in version 2 the epoch names the transaction.
+    let is_decided = entry.decision().is_some_and(|it| {
+        (it.producer.id == producer.id && it.partitions.contains(partition))
+            || (it.producer == producer && it.by == Decider::V2)
+    });
+    let marker = state.marker().filter(|_| is_decided);
     marker.map_or(Resolution::Unknown, Resolution::Decided)
 }

@@ -19,9 +19,10 @@ pub struct Transaction {
     pub phase: Phase,
     /// `V2` if a version 2 request was part of the current transaction.
     pub protocol: Protocol,
-    /// The partitions of an ongoing transaction. Those of `decision` may be part of it too.
+    /// The partitions of an ongoing transaction.
     pub partitions: Partitions,
-    /// The latest decision. In the phases `Empty` and `Ongoing` it is the previous transaction's.
+    /// How the transaction ends. In the phases `Empty` and `Ongoing`, only earlier releases wrote one:
+    /// that of the previous transaction, which the record *carries*.
     pub decision: Option<Decision>,
     pub started: Option<TimestampMs>,
     pub updated: TimestampMs,
@@ -46,10 +47,11 @@ pub struct Decision {
     /// The producer ID and epoch under which the transaction ran.
     pub producer: Producer,
     pub marker_epoch: ProducerEpoch,
+    /// The partitions that get a marker. The list is dropped once they all have it.
     pub partitions: Partitions,
     /// The location of the Prepare record.
     pub at: EpochOffset,
-    /// Whether all markers were committed when the record that carries this was written.
+    /// Whether all markers were committed when this record was written.
     pub is_complete: bool,
 }
 
@@ -91,6 +93,35 @@ impl Transaction {
             (Phase::Complete, true) => TransactionState::CompleteCommit,
             (Phase::Complete, false) => TransactionState::CompleteAbort,
         }
+    }
+
+    /// Drops what a replayed record keeps of a completed transaction.
+    pub(crate) fn drop_completed(&mut self) {
+        let Some(decision) = &mut self.decision else {
+            return;
+        };
+        match self.phase {
+            Phase::Empty => self.decision = None,
+            Phase::Ongoing => {
+                // The writer of a carried decision added its partitions without another record.
+                self.partitions.extend(decision.partitions.iter().cloned());
+                self.decision.take_if(|it| it.is_complete);
+            }
+            Phase::Prepare => {}
+            Phase::Complete => decision.partitions = Partitions::new(),
+        }
+    }
+
+    /// Returns the marker of the decision.
+    pub(crate) fn marker(&self) -> Option<Marker> {
+        let decision = self.decision.as_ref()?;
+        let mut marker = decision.marker();
+        if self.phase == Phase::Ongoing {
+            // A carried marker may be a repeat. With the epoch of its own batches, it cannot end a
+            // transaction of the next epoch.
+            marker.epoch = decision.producer.epoch;
+        }
+        Some(marker)
     }
 
     /// Returns the decision if no transaction or initialization has followed it.

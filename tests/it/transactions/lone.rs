@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use types::ErrorCode;
+use types::{ErrorCode, Sequence};
 use wire::messages as m;
 
 use super::producer::{GROUP, PROTOCOLS, Producer, Protocol, TOPIC, call, check, eventually};
@@ -264,6 +264,48 @@ fn invalid_and_late_requests_do_not_affect_a_transaction() {
     };
     let refused = node.caller().call(&request, 5).error_code;
     assert_eq!(check(refused), Err(ErrorCode::CoordinatorNotAvailable));
+}
+
+#[test]
+fn a_forgotten_producer_continues_at_any_sequence_but_in_order() {
+    let node = Node::start("txn-forgotten");
+    let mut producer = node.producer("idle", Protocol::V1);
+    let mut write = |partition: u8, sequence, value: &str| {
+        producer.sequences[usize::from(partition)] = Sequence::new(sequence).unwrap();
+        producer.send(partition, value)
+    };
+    let too_large = "x".repeat(2 << 20);
+    assert_eq!(write(0, 100, &too_large), Err(ErrorCode::MessageTooLarge));
+    assert_eq!(
+        write(0, 101, "second"),
+        Err(ErrorCode::OutOfOrderSequenceNumber)
+    );
+    assert_eq!(write(0, 100, "first"), Ok(()));
+    assert_eq!(write(0, 101, "second"), Ok(()));
+
+    // Partition 1 gets a marker, but no batch.
+    node.caller().call(&producer.add_request(1), 3);
+    producer.commit().unwrap();
+    producer.sequences[1] = Sequence::new(100).unwrap();
+    producer.send(1, "continued").unwrap();
+    producer.commit().unwrap();
+    assert_eq!(producer.settled(0), ["first", "second"]);
+    assert_eq!(producer.settled(1), ["continued"]);
+}
+
+#[test]
+fn a_standby_commits_on_a_connection_that_is_older_than_its_predecessor() {
+    let node = Node::start("txn-standby");
+    let mut connection = node.caller();
+    connection.call(&m::api_versions::Request::default(), 0);
+    let mut first = node.producer("shared", Protocol::V1);
+    first.send(0, "first").unwrap();
+    first.commit().unwrap();
+    let mut standby = node.producer("shared", Protocol::V1);
+    connection.call(&standby.add_request(0), 3);
+    standby.write(0, "standby").unwrap();
+    assert_eq!(connection.call(&standby.end_request(true), 4).error_code, 0);
+    assert_eq!(standby.settled(0), ["first", "standby"]);
 }
 
 #[test]

@@ -12,12 +12,17 @@ use wire::messages::create_topics;
 
 use super::topics;
 use crate::api::{Access, Caller, RequestContext};
-use crate::config::{NodeConfig, OFFSETS_TOPIC, is_internal};
+use crate::config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use crate::controller::forwarding;
 use crate::shard::Shard;
 
 /// Long enough to cover a controller election.
 const TIMEOUT_MS: u16 = 2_000;
+
+const MIN_ISR_KEY: &str = "min.insync.replicas";
+
+/// Kafka's default for `transaction.state.log.min.isr`.
+const TRANSACTIONS_MIN_ISR: usize = 2;
 
 /// The error code and message for each topic that was not created.
 pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
@@ -82,7 +87,7 @@ async fn create_as(shard: &Shard, caller: &Caller, names: &[&str]) -> Failures {
 
 fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
     if is_internal(name) {
-        return new_internal_topic(name, &shard.config, shard.is_clustered());
+        return new_internal_topic(shard, name);
     }
     create_topics::Topic {
         name: name.to_owned(),
@@ -104,7 +109,8 @@ const INTERNAL_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("durability", "group"),
 ];
 
-fn new_internal_topic(name: &str, config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
+fn new_internal_topic(shard: &Shard, name: &str) -> create_topics::Topic {
+    let config = &shard.config;
     let owned = |&(name, value): &(&str, &str)| create_topics::Config {
         name: name.to_owned(),
         value: Some(value.to_owned()),
@@ -117,15 +123,32 @@ fn new_internal_topic(name: &str, config: &NodeConfig, is_clustered: bool) -> cr
             config.transactions_replication_factor(),
         )
     };
+    let mut configs: Vec<_> = INTERNAL_TOPIC_CONFIGS.iter().map(owned).collect();
+    if name == TRANSACTIONS_TOPIC {
+        configs.push(owned(&(
+            MIN_ISR_KEY,
+            &transactions_min_isr(shard).to_string(),
+        )));
+    }
     create_topics::Topic {
         name: name.to_owned(),
         num_partitions: i32::try_from(partitions).unwrap_or(i32::MAX),
-        replication_factor: if is_clustered {
+        replication_factor: if shard.is_clustered() {
             i16::try_from(replicas).unwrap_or(i16::MAX)
         } else {
             1
         },
         assignments: Vec::new(),
-        configs: INTERNAL_TOPIC_CONFIGS.iter().map(owned).collect(),
+        configs,
     }
+}
+
+/// Returns `transaction.state.log.min.isr`. By default, decisions are at least as safe as the
+/// records of a topic without its own setting.
+fn transactions_min_isr(shard: &Shard) -> usize {
+    let image = shard.image();
+    let of_cluster = image.all_brokers_configs().get(MIN_ISR_KEY);
+    let of_cluster = of_cluster.and_then(|it| it.parse().ok()).unwrap_or(1);
+    let configured = shard.config.transactions_min_isr;
+    configured.unwrap_or_else(|| TRANSACTIONS_MIN_ISR.max(of_cluster))
 }

@@ -41,10 +41,6 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "only TLS and SASL can be set for one listener",
     ),
     (
-        "transaction.state.log.min.isr",
-        "`min.insync.replicas` also applies to `__transaction_state`",
-    ),
-    (
         "transaction.state.log.segment.bytes",
         "set `segment.bytes` on the topic `__transaction_state`",
     ),

@@ -22,11 +22,12 @@ pub(crate) enum Pool {
     FetchSessions,
     Replication,
     Producers,
+    Transactions,
     Compaction,
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -34,6 +35,7 @@ impl Pool {
         Self::FetchSessions,
         Self::Replication,
         Self::Producers,
+        Self::Transactions,
         Self::Compaction,
     ];
 
@@ -47,6 +49,7 @@ impl Pool {
             Self::FetchSessions => "fetch_sessions",
             Self::Replication => "replication",
             Self::Producers => "producers",
+            Self::Transactions => "transactions",
             Self::Compaction => "compaction",
         }
     }
@@ -69,6 +72,7 @@ impl NodeConfig {
             Pool::Reads => self.read_buffers_max(),
             Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
             Pool::Producers => Pool::producer_memory(ByteCount::from(self.producers_max).0),
+            Pool::Transactions => self.transaction_memory_max,
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
         }
@@ -135,6 +139,8 @@ impl NodeConfig {
         config.index_cache_max = size("index.cache.max.bytes", self.index_cache_max);
         config.compaction_keys_max =
             size("log.cleaner.dedupe.buffer.size", self.compaction_keys_max);
+        config.transaction_memory_max =
+            size("transaction.memory.max.bytes", self.transaction_memory_max);
         config.producers_max = size("producer.ids.max", self.producers_max.into()).as_usize();
         config
     }

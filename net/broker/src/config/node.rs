@@ -373,6 +373,10 @@ node_keys! {
     /// limit, IDs expire once they have been idle for `transaction.max.timeout.ms`.
     transactional_ids_max: usize = "transactional.ids.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("100000");
+    /// The maximum memory per shard for transactional IDs and the partitions of their transactions.
+    /// At the limit, IDs expire as they do at `transactional.ids.max`.
+    transaction_memory_max: ByteCount = "transaction.memory.max.bytes",
+        Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("67108864");
     /// The number of partitions that `__transaction_state` is created with. Transactional IDs are
     /// spread over these partitions, and each partition has its own coordinator.
     transactions_partitions: usize = "transaction.state.log.num.partitions",
@@ -380,6 +384,11 @@ node_keys! {
     /// The replication factor of `__transaction_state`. The default is the value of
     /// `offsets.topic.replication.factor`, and the same rules apply.
     transactions_replicas: Option<usize> = "transaction.state.log.replication.factor",
+        Kind::Integer { min: 1, max: REPLICAS_MAX }, None, None;
+    /// The `min.insync.replicas` that `__transaction_state` is created with. The default is 2, or
+    /// the cluster's `min.insync.replicas` if that is higher. It is capped at the replication
+    /// factor.
+    transactions_min_isr: Option<usize> = "transaction.state.log.min.isr",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, None;
     /// The minimum severity of the messages that the node logs.
     log_level: &'static str = "logging.level", Kind::Choice(LOG_LEVELS), None, Some("info");

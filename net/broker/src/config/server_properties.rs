@@ -215,7 +215,6 @@ log.retention.check.interval.ms=300000
                 line(11, "socket.send.buffer.bytes"),
                 line(12, "socket.receive.buffer.bytes"),
                 line(16, "num.recovery.threads.per.data.dir"),
-                line(19, "transaction.state.log.min.isr"),
             ]
         );
     }

@@ -241,6 +241,7 @@ impl Worker {
             Pool::FetchSessions => self.services.fetches.sessions.borrow().size(),
             Pool::Replication => self.services.replicas.memory(),
             Pool::Producers => Pool::producer_memory(sum(|it| it.producers).0),
+            Pool::Transactions => self.services.transactions.memory(),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
         };
         MemoryReport {

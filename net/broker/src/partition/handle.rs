@@ -15,7 +15,7 @@ use storage::{
     ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
     FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
 };
-use transaction::{Confirmations, TransactionError};
+use transaction::{Confirmations, RefusedSequences, TransactionError};
 use types::{
     ByteCount, LeaderEpoch, Marker, Monotonic, NodeId, Offset, TimestampMs, TopicPartition,
 };
@@ -54,6 +54,7 @@ pub struct Partition {
     traffic: Cell<Traffic>,
     /// The confirmed transactions, and the leader epoch for which they are confirmed.
     pub(super) confirmations: RefCell<(LeaderEpoch, Confirmations)>,
+    pub(super) refused: RefCell<RefusedSequences>,
     /// Called when this leader appends a marker.
     pub(super) on_marker: RefCell<Option<MarkerListener>>,
 }
@@ -237,6 +238,7 @@ impl Partition {
             config: RefCell::new(config),
             traffic: Cell::default(),
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
+            refused: RefCell::default(),
             on_marker: RefCell::new(None),
         }
     }
@@ -286,6 +288,10 @@ impl Partition {
         if self.role.get() != role {
             if let Role::Leader(epoch) = self.role.get() {
                 self.last_led.set(Some((epoch, self.high_watermark())));
+            }
+            if role == Role::Follower {
+                // The next leader may store the refused batches.
+                self.refused.take();
             }
             self.role.set(role);
         }

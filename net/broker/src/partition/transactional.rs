@@ -7,13 +7,63 @@ use std::cell::RefMut;
 use bytes::Bytes;
 use storage::{AppendContext, AppendError, FirstSequence};
 use transaction::{
-    Admission, Claim, Confirmation, Confirmations, Producer, ProducerView, Protocol,
+    Admission, Claim, Confirmation, Confirmations, FirstBatch, Producer, ProducerView, Protocol,
     TransactionError,
 };
-use types::{LeaderEpoch, Marker, Offset, ProducerId, TimestampMs};
+use types::{LeaderEpoch, Marker, Offset, ProducerId, Sequence, TimestampMs};
 
 use super::handle::{Acks, AppendRejection, AppendedBatch, Partition};
 use super::role::Role;
+
+/// A request for a confirmation that is in flight.
+pub(crate) struct ConfirmationRequest<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+    producer: ProducerId,
+}
+
+impl ConfirmationRequest<'_> {
+    /// Accepts the response. Returns whether a transaction that no coordinator knows had to be
+    /// aborted first.
+    pub(crate) async fn accept(
+        self,
+        claim: &Claim,
+        confirmation: Confirmation,
+    ) -> Result<bool, AppendRejection> {
+        let (partition, epoch) = (self.partition, self.epoch);
+        let mut has_aborted = false;
+        let accepted = partition.as_leader(epoch, || {
+            loop {
+                let view = partition.producer_view(claim.producer)?;
+                let admission = partition
+                    .confirmations_in(epoch)
+                    .offer(claim, confirmation, view);
+                match admission {
+                    Admission::Confirmed => return Ok(Ok(())),
+                    Admission::Fenced => return Ok(Err(TransactionError::Fenced)),
+                    Admission::Stale | Admission::Full => {
+                        return Ok(Err(TransactionError::NotAvailable));
+                    }
+                    Admission::AbortFirst(marker) => {
+                        partition.append_marker(epoch, &marker)?;
+                        has_aborted = true;
+                    }
+                }
+            }
+        });
+        accepted.await?.map_err(AppendRejection::Transaction)?;
+        Ok(has_aborted)
+    }
+}
+
+impl Drop for ConfirmationRequest<'_> {
+    fn drop(&mut self) {
+        let (epoch, confirmations) = &mut *self.partition.confirmations.borrow_mut();
+        if *epoch == self.epoch {
+            confirmations.end_request(self.producer);
+        }
+    }
+}
 
 impl Partition {
     /// Calls `listener` as each marker is appended, in place of the previous listener.
@@ -36,16 +86,46 @@ impl Partition {
             epoch: known.epoch,
             open: known.open.map(|open| open.epoch),
             last_decision: known.last_decision,
+            last_batch: known.last_batch,
+            has_deleted_records: self.log().positions().start > Offset::ZERO,
         })
     }
 
     /// Returns whether a producer's batches can be appended without asking its coordinator.
     pub(crate) fn is_confirmed(&self, producer: Producer, protocol: Protocol) -> bool {
-        let (Role::Leader(epoch), Ok(view)) = (self.role(), self.producer_view(producer.id)) else {
+        let Role::Leader(epoch) = self.role() else {
             return false;
         };
         self.confirmations_in(epoch)
-            .admits_batch(producer, protocol, view)
+            .admits_batch(producer, protocol)
+    }
+
+    /// Returns what applies to a transactional batch if the log lacks its producer's sequences.
+    pub(crate) fn check_first_batch(
+        &self,
+        batch: (Producer, Sequence),
+        protocol: Protocol,
+    ) -> FirstBatch {
+        // The append reports why the log is not available.
+        let view = self.producer_view(batch.0.id).unwrap_or_default();
+        self.refused.borrow().check(batch, protocol, view)
+    }
+
+    /// Records whether a transactional batch was appended, for [`Self::check_first_batch`].
+    pub(crate) fn record_result(
+        &self,
+        batch: (Producer, Sequence),
+        result: &Result<AppendedBatch, AppendRejection>,
+    ) {
+        match result {
+            Ok(_) => self.refused.borrow_mut().appended(batch.0),
+            Err(AppendRejection::Transaction(error)) if !error.is_temporary() => {}
+            Err(_) if self.role() == Role::Follower => {}
+            Err(_) => {
+                let view = self.producer_view(batch.0.id).unwrap_or_default();
+                self.refused.borrow_mut().refused(batch, view);
+            }
+        }
     }
 
     /// Like [`Self::append`], for a batch of a transaction that must still be confirmed.
@@ -61,34 +141,18 @@ impl Partition {
             .await
     }
 
-    /// Accepts a confirmation that was requested in `epoch`. Returns whether a transaction that no
-    /// coordinator knows had to be aborted first.
-    pub(crate) async fn accept_confirmation(
+    /// Call this before asking for a confirmation, which is valid only in this leader epoch.
+    pub(crate) fn request_confirmation(
         &self,
         epoch: LeaderEpoch,
-        claim: &Claim,
-        confirmation: Confirmation,
-    ) -> Result<bool, AppendRejection> {
-        let mut has_aborted = false;
-        let accepted = self.as_leader(epoch, || {
-            loop {
-                let view = self.producer_view(claim.producer)?;
-                let admission = self
-                    .confirmations_in(epoch)
-                    .offer(claim, confirmation, view);
-                match admission {
-                    Admission::Confirmed => return Ok(Ok(())),
-                    Admission::Fenced => return Ok(Err(TransactionError::Fenced)),
-                    Admission::Stale => return Ok(Err(TransactionError::NotAvailable)),
-                    Admission::AppendFirst(marker) => {
-                        self.append_marker(epoch, &marker)?;
-                        has_aborted |= marker.decision.is_none();
-                    }
-                }
-            }
-        });
-        accepted.await?.map_err(AppendRejection::Transaction)?;
-        Ok(has_aborted)
+        producer: ProducerId,
+    ) -> ConfirmationRequest<'_> {
+        self.confirmations_in(epoch).begin_request(producer);
+        ConfirmationRequest {
+            partition: self,
+            epoch,
+            producer,
+        }
     }
 
     /// Appends a coordinator's marker unless it is late or repeated. Pass the result to

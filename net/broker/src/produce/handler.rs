@@ -185,8 +185,6 @@ fn plan(
                 outcome.error_code = code.code();
                 continue;
             }
-            let first_sequence =
-                sequences::first_sequence(session, &topic.topic, &partition, received);
             let known = match &resolved {
                 Ok(topic) => locate(topic, partition.index, shard.node()),
                 Err(code) => Err(*code),
@@ -199,9 +197,16 @@ fn plan(
                 }
                 Ok(id)
             });
-            match known
-                .and_then(|id| Ok((id, checked_records(shard, view, id, partition.records)?)))
-            {
+            let records = partition.records.as_ref();
+            let checked = known.and_then(|id| check_records(shard, view, id, records).map(|()| id));
+            let first_sequence = sequences::first_sequence(
+                session,
+                (&topic.topic, partition.index),
+                records.and_then(|it| record::BatchHeader::read(it).ok()),
+                checked.is_err(),
+                received,
+            );
+            match checked.map(|id| (id, partition.records.unwrap_or_default())) {
                 Ok((partition, records)) => {
                     let part = AppendPart {
                         partition,
@@ -272,16 +277,16 @@ fn request_error(view: &RequestView) -> Option<ErrorCode> {
 }
 
 /// Runs the checks that need only the metadata and the batch header.
-fn checked_records(
+fn check_records(
     shard: &Shard,
     view: &RequestView,
     id: TopicPartition,
-    records: Option<bytes::Bytes>,
-) -> Result<bytes::Bytes, ErrorCode> {
+    records: Option<&bytes::Bytes>,
+) -> Result<(), ErrorCode> {
     let records = records
         .filter(|records| !records.is_empty())
         .ok_or(ErrorCode::InvalidRecord)?;
-    if let Ok(header) = record::BatchHeader::read(&records) {
+    if let Ok(header) = record::BatchHeader::read(records) {
         let attributes = header.attributes();
         if view.version() < ZSTD_VERSION
             && attributes.compression() == Ok(record::Compression::Zstd)
@@ -297,7 +302,7 @@ fn checked_records(
     if waits_for_isr && !has_min_isr(shard, id) {
         return Err(ErrorCode::NotEnoughReplicas);
     }
-    Ok(records)
+    Ok(())
 }
 
 /// Returns whether the ISR satisfies `min.insync.replicas`. As in Kafka's

@@ -5,7 +5,7 @@ use record::{BatchHeader, Producer};
 use server::Session;
 use storage::FirstSequence;
 use types::{ErrorCode, Monotonic, PartitionIndex, Sequence, TopicPartition};
-use wire::messages::produce::{Partition, PartitionResponse, RequestView};
+use wire::messages::produce::{PartitionResponse, RequestView};
 use wire::messages::topic::TopicRef;
 
 use crate::api::resolve;
@@ -13,24 +13,25 @@ use crate::shard::Shard;
 
 /// Returns the sequence number that a batch must have if the log does not know its producer. Call
 /// this for a connection's requests in order, even for partitions that are not on this node.
+///
+/// Tracking every batch would slow down plain writes. So of those, only a producer's very first
+/// batch and one that `is_refused` already hold back the batches behind them.
 pub(super) fn first_sequence(
     session: &Session,
-    topic: &TopicRef<'_>,
-    data: &Partition,
+    (topic, index): (&TopicRef<'_>, i32),
+    header: Option<&BatchHeader>,
+    is_refused: bool,
     received: Monotonic,
 ) -> FirstSequence {
-    let header = data
-        .records
-        .as_ref()
-        .and_then(|it| BatchHeader::read(it).ok());
-    let Some(producer) = header.and_then(Producer::of) else {
+    let Some((header, producer)) = header.and_then(|it| Some((it, Producer::of(it)?))) else {
         return FirstSequence::Any;
     };
-    let mut first_batches = session.first_batches();
-    if producer.base_sequence == Sequence::ZERO {
-        first_batches.note(topic, data.index, received);
-    } else if first_batches.is_unresolved(topic, data.index, received) {
+    let (mut first_batches, sequence) = (session.first_batches(), producer.base_sequence);
+    if first_batches.is_behind(topic, index, sequence, received) {
         return FirstSequence::Zero;
+    }
+    if sequence == Sequence::ZERO || is_refused || header.attributes().is_transactional() {
+        first_batches.note(topic, index, sequence, received);
     }
     FirstSequence::Any
 }

@@ -8,8 +8,9 @@ use std::rc::Rc;
 
 use record::BatchHeader;
 use runtime::Queue;
-use transaction::{Claim, Producer, Protocol, TransactionalId};
-use types::{ShardId, TopicPartition};
+use storage::FirstSequence;
+use transaction::{Claim, FirstBatch, Producer, Protocol, TransactionError, TransactionalId};
+use types::{Sequence, ShardId, TimestampMs, TopicPartition};
 
 use super::append::{acknowledge_each, append_each};
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
@@ -18,6 +19,9 @@ use crate::transactions::{Transactions, confirm};
 
 /// The first version of Produce that adds its partitions to the transaction (KIP-890).
 const ADDING_VERSION: i16 = 12;
+
+/// A transactional batch's producer and first sequence number, and its partition.
+type Target = ((Producer, Sequence), Rc<Partition>);
 
 pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
 
@@ -62,7 +66,7 @@ async fn append(
     parts: &[AppendPart],
 ) -> Results {
     shard.ready().await;
-    let targets: Vec<Option<(Producer, Rc<Partition>)>> = parts
+    let targets: Vec<Option<Target>> = parts
         .iter()
         .map(|part| producer_of(part).zip(shard.partition(part.partition)))
         .collect();
@@ -70,26 +74,39 @@ async fn append(
     let now = runtime::wall_clock();
     let mut results = Vec::with_capacity(parts.len());
     for (slot, (part, target)) in parts.iter().zip(targets).enumerate() {
-        match (target, refusals.remove(&slot)) {
-            (_, Some(refusal)) => results.push(Err(refusal)),
-            (Some((producer, partition)), None) => {
-                let first = match protocol {
-                    Protocol::V1 => part.first_sequence,
-                    Protocol::V2 => storage::FirstSequence::Zero,
-                };
-                let by = (producer, protocol);
-                results.push(
-                    partition
-                        .append_transactional(&part.records, now, first, by)
-                        .await,
-                );
-            }
+        if let Some((batch, partition)) = &target {
+            let result = match refusals.remove(&slot) {
+                Some(refusal) => Err(refusal),
+                None => append_in_order(partition, part, *batch, protocol, now).await,
+            };
+            partition.record_result(*batch, &result);
+            results.push(result);
+        } else {
             // `Partition::append` rejects a transactional batch, should the partition appear now.
-            (None, None) => results.extend(append_each(shard, std::slice::from_ref(part)).await),
+            results.extend(append_each(shard, std::slice::from_ref(part)).await);
         }
         runtime::yield_if_due().await;
     }
     results
+}
+
+/// Appends a batch, unless it would overtake an earlier one.
+async fn append_in_order(
+    partition: &Partition,
+    part: &AppendPart,
+    batch: (Producer, Sequence),
+    protocol: Protocol,
+    now: TimestampMs,
+) -> Result<AppendedBatch, AppendRejection> {
+    let first = match partition.check_first_batch(batch, protocol) {
+        FirstBatch::Accepted => part.first_sequence,
+        FirstBatch::OutOfOrder => FirstSequence::Zero,
+        FirstBatch::MustBeRepeated => {
+            return Err(AppendRejection::Transaction(TransactionError::NotAvailable));
+        }
+    };
+    let appended = partition.append_transactional(&part.records, now, first, (batch.0, protocol));
+    appended.await
 }
 
 /// Obtains the missing confirmations, and returns the refusals by the index of their batch.
@@ -97,11 +114,11 @@ async fn confirm_all(
     shard: &Rc<Shard>,
     id: &TransactionalId,
     protocol: Protocol,
-    targets: &[Option<(Producer, Rc<Partition>)>],
+    targets: &[Option<Target>],
 ) -> BTreeMap<usize, AppendRejection> {
     let mut missing: BTreeMap<Producer, (Vec<usize>, Vec<Rc<Partition>>)> = BTreeMap::new();
     for (slot, target) in targets.iter().enumerate() {
-        if let Some((producer, partition)) = target
+        if let Some(((producer, _), partition)) = target
             && !partition.is_confirmed(*producer, protocol)
         {
             let (slots, partitions) = missing.entry(*producer).or_default();
@@ -125,13 +142,11 @@ async fn confirm_all(
     refusals
 }
 
-/// Returns the producer of a transactional batch, or `None` for any other.
-fn producer_of(part: &AppendPart) -> Option<Producer> {
+/// Returns the producer and sequence number of a transactional batch, or `None` for any other.
+fn producer_of(part: &AppendPart) -> Option<(Producer, Sequence)> {
     let header = BatchHeader::read(&part.records).ok()?;
     let producer = record::Producer::of(header)?;
+    let identity = Producer::new(producer.id.0, producer.epoch.0);
     let is_transactional = header.attributes().is_transactional();
-    is_transactional.then_some(Producer {
-        id: producer.id,
-        epoch: producer.epoch,
-    })
+    is_transactional.then_some((identity, producer.base_sequence))
 }

@@ -1,7 +1,7 @@
 //! Drives one transaction coordinator: its log, its markers, its timer and its pending requests.
 //!
 //! Each record and each set of markers has its own task. The coordinator has at most one record in
-//! flight per ID, so the order between them does not matter.
+//! flight per ID, so the order between the tasks does not matter.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,12 +16,13 @@ use transaction::{
     Action, Coordinator, Counts, Listed, Now, PartitionName, Partitions, Record, Request,
     RequestId, Response, Settings, TransactionError, TransactionalId,
 };
-use types::{EpochOffset, LeaderEpoch, Marker};
+use types::{ByteCount, EpochOffset, LeaderEpoch, Marker, PartitionIndex, TopicPartition};
 
 use super::load::load;
 use super::markers;
 use crate::alarm::Alarm;
 use crate::causes::with_causes;
+use crate::config::Pool;
 use crate::controller::ProducerIds;
 use crate::partition::{Acks, AppendedBatch, Partition, Role};
 use crate::replication::still_leads;
@@ -165,6 +166,7 @@ impl Driver {
             timeout_max: config.transaction_timeout_max,
             id_expiration: config.transactional_id_expiration,
             ids_max: config.transactional_ids_max,
+            memory_max: self.memory_share(&shard),
         };
         let mut is_logged = false;
         let coordinator = loop {
@@ -203,6 +205,25 @@ impl Driver {
         }
     }
 
+    /// Divides the shard's pool between all its replicas of `__transaction_state`, so that it still
+    /// suffices when they all lead.
+    fn memory_share(&self, shard: &Shard) -> ByteCount {
+        let (image, topic) = (shard.image(), self.partition.id().topic);
+        let entries = image
+            .topic(topic)
+            .into_iter()
+            .flat_map(|it| it.partitions.iter());
+        let indexes = (0..).map_while(PartitionIndex::new);
+        let here = entries.zip(indexes).filter(|&(entry, partition)| {
+            entry.replicas.iter().any(|it| it.node == shard.node())
+                && shard.router.owner(TopicPartition { topic, partition }) == shard.id()
+        });
+        let pool = shard
+            .config
+            .pool_size(Pool::Transactions, shard.mesh.shards());
+        ByteCount::from(pool.as_usize() / here.count().max(1))
+    }
+
     /// Runs `step` on the coordinator and executes the resulting actions.
     fn step(self: &Rc<Self>, step: impl FnOnce(&mut Coordinator, Now) -> Vec<Action>) {
         let now = Now {
@@ -223,7 +244,8 @@ impl Driver {
         let driver = Rc::clone(&self);
         // Boxed, because these futures call back into `step`.
         let task: std::pin::Pin<Box<dyn Future<Output = ()>>> = match action {
-            Action::Append(record) => Box::pin(driver.write(record)),
+            Action::Append(record) => Box::pin(driver.write(record, true)),
+            Action::AppendComplete(record) => Box::pin(driver.write(record, false)),
             Action::WriteMarkers {
                 id,
                 marker,
@@ -245,15 +267,16 @@ impl Driver {
         self.tasks.spawn(Queue::Latency, task);
     }
 
-    async fn write(self: Rc<Self>, record: Record) {
+    async fn write(self: Rc<Self>, record: Record, awaits_commit: bool) {
         let Some(appended) = self.append(&record).await else {
             return self.step(|coordinator, now| coordinator.append_failed(now, &record.id));
         };
-        if self
-            .partition
-            .acknowledged(appended, Acks::InSync)
-            .await
-            .is_err()
+        if awaits_commit
+            && self
+                .partition
+                .acknowledged(appended, Acks::InSync)
+                .await
+                .is_err()
         {
             // The record may still be committed, so only a new coordinator can tell the state.
             return self.stop_serving();
@@ -291,7 +314,14 @@ impl Driver {
             self.markers_pending.update(|count| count - done.len());
             self.step(|coordinator, now| coordinator.markers_committed(now, &id, &marker, done));
         };
-        markers::deliver(&shard, marker, to, report).await;
+        markers::deliver(
+            &shard,
+            (self.partition.id(), self.epoch),
+            marker,
+            to,
+            report,
+        )
+        .await;
     }
 
     async fn allocate_producer_id(self: Rc<Self>) {

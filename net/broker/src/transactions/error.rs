@@ -6,11 +6,11 @@ use types::ErrorCode;
 /// Returns the code for a request that the client sent to the coordinator.
 pub(super) fn coordinator_code(error: TransactionError) -> ErrorCode {
     match error {
-        TransactionError::NotCoordinator | TransactionError::OlderConnection => {
-            ErrorCode::NotCoordinator
-        }
+        TransactionError::NotCoordinator
+        | TransactionError::OlderConnection
+        | TransactionError::DoubtfulConnection => ErrorCode::NotCoordinator,
         TransactionError::Loading => ErrorCode::CoordinatorLoadInProgress,
-        TransactionError::NotAvailable | TransactionError::TooManyIds => {
+        TransactionError::NotAvailable | TransactionError::Full => {
             ErrorCode::CoordinatorNotAvailable
         }
         TransactionError::Concurrent => ErrorCode::ConcurrentTransactions,
@@ -38,10 +38,11 @@ pub(crate) fn unconfirmed_code(error: TransactionError, temporary: ErrorCode) ->
         TransactionError::NotCoordinator
         | TransactionError::Loading
         | TransactionError::NotAvailable
-        | TransactionError::TooManyIds
+        | TransactionError::Full
         | TransactionError::Concurrent
         | TransactionError::InvalidTimeout
-        | TransactionError::OlderConnection => temporary,
+        | TransactionError::OlderConnection
+        | TransactionError::DoubtfulConnection => temporary,
     }
 }
 

@@ -24,9 +24,14 @@ pub(crate) async fn confirm(
     claim: &Claim,
     partitions: &[Rc<Partition>],
 ) -> Vec<Result<(), AppendRejection>> {
-    // A confirmation is valid only in the leader epoch in which it was requested.
-    let led: Vec<_> = partitions.iter().map(|it| leadership(shard, it)).collect();
-    let names: Vec<_> = led.iter().flatten().map(|(name, _)| name.clone()).collect();
+    let mut names = Vec::new();
+    let mut requests = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        requests.push(leadership(shard, partition).map(|(name, epoch)| {
+            names.push(name.clone());
+            (name, partition.request_confirmation(epoch, claim.producer))
+        }));
+    }
     let confirmed = if names.is_empty() {
         Ok(Vec::new())
     } else {
@@ -34,8 +39,8 @@ pub(crate) async fn confirm(
     };
     let mut confirmed = confirmed.map(Vec::into_iter);
     let mut results = Vec::with_capacity(partitions.len());
-    for (partition, led) in partitions.iter().zip(led) {
-        let Some((name, epoch)) = led else {
+    for request in requests {
+        let Some((name, request)) = request else {
             results.push(Err(AppendRejection::NotLeader));
             continue;
         };
@@ -44,7 +49,7 @@ pub(crate) async fn confirm(
             Err(error) => Err(*error),
         };
         let accepted = match confirmation {
-            Ok(it) => partition.accept_confirmation(epoch, claim, it).await,
+            Ok(it) => request.accept(claim, it).await,
             Err(error) => Err(AppendRejection::Transaction(error)),
         };
         if matches!(accepted, Ok(true)) {

@@ -24,9 +24,10 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 type Groups = BTreeMap<(NodeId, ShardId), (Vec<PartitionName>, Vec<Target>)>;
 
 /// Retries until the marker is committed in every partition that still exists. Each partition is
-/// passed to `report` once.
+/// passed to `report` once. Gives up once the metadata shows that `coordinator` has been replaced.
 pub(super) async fn deliver(
     shard: &Rc<Shard>,
+    (coordinator, epoch): Target,
     marker: Marker,
     mut pending: Partitions,
     report: impl Fn(&[PartitionName]),
@@ -35,6 +36,15 @@ pub(super) async fn deliver(
     let mut backoff = BACKOFF_MIN;
     loop {
         let changed = shard.metadata_changed();
+        // A leader that was elected after this coordinator's successor may have the producer's next
+        // transaction, without knowing that this marker is older.
+        if shard
+            .image()
+            .partition(coordinator)
+            .is_none_or(|it| it.leader_epoch > epoch)
+        {
+            return;
+        }
         let (groups, deleted) = group(shard, &peers, &pending);
         let mut finish = |done: Vec<PartitionName>| {
             for name in &done {

@@ -1,9 +1,12 @@
 //! The transactional InitProducerId (22), AddPartitionsToTxn (24), AddOffsetsToTxn (25) and EndTxn
 //! (26).
 
+use std::rc::Rc;
+use std::time::Duration;
+
 use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
-use server::{Refusal, Request};
+use server::{DeferredReply, Refusal, Reply, Request};
 use transaction::{
     PartitionName, Producer, Protocol, Request as Coordinated, Response, TransactionError,
     TransactionalId,
@@ -11,6 +14,7 @@ use transaction::{
 use types::{ErrorCode, PartitionIndex};
 use wire::messages::{add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id};
 
+use super::driver::Outcome;
 use super::error::coordinator_code;
 use super::peers::result_of;
 use super::routing::submit;
@@ -21,6 +25,9 @@ use crate::controller::require_level;
 
 /// The first version of EndTxn that bumps the epoch (KIP-890).
 const BUMPING_VERSION: i16 = 5;
+
+/// The time in which the end of an abandoned connection follows its last request.
+const CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Checks an operation on a transactional ID, and then parses it.
 pub(crate) fn allowed_id<O: Op>(
@@ -191,30 +198,55 @@ async fn offsets_partition(
 /// Handles EndTxn.
 pub(crate) async fn end_txn(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let body: end_txn::Request = decode(request)?;
-    let ended = match allowed_id(context, op::Write, &body.transactional_id) {
-        Ok(id) => {
-            let end = Coordinated::End {
-                id: TransactionalId::clone(&id),
-                producer: Producer::new(body.producer_id, body.producer_epoch),
-                result: result_of(body.committed),
-                protocol: if request.version >= BUMPING_VERSION {
-                    Protocol::V2
-                } else {
-                    Protocol::V1
-                },
-                connection: context.session.opened(),
-            };
-            match submit(context.shard, &id, end).await {
-                Err(TransactionError::OlderConnection) => return Err(Refusal::Superseded),
-                ended => ended.map(producer_of).map_err(coordinator_code),
-            }
-        }
-        Err(code) => Err(code),
+    let version = request.version;
+    let id = match allowed_id(context, op::Write, &body.transactional_id) {
+        Ok(id) => id,
+        Err(code) => return respond_to_end(Err(code), version),
     };
+    let (name, connection) = (TransactionalId::clone(&id), context.session.opened());
+    let end = move |is_awaited| Coordinated::End {
+        id: name.clone(),
+        producer: Producer::new(body.producer_id, body.producer_epoch),
+        result: result_of(body.committed),
+        protocol: if version >= BUMPING_VERSION {
+            Protocol::V2
+        } else {
+            Protocol::V1
+        },
+        connection,
+        is_awaited,
+    };
+    let ended = submit(context.shard, &id, end(false)).await;
+    if ended != Err(TransactionError::DoubtfulConnection) {
+        return finish_end(ended, version);
+    }
+    // Not every client repeats an EndTxn, so it must succeed unless the client has gone.
+    let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
+    Ok(Reply::later(async move {
+        runtime::sleep(CLOSE_DELAY_MAX).await;
+        if session.is_closed_by_client() {
+            return DeferredReply::Close(Refusal::Superseded);
+        }
+        match finish_end(submit(&shard, &id, end(true)).await, version) {
+            Ok(Reply::Now(response)) => DeferredReply::Response(response),
+            Ok(_) => unreachable!("the response is ready"),
+            Err(refusal) => DeferredReply::Close(refusal),
+        }
+    }))
+}
+
+fn finish_end(ended: Outcome, version: i16) -> HandlerResult {
+    if ended == Err(TransactionError::OlderConnection) {
+        return Err(Refusal::Superseded);
+    }
+    respond_to_end(ended.map(producer_of).map_err(coordinator_code), version)
+}
+
+fn respond_to_end(ended: Result<Producer, ErrorCode>, version: i16) -> HandlerResult {
     let mut response = end_txn::Response::default();
     match ended {
         Ok(next) => (response.producer_id, response.producer_epoch) = (next.id.0, next.epoch.0),
         Err(code) => response.error_code = code.code(),
     }
-    respond(&response, request.version, outcome([response.error_code]))
+    respond(&response, version, outcome([response.error_code]))
 }

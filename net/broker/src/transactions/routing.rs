@@ -120,8 +120,7 @@ pub(super) async fn request_confirmations(
     check_remote(response.error)?;
     let confirmation = |it: &calls::Confirmation| {
         let at = location(it.record_epoch, it.record_offset).filter(|_| it.error == 0)?;
-        let previous = it.previous.first().and_then(marker_from_wire);
-        Some(Confirmation { at, previous })
+        Some(Confirmation { at })
     };
     Ok(response.results.iter().map(confirmation).collect())
 }

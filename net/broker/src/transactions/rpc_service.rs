@@ -79,11 +79,11 @@ async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Co
     let partitions = partitions.collect::<Option<_>>()?;
     let coordinator = partition_of(&shard.image(), &claim.id)?;
     let result = |confirmation: Option<Confirmation>| match confirmation {
-        Some(Confirmation { at, previous }) => calls::Confirmation {
+        Some(Confirmation { at }) => calls::Confirmation {
             error: 0,
             record_epoch: at.epoch.get(),
             record_offset: at.offset.get(),
-            previous: previous.into_iter().map(marker_to_wire).collect(),
+            previous: Vec::new(),
         },
         None => calls::Confirmation {
             error: coordinator_code(TransactionError::NotAdded).code(),

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use types::PartitionIndex;
+use types::{ByteCount, PartitionIndex};
 
 use super::driver::Driver;
 use super::turns::Turns;
@@ -84,6 +84,12 @@ impl Transactions {
         for driver in self.drivers.take().into_values() {
             driver.resign();
         }
+    }
+
+    /// Returns the estimated memory of this shard's transactional IDs and their partitions.
+    pub(crate) fn memory(&self) -> ByteCount {
+        let drivers = self.drivers.borrow();
+        ByteCount(drivers.values().map(|it| it.counts().0.memory.0).sum())
     }
 
     pub(super) fn driver(&self, index: PartitionIndex) -> Option<Rc<Driver>> {

@@ -57,7 +57,7 @@ message! {
         /// The leader epoch of the coordinator's record that names the partition.
         pub record_epoch: i32 [0+],
         pub record_offset: i64 [0+],
-        /// The marker of the producer's previous transaction, if that included the partition.
+        /// Ignored. Earlier releases send the marker of the producer's previous transaction.
         pub previous: Vec<Marker> [0+],
     }
 }

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use transaction::Protocol::{V1, V2};
-use transaction::TransactionError::{Concurrent, Fenced, InvalidState, OlderConnection};
+use transaction::TransactionError::{
+    Concurrent, DoubtfulConnection, Fenced, InvalidState, OlderConnection,
+};
 use transaction::TransactionState::{CompleteCommit, Ongoing, PrepareCommit};
 use transaction::{Confirmation, Producer, Request, Resolution, Response, TransactionError};
 use types::Monotonic;
 use types::TransactionResult::{Abort, Commit};
 
 use crate::support::{
-    Harness, TIMEOUT, add, confirm, end, granted, id, location, partition, partitions,
+    Harness, TIMEOUT, add, confirm, end, granted, id, init, location, partition, partitions,
 };
 
 fn producer(epoch: i16) -> Producer {
@@ -23,35 +25,54 @@ fn consecutive_transactions_take_two_records_each() {
     harness.call(add(producer(0), &[0, 1])).unwrap();
     assert_eq!(harness.call(end(producer(0), V1, Commit)), granted(7, 0));
 
-    // The next Ongoing record is written while the markers are, and the response waits for both.
+    // The next transaction waits for the markers, and its Ongoing record implies their completion.
     let added = harness.submit(add(producer(0), &[0]));
-    harness.commit_records();
-    assert_eq!(harness.written(), [Ongoing, PrepareCommit, Ongoing]);
+    assert!(harness.uncommitted.is_empty());
     assert_eq!(harness.outcome(added), None);
     harness.commit_markers();
     assert_eq!(harness.outcome(added), Some(Ok(Response::Added)));
-
-    // The previous decision names partition 1, so adding it takes no record.
-    assert_eq!(harness.call(add(producer(0), &[1])), Ok(Response::Added));
     harness.call(end(producer(0), V1, Commit)).unwrap();
-    assert_eq!(harness.commit_markers()[0].1, partitions(&[0, 1]));
     assert_eq!(harness.written(), [Ongoing, PrepareCommit].repeat(2));
+    assert_eq!(harness.commit_markers()[0].1, partitions(&[0]));
 }
 
 #[test]
-fn the_complete_record_follows_the_markers_after_a_second() {
+fn the_complete_record_follows_the_markers_and_has_no_partitions() {
     let mut harness = Harness::with(producer(0));
+    let idle = harness.coordinator.counts().memory;
     harness.call(add(producer(0), &[0])).unwrap();
     harness.call(end(producer(0), V1, Commit)).unwrap();
     assert_eq!(harness.describe().state, PrepareCommit);
     assert_eq!(harness.describe().partitions, partitions(&[0]));
+    assert!(harness.coordinator.counts().memory > idle);
     harness.commit_markers();
     assert_eq!(harness.describe().state, CompleteCommit);
-    harness.wait(Duration::from_millis(999));
-    assert!(harness.uncommitted.is_empty());
-    harness.wait(Duration::from_millis(1));
-    harness.commit_records();
     assert_eq!(harness.written(), [Ongoing, PrepareCommit, CompleteCommit]);
+    assert_eq!(harness.coordinator.counts().memory, idle);
+    let complete = harness.log.pop().unwrap().state.unwrap();
+    assert_eq!(complete.decision.unwrap().partitions, partitions(&[]));
+}
+
+#[test]
+fn the_timeout_starts_after_the_previous_markers() {
+    for protocol in [V1, V2] {
+        let mut harness = Harness::with(producer(0));
+        harness.call(add(producer(0), &[0])).unwrap();
+        let Ok(Response::Producer(next)) = harness.call(end(producer(0), protocol, Commit)) else {
+            panic!("the commit has failed");
+        };
+        for pause in [TIMEOUT * 2, Duration::ZERO] {
+            harness.submit(match protocol {
+                V1 => add(next, &[1]),
+                V2 => confirm(next, V2, 1),
+            });
+            harness.commit_records();
+            harness.wait(pause);
+        }
+        harness.commit_markers();
+        harness.wait(TIMEOUT / 2);
+        assert!(harness.call(end(next, protocol, Commit)).is_ok());
+    }
 }
 
 #[test]
@@ -72,13 +93,10 @@ fn version_1_confirms_only_what_the_client_added() {
     assert_eq!(harness.call(confirm(producer(0), V1, 0)), refused);
     harness.call(add(producer(0), &[0, 1])).unwrap();
     harness.call(end(producer(0), V1, Commit)).unwrap();
-    let (marker, _) = harness.commit_markers()[0];
+    harness.commit_markers();
     harness.call(add(producer(0), &[0])).unwrap();
     assert_eq!(harness.call(confirm(producer(0), V1, 1)), refused);
-    let confirmation = Confirmation {
-        at: location(0, 3),
-        previous: Some(marker),
-    };
+    let confirmation = Confirmation { at: location(0, 4) };
     assert_eq!(
         harness.call(confirm(producer(0), V1, 0)),
         Ok(Response::Confirmed(vec![Some(confirmation)]))
@@ -150,19 +168,48 @@ fn a_timeout_aborts_and_fences() {
     assert_eq!(harness.call(end(producer(0), V2, Abort)), granted(7, 1));
 }
 
+fn commit_on_oldest_connection(epoch: i16, is_awaited: bool) -> Request {
+    Request::End {
+        id: id(),
+        producer: producer(epoch),
+        result: Commit,
+        protocol: V1,
+        connection: Monotonic::ZERO,
+        is_awaited,
+    }
+}
+
 #[test]
 fn an_end_on_an_older_connection_is_refused() {
     let mut harness = Harness::with(producer(0));
     harness.call(add(producer(0), &[0])).unwrap();
-    let late = Request::End {
-        id: id(),
-        producer: producer(0),
-        result: Commit,
-        protocol: V1,
-        connection: Monotonic::ZERO,
-    };
+    let late = commit_on_oldest_connection(0, false);
     assert_eq!(harness.call(late), Err(OlderConnection));
     assert_eq!(harness.describe().state, Ongoing);
+}
+
+#[test]
+fn the_connections_of_a_replaced_producer_do_not_count() {
+    let mut harness = Harness::with(producer(0));
+    harness.call(add(producer(0), &[0])).unwrap();
+    harness.call(end(producer(0), V1, Commit)).unwrap();
+    harness.commit_markers();
+    harness.call(init(None)).unwrap();
+    harness.call(confirm(producer(1), V2, 0)).unwrap();
+    let ended = harness.submit(commit_on_oldest_connection(1, false));
+    harness.commit_records();
+    harness.commit_markers();
+    assert_eq!(harness.outcome(ended), Some(granted(7, 1)));
+}
+
+#[test]
+fn a_successor_accepts_an_end_on_an_old_connection_if_the_client_still_waits() {
+    let mut harness = Harness::with(producer(0));
+    harness.call(add(producer(0), &[0])).unwrap();
+    harness.wait(TIMEOUT / 2);
+    let mut successor = harness.successor();
+    let outcomes = [false, true].map(|it| successor.call(commit_on_oldest_connection(0, it)));
+    assert_eq!(outcomes, [Err(DoubtfulConnection), granted(7, 0)]);
 }
 
 #[test]
@@ -212,4 +259,24 @@ fn an_operator_aborts_the_whole_transaction() {
     let (marker, marked) = harness.commit_markers().remove(0);
     assert_eq!(outcome, resolved(Resolution::Decided(marker)));
     assert_eq!((marker.result, marked), (Abort, partitions(&[0, 1])));
+}
+
+#[test]
+fn a_completed_decision_applies_only_to_a_transaction_that_its_epoch_names() {
+    for protocol in [V1, V2] {
+        let mut harness = Harness::with(producer(0));
+        harness.call(add(producer(0), &[0])).unwrap();
+        harness.call(end(producer(0), protocol, Commit)).unwrap();
+        let (marker, _) = harness.commit_markers()[0];
+        let resolved = harness.call(Request::Resolve {
+            producer: producer(0),
+            partition: partition(0),
+            aborts: false,
+        });
+        let wanted = match protocol {
+            V1 => Resolution::Unknown,
+            V2 => Resolution::Decided(marker),
+        };
+        assert_eq!(resolved, Ok(Response::Resolved(wanted)));
+    }
 }

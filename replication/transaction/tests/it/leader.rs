@@ -25,32 +25,33 @@ fn log(open: Option<i16>, last_decision: Option<usize>) -> ProducerView {
         epoch: open.map(ProducerEpoch),
         open: open.map(ProducerEpoch),
         last_decision: last_decision.map(|offset| location(0, offset)),
+        ..ProducerView::default()
     }
 }
 
 /// Offers a confirmation from offset 10.
-fn offer(held: &mut Confirmations, previous: Option<Marker>, log: ProducerView) -> Admission {
+fn offer(held: &mut Confirmations, log: ProducerView) -> Admission {
     let at = location(0, 10);
-    held.offer(&claim(producer(), V1), Confirmation { at, previous }, log)
+    held.offer(&claim(producer(), V1), Confirmation { at }, log)
 }
 
 #[test]
 fn a_confirmation_holds_for_its_epoch_and_protocol_until_the_next_marker() {
     let (mut held, log) = (Confirmations::default(), log(None, None));
-    assert!(!held.admits_batch(producer(), V1, log));
-    assert_eq!(offer(&mut held, None, log), Admission::Confirmed);
-    assert!(held.admits_batch(producer(), V1, log));
-    assert!(!held.admits_batch(producer(), V2, log));
-    assert!(!held.admits_batch(Producer::new(7, 3), V1, log));
+    assert!(!held.admits_batch(producer(), V1));
+    assert_eq!(offer(&mut held, log), Admission::Confirmed);
+    assert!(held.admits_batch(producer(), V1));
+    assert!(!held.admits_batch(producer(), V2));
+    assert!(!held.admits_batch(Producer::new(7, 3), V1));
     held.marker_appended(&marker(11));
-    assert!(!held.admits_batch(producer(), V1, log));
+    assert!(!held.admits_batch(producer(), V1));
 }
 
 #[test]
 fn a_later_marker_or_epoch_refuses_a_confirmation() {
     let held = &mut Confirmations::default();
-    assert_eq!(offer(held, None, log(None, Some(11))), Admission::Stale);
-    assert_eq!(offer(held, None, log(Some(3), None)), Admission::Fenced);
+    assert_eq!(offer(held, log(None, Some(11))), Admission::Stale);
+    assert_eq!(offer(held, log(Some(3), None)), Admission::Fenced);
 }
 
 #[test]
@@ -59,34 +60,40 @@ fn late_and_repeated_markers_are_not_appended() {
     assert!(held.admits_marker(&marker(9), log(Some(2), Some(8))));
     assert!(!held.admits_marker(&marker(9), log(Some(2), Some(9))));
     assert!(!held.admits_marker(&marker(9), log(Some(3), None)));
-    offer(&mut held, None, log(None, None));
+    offer(&mut held, log(None, None));
     assert!(!held.admits_marker(&marker(9), log(Some(2), None)));
     assert!(held.admits_marker(&marker(11), log(Some(2), None)));
 }
 
 #[test]
-fn lost_markers_are_replaced_before_the_next_transaction_starts() {
-    let (held, previous) = (&mut Confirmations::default(), marker(9));
-    let admission = offer(held, Some(previous), log(Some(2), Some(5)));
-    assert_eq!(admission, Admission::AppendFirst(previous));
+fn a_transaction_that_has_lost_its_marker_is_aborted_before_the_next_epoch_starts() {
     let abort = Marker {
         result: Abort,
         decision: None,
-        ..previous
+        ..marker(9)
     };
-    let admission = offer(held, None, log(Some(1), Some(5)));
-    assert_eq!(admission, Admission::AppendFirst(abort));
+    let admission = offer(&mut Confirmations::default(), log(Some(1), Some(5)));
+    assert_eq!(admission, Admission::AbortFirst(abort));
 }
 
 #[test]
-fn an_expired_producer_state_does_not_commit_the_current_transaction() {
-    // A new leader has the transaction's first batch, but has forgotten the marker before it.
-    let (held, previous) = (&mut Confirmations::default(), Some(marker(9)));
-    let admission = offer(held, previous, log(Some(2), None));
-    assert_eq!(admission, Admission::Confirmed);
+fn a_marker_refuses_the_confirmations_in_flight_even_if_the_log_forgets_it() {
+    for (decision, admission) in [(9, Admission::Confirmed), (11, Admission::Stale)] {
+        let mut held = Confirmations::default();
+        held.begin_request(producer().id);
+        held.marker_appended(&marker(decision));
+        assert_eq!(offer(&mut held, log(None, None)), admission);
+    }
+}
 
-    // If the state expires before the first batch, the marker is restored first.
-    let held = &mut Confirmations::default();
-    offer(held, previous, log(None, Some(9)));
-    assert!(!held.admits_batch(producer(), V1, log(None, None)));
+#[test]
+fn a_flood_of_confirmations_does_not_expose_a_transaction_to_an_old_marker() {
+    let mut held = Confirmations::default();
+    offer(&mut held, log(None, None));
+    let admissions = (100..20_100).map(|id| {
+        let (claim, at) = (claim(Producer::new(id, 0), V1), location(0, 10));
+        held.offer(&claim, Confirmation { at }, log(None, None))
+    });
+    assert_eq!(admissions.filter(|&it| it == Admission::Full).count(), 1);
+    assert!(!held.admits_marker(&marker(9), log(Some(2), None)));
 }

@@ -4,11 +4,12 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use transaction::Protocol::V1;
-use transaction::TransactionError::{TooManyIds, TooManyPartitions};
-use transaction::{Producer, Request, TransactionalId};
+use transaction::TransactionError::{Full, TooManyPartitions};
+use transaction::{Producer, Request, Response, Settings, TransactionalId};
+use types::ByteCount;
 use types::TransactionResult::Commit;
 
-use crate::support::{Harness, Outcome, SETTINGS, add, end, granted};
+use crate::support::{Harness, Outcome, SETTINGS, add, empty, end, granted, id, partition};
 
 fn init(harness: &mut Harness, id: &str) -> Outcome {
     harness.call(Request::Init {
@@ -42,10 +43,59 @@ fn a_new_id_displaces_only_one_that_has_been_idle_for_the_maximum_timeout() {
     init(&mut harness, "b").unwrap();
     harness.wait(Duration::from_secs(1));
     init(&mut harness, "a").unwrap();
-    assert_eq!(init(&mut harness, "c"), Err(TooManyIds));
+    assert_eq!(init(&mut harness, "c"), Err(Full));
     harness.wait(SETTINGS.timeout_max);
     assert_eq!(init(&mut harness, "c"), granted(102, 0));
     assert_eq!(ids(&harness), ["a", "c"]);
+}
+
+fn with_memory(memory_max: ByteCount) -> Harness {
+    let settings = Settings {
+        ids_max: usize::MAX,
+        memory_max,
+        ..SETTINGS
+    };
+    let log = vec![empty(&id(), Producer::new(7, 0))];
+    Harness::load_with(settings, log, Duration::ZERO)
+}
+
+#[test]
+fn ids_stay_within_the_memory_limit_whatever_their_length() {
+    let limit = ByteCount::kib(64);
+    let mut harness = with_memory(limit);
+    let fill = |harness: &mut Harness, width: usize, most: usize| {
+        let names = (0..most).map(|number| format!("{number:width$}"));
+        let admitted = names
+            .take_while(|it| init(harness, it) != Err(Full))
+            .count();
+        assert!(harness.coordinator.counts().memory <= limit);
+        admitted
+    };
+    assert_eq!(fill(&mut harness, 10, 1_000), 71);
+    harness.wait(SETTINGS.timeout_max);
+    assert_eq!(fill(&mut harness, 1_000, 1_000), 10);
+    // The quarter that is left lets the IDs work.
+    assert!(harness.coordinator.counts().memory <= ByteCount::kib(48));
+}
+
+#[test]
+fn only_the_oldest_transaction_grows_beyond_the_memory_limit() {
+    let (mut harness, oldest) = (with_memory(ByteCount::kib(64)), Producer::new(7, 0));
+    init(&mut harness, "other").unwrap();
+    let other = Request::Add {
+        id: "other".parse().unwrap(),
+        producer: Producer::new(100, 0),
+        partitions: vec![partition(0)],
+        connection: types::Monotonic::ZERO,
+    };
+    harness
+        .call(add(oldest, &(0..500).collect::<Vec<_>>()))
+        .unwrap();
+    assert_eq!(harness.call(other.clone()), Err(Full));
+    harness.call(add(oldest, &[500])).unwrap();
+    harness.call(end(oldest, V1, Commit)).unwrap();
+    harness.commit_markers();
+    assert_eq!(harness.call(other), Ok(Response::Added));
 }
 
 #[test]

@@ -6,11 +6,13 @@
     reason = "tests and their helpers fail by panicking"
 )]
 
+mod carried;
 mod ending;
 mod init;
 mod leader;
 mod limits;
 mod records;
 mod recovery;
+mod sequences;
 mod simulation;
 mod support;

@@ -8,7 +8,7 @@ use transaction::TransactionError::NotAvailable;
 use transaction::TransactionState::{Empty, PrepareAbort};
 use types::TransactionResult::Commit;
 
-use crate::support::{Harness, TIMEOUT, add, end, partitions};
+use crate::support::{Harness, TIMEOUT, add, confirm, end, partitions};
 
 fn producer() -> Producer {
     Producer::new(7, 0)
@@ -31,18 +31,21 @@ fn a_successor_sends_the_markers_that_may_be_missing() {
     harness.commit_records();
     assert_eq!(harness.successor().markers, harness.markers);
     harness.commit_markers();
-    harness.call(add(producer(), &[3])).unwrap();
     assert_eq!(harness.successor().markers, []);
 }
 
 #[test]
-fn a_successor_counts_the_previous_partitions_as_added() {
+fn a_successor_inherits_nothing_from_a_completed_transaction() {
     let mut harness = decided();
+    harness.submit(add(producer(), &[2]));
     harness.commit_markers();
-    harness.call(add(producer(), &[2])).unwrap();
-    assert_eq!(harness.describe().partitions, partitions(&[2]));
-    let inherited = harness.successor().describe().partitions;
-    assert_eq!(inherited, partitions(&[0, 1, 2]));
+    let mut successor = harness.successor();
+    assert_eq!(successor.describe().partitions, partitions(&[2]));
+    successor.wait(TIMEOUT);
+    successor.commit_records();
+    let markers = successor.commit_markers();
+    assert_eq!(markers.len(), 1);
+    assert_eq!(markers[0].1, partitions(&[2]));
 }
 
 #[test]
@@ -68,6 +71,14 @@ fn only_responses_without_a_record_need_a_leadership_check() {
             assert_eq!(harness.replies[&request_id].1, needs_check, "{request:?}");
         }
     }
+}
+
+#[test]
+fn a_confirmation_without_a_record_needs_a_leadership_check() {
+    let mut harness = Harness::with(producer());
+    harness.call(add(producer(), &[0])).unwrap();
+    let request_id = harness.submit(confirm(producer(), V1, 0));
+    assert!(harness.replies[&request_id].1);
 }
 
 #[test]

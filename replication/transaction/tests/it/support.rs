@@ -9,8 +9,8 @@ use transaction::{
     TransactionState, TransactionalId,
 };
 use types::{
-    EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, PartitionIndex, ProducerId, TimestampMs,
-    TransactionResult,
+    ByteCount, EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, PartitionIndex, ProducerId,
+    TimestampMs, TransactionResult,
 };
 
 pub(crate) type Outcome = Result<Response, TransactionError>;
@@ -21,6 +21,7 @@ pub(crate) const SETTINGS: Settings = Settings {
     timeout_max: Duration::from_mins(15),
     id_expiration: Duration::from_hours(1),
     ids_max: 2,
+    memory_max: ByteCount::mib(4),
 };
 
 pub(crate) fn id() -> TransactionalId {
@@ -103,6 +104,7 @@ pub(crate) fn end(producer: Producer, protocol: Protocol, result: TransactionRes
         result,
         protocol,
         connection: CONNECTION,
+        is_awaited: false,
     }
 }
 
@@ -130,7 +132,11 @@ pub(crate) struct Harness {
 impl Harness {
     /// Starts a coordinator on a log. It allocates producer IDs from 100.
     pub(crate) fn load(log: Vec<Record>, elapsed: Duration) -> Self {
-        let mut coordinator = Coordinator::new(SETTINGS);
+        Self::load_with(SETTINGS, log, elapsed)
+    }
+
+    pub(crate) fn load_with(settings: Settings, log: Vec<Record>, elapsed: Duration) -> Self {
+        let mut coordinator = Coordinator::new(settings);
         for (offset, record) in log.iter().enumerate() {
             coordinator.replay(record.clone(), location(0, offset));
         }
@@ -247,7 +253,9 @@ impl Harness {
     fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Append(record) => self.uncommitted.push_back(record),
+                Action::Append(record) | Action::AppendComplete(record) => {
+                    self.uncommitted.push_back(record)
+                }
                 Action::WriteMarkers {
                     marker, partitions, ..
                 } => self.markers.push((marker, partitions)),

@@ -1,4 +1,9 @@
 //! A transactional producer. It retries on a new connection after a timeout, as real clients do.
+//!
+//! An error that is fatal for a real client is a violation, unless a fault of the run justifies it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use transaction::{
     Claim, Producer, Protocol, Request, Response, TransactionError, TransactionalId,
@@ -7,7 +12,7 @@ use types::{Monotonic, TransactionResult};
 
 use super::coordinators::NODES;
 use super::invariants::{History, Outline, Violation};
-use super::network::{Attempt, Batch, Caller, Event, Network, Outcome};
+use super::network::{Attempt, Batch, Caller, Event, Network, Outcome, Refusal};
 use crate::support::partition;
 
 pub(super) const PARTITIONS: usize = 3;
@@ -32,8 +37,22 @@ pub(super) struct Client {
     writes: Protocol,
     ends: Protocol,
     producer: Option<Producer>,
+    /// The request that initialized the producer.
+    initialized_by: Attempt,
+    /// The time at which the client learned its epoch.
+    granted_ms: u64,
     doing: Doing,
     transaction: usize,
+    /// The sequence of the oldest unacknowledged batch for each partition.
+    sequences: [u32; PARTITIONS],
+    /// The sequence after the last batch of the current write.
+    pipeline_end: u32,
+    /// The batches of the current attempt that were acknowledged ahead of an earlier one.
+    acknowledged: BTreeSet<u32>,
+    /// Whether a batch of this epoch was abandoned, which may have left a gap in the sequences.
+    may_have_gap: bool,
+    /// A partition that new transactions do not use.
+    pub(super) avoids: Option<usize>,
     connections: [Option<Monotonic>; NODES],
     /// The node that has not responded to the current attempt.
     awaited: Option<usize>,
@@ -47,6 +66,9 @@ impl Client {
                 .choose(&[(V1, V1), (V1, V1), (V2, V2), (V2, V2), (V1, V2), (V2, V1)]);
         let attempt = Attempt { client, number: 0 };
         net.soon(Event::Wake(attempt));
+        // A standby instance has connected long before it takes over.
+        let opened = net.rng.percent(50).then(|| net.rng.between(0, net.now_ms));
+        let opened = opened.map(|it| Monotonic::from_start(Duration::from_millis(it)));
         Self {
             id,
             attempt,
@@ -54,8 +76,15 @@ impl Client {
             ends,
             producer: None,
             doing: Doing::Init,
+            initialized_by: attempt,
+            granted_ms: 0,
             transaction: 0,
-            connections: [None; NODES],
+            sequences: [0; PARTITIONS],
+            pipeline_end: 0,
+            acknowledged: BTreeSet::new(),
+            may_have_gap: false,
+            avoids: None,
+            connections: [opened; NODES],
             awaited: None,
         }
     }
@@ -70,6 +99,18 @@ impl Client {
 
     pub(super) fn id(&self) -> &TransactionalId {
         &self.id
+    }
+
+    pub(super) fn is_connected(&self, node: usize, connection: Monotonic) -> bool {
+        self.connections[node] == Some(connection)
+    }
+
+    /// Returns whether a batch has the current epoch, but the client no longer waits for it.
+    pub(super) fn has_passed(&self, batch: &Batch) -> bool {
+        let is_awaited = matches!(self.doing, Doing::Write(_))
+            && batch.transaction == self.transaction
+            && batch.sequence >= self.sequences[batch.partition];
+        !is_awaited && self.producer == Some(batch.identity().0)
     }
 
     pub(super) fn vanish(&mut self) {
@@ -112,6 +153,7 @@ impl Client {
                     result,
                     protocol,
                     connection,
+                    is_awaited: false,
                 }
             }
             other => unreachable!("{other:?}"),
@@ -125,7 +167,15 @@ impl Client {
     }
 
     fn write(&mut self, net: &mut Network, history: &mut History, index: usize, by: Producer) {
-        let partition = self.outline(history).partitions[index];
+        let outline = self.outline(history);
+        let partition = outline.partitions[index];
+        let sequence = self.sequences[partition];
+        if !outline.batches.contains(&(partition, sequence)) {
+            self.pipeline_end = sequence + net.rng.choose(&[1, 1, 2, 3]);
+            let sequences = sequence..self.pipeline_end;
+            outline.batches.extend(sequences.map(|it| (partition, it)));
+        }
+        self.acknowledged.clear();
         let batch = Batch {
             attempt: self.attempt,
             claim: Claim {
@@ -135,11 +185,16 @@ impl Client {
                 protocol: self.writes,
             },
             transaction: self.transaction,
+            partition,
+            sequence,
+            end: self.pipeline_end,
         };
-        net.send(Event::Produce(partition, batch));
+        net.send(Event::Produce(batch));
         if net.rng.percent(8) {
             if self.ends == Protocol::V1 {
                 self.outline(history).abandoned = Some(partition);
+                self.sequences[partition] = self.pipeline_end;
+                self.may_have_gap = true;
             }
             self.abort(net);
         }
@@ -154,19 +209,61 @@ impl Client {
         self.next(net, Doing::End(TransactionResult::Abort));
     }
 
+    /// Handles the response for one batch of the current attempt.
+    pub(super) fn produced(
+        &mut self,
+        net: &mut Network,
+        history: &mut History,
+        sequence: u32,
+        result: Result<(), Refusal>,
+    ) -> Result<(), Violation> {
+        let Doing::Write(index) = self.doing else {
+            unreachable!("{:?}", self.doing);
+        };
+        let oldest = &mut self.sequences[history.transactions[self.transaction].partitions[index]];
+        match result {
+            Ok(()) => {
+                self.acknowledged.insert(sequence);
+                while self.acknowledged.remove(oldest) {
+                    *oldest += 1;
+                }
+                if *oldest < self.pipeline_end {
+                    return Ok(());
+                }
+                self.receive(net, history, Ok(Response::Added))
+            }
+            // The batch is repeated together with the oldest one.
+            Err(_) if sequence != *oldest => Ok(()),
+            Err(Refusal::Unconfirmed(error)) => self.receive(net, history, Err(error)),
+            Err(Refusal::OutOfOrder) => {
+                // Version 2 writes are meant to start at sequence 0 in every transaction.
+                let is_mixed = (self.writes, self.ends) == (Protocol::V2, Protocol::V1);
+                if !self.may_have_gap && !is_mixed {
+                    return Err(format!("{:?} is out of order", self.attempt));
+                }
+                self.next(net, Doing::Init);
+                Ok(())
+            }
+        }
+    }
+
     pub(super) fn receive(
         &mut self,
         net: &mut Network,
         history: &mut History,
         outcome: Outcome,
     ) -> Result<(), Violation> {
-        use TransactionError::{Concurrent, NotAvailable, NotCoordinator, OlderConnection};
-        if outcome != Err(OlderConnection) {
-            self.awaited = None;
-        }
+        self.awaited = None;
         let next = match (self.doing, outcome) {
-            (same, Err(Concurrent | NotAvailable | NotCoordinator | OlderConnection)) => same,
-            (Doing::Init | Doing::Resume, Err(_)) => Doing::Nothing,
+            (same, Err(error)) if error.is_temporary() => same,
+            (_, Err(TransactionError::OlderConnection)) => {
+                return Err(format!("the connection of {:?} is closed", self.attempt));
+            }
+            (Doing::Resume, Err(_)) => Doing::Nothing,
+            (_, Err(error)) if !self.may_be_fenced(net, history) => {
+                return Err(format!("{:?} fails with {error:?}", self.attempt));
+            }
+            (Doing::Init, Err(_)) => Doing::Nothing,
             (_, Err(_)) => Doing::Init,
             (Doing::Add(index), Ok(_)) => Doing::Write(index),
             (Doing::Write(index), Ok(_)) => {
@@ -186,9 +283,13 @@ impl Client {
                 if doing == Doing::End(TransactionResult::Commit) {
                     self.outline(history).is_commit_acknowledged = true;
                 }
+                if doing == Doing::Init {
+                    self.initialized_by = self.attempt;
+                }
                 if doing == Doing::Init || self.ends == Protocol::V2 {
                     history.granted(self.attempt.client, producer)?;
-                    self.producer = Some(producer);
+                    (self.producer, self.granted_ms) = (Some(producer), net.now_ms);
+                    (self.sequences, self.may_have_gap) = ([0; PARTITIONS], false);
                 }
                 self.begin(net, history)
             }
@@ -198,11 +299,27 @@ impl Client {
         Ok(())
     }
 
+    /// Returns whether another InitProducerId, an operator or a timeout can have ended the epoch.
+    fn may_be_fenced(&self, net: &Network, history: &History) -> bool {
+        self.producer.is_some_and(|producer| {
+            let begun_ms = self.granted_ms.max(history.unblocked_ms(producer));
+            history.last_init[&self.id] != self.initialized_by
+                || history.aborted.contains(&producer)
+                || net.now_ms >= begun_ms + u64::from(TRANSACTION_TIMEOUT_MS)
+        })
+    }
+
     fn begin(&mut self, net: &mut Network, history: &mut History) -> Doing {
-        let count = 1 + net.rng.below(PARTITIONS);
+        if net.rng.percent(2) {
+            return Doing::Init;
+        }
+        let usable: Vec<_> = (0..PARTITIONS)
+            .filter(|&it| Some(it) != self.avoids)
+            .collect();
+        let count = 1 + net.rng.below(usable.len());
         self.transaction = history.transactions.len();
         history.transactions.push(Outline {
-            partitions: net.rng.draw(&(0..PARTITIONS).collect::<Vec<_>>(), count),
+            partitions: net.rng.draw(&usable, count),
             ..Outline::default()
         });
         self.first_step(0)

@@ -7,7 +7,7 @@ use transaction::{
     Action, Coordinator, Phase, Producer, Record, Request, RequestId, Settings, TransactionError,
     TransactionalId,
 };
-use types::{EpochOffset, Monotonic, ProducerId};
+use types::{ByteCount, EpochOffset, Monotonic, ProducerId};
 
 use super::network::{Caller, Delivery, Event, Leader, Network};
 use crate::support::{location, partition};
@@ -19,13 +19,15 @@ const SETTINGS: Settings = Settings {
     timeout_max: Duration::from_secs(1),
     id_expiration: Duration::from_millis(2_500),
     ids_max: 100,
+    memory_max: ByteCount::mib(1),
 };
 
 struct Driver {
     node: usize,
     coordinator: Coordinator,
-    uncommitted: VecDeque<Record>,
-    callers: BTreeMap<RequestId, Caller>,
+    /// The records in the order of the log, and whether the coordinator awaits their commit.
+    uncommitted: VecDeque<(Record, bool)>,
+    callers: BTreeMap<RequestId, (Caller, Request)>,
     /// The markers that are not acknowledged yet, by producer, decision and partition.
     sending: BTreeSet<(ProducerId, Option<EpochOffset>, usize)>,
     timer: Option<Monotonic>,
@@ -64,6 +66,10 @@ impl Coordinators {
         stale.unwrap_or_else(|| self.drivers[&self.epoch].node)
     }
 
+    pub(super) fn is_current(&self, node: usize) -> bool {
+        self.drivers[&self.epoch].node == node
+    }
+
     fn commit(&mut self, record: &Record) -> EpochOffset {
         let at = location(self.epoch, self.log.len());
         let decoded = Record::decode(&record.key(), record.value().as_deref());
@@ -78,7 +84,7 @@ impl Coordinators {
             inherited.truncate(net.rng.below(inherited.len() + 1));
             let delay = net.rng.choose(&[0, 0, 100, 600]);
             net.after(delay, Event::Resign(self.epoch));
-            for record in inherited {
+            for (record, _) in inherited {
                 self.commit(&record);
             }
         }
@@ -123,7 +129,7 @@ impl Coordinators {
         };
         self.next_number += 1;
         let request_id = RequestId(self.next_number);
-        driver.callers.insert(request_id, by);
+        driver.callers.insert(request_id, (by, request.clone()));
         let actions = driver.coordinator.request(net.now(), request_id, request);
         self.execute(net, epoch, actions);
     }
@@ -133,7 +139,11 @@ impl Coordinators {
             return;
         }
         let driver = self.drivers.get_mut(&epoch).unwrap();
-        let record = driver.uncommitted.pop_front().unwrap();
+        let (record, is_awaited) = driver.uncommitted.pop_front().unwrap();
+        if !is_awaited {
+            self.commit(&record);
+            return;
+        }
         let at = (net.is_reliable || !net.rng.percent(2)).then(|| self.commit(&record));
         let now = net.now();
         self.step(net, epoch, |coordinator| match at {
@@ -181,12 +191,28 @@ impl Coordinators {
         });
     }
 
-    /// Returns whether the last record of every ID shows a finished transaction.
-    pub(super) fn is_settled(&self) -> bool {
-        let records = self.log.iter().map(|(it, _)| (&it.id, &it.state));
-        let latest: BTreeMap<_, _> = records.collect();
-        let mut phases = latest.into_values().flatten().map(|state| state.phase);
-        phases.all(|phase| matches!(phase, Phase::Empty | Phase::Complete))
+    /// Returns an ID whose transaction has not finished, although it does not use `offline`.
+    pub(super) fn unfinished(&self, offline: Option<usize>) -> Option<&TransactionalId> {
+        // Each ID's phase, and whether its latest Ongoing record names the offline partition.
+        let mut latest = BTreeMap::new();
+        for (record, _) in &self.log {
+            let (phase, is_blocked) = latest.entry(&record.id).or_insert((None, false));
+            *phase = record.state.as_ref().map(|it| it.phase);
+            match &record.state {
+                Some(state) if state.phase == Phase::Ongoing => {
+                    *is_blocked =
+                        offline.is_some_and(|it| state.partitions.contains(&partition(it)));
+                }
+                _ => *is_blocked &= *phase == Some(Phase::Prepare),
+            }
+        }
+        latest.into_iter().find_map(|(id, state)| {
+            matches!(
+                state,
+                (Some(Phase::Ongoing), _) | (Some(Phase::Prepare), false)
+            )
+            .then_some(id)
+        })
     }
 
     fn step(
@@ -203,10 +229,17 @@ impl Coordinators {
 
     fn execute(&mut self, net: &mut Network, epoch: i32, actions: Vec<Action>) {
         let driver = self.drivers.get_mut(&epoch).unwrap();
-        for action in actions {
+        let mut actions = VecDeque::from(actions);
+        while let Some(action) = actions.pop_front() {
             match action {
                 Action::Append(record) => {
-                    driver.uncommitted.push_back(record);
+                    driver.uncommitted.push_back((record, true));
+                    net.soon(Event::CommitRecord(epoch));
+                }
+                Action::AppendComplete(record) => {
+                    let at = location(epoch, self.log.len() + driver.uncommitted.len());
+                    actions.extend(driver.coordinator.committed(net.now(), &record.id, at));
+                    driver.uncommitted.push_back((record, false));
                     net.soon(Event::CommitRecord(epoch));
                 }
                 Action::WriteMarkers {
@@ -234,8 +267,13 @@ impl Coordinators {
                     if needs_leadership_check && epoch != self.epoch {
                         response = Err(TransactionError::NotCoordinator);
                     }
-                    let caller = driver.callers.remove(&request_id).expect("one reply");
-                    net.send(Event::Response(caller, response));
+                    let (caller, request) = driver.callers.remove(&request_id).expect("one reply");
+                    match (caller, response) {
+                        (Caller::Client(attempt), Err(TransactionError::DoubtfulConnection)) => {
+                            net.after(5, Event::Doubted(driver.node, request, attempt));
+                        }
+                        (caller, response) => net.send(Event::Response(caller, response)),
+                    }
                 }
             }
         }

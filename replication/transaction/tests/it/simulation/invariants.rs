@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use transaction::Producer;
+use transaction::{Producer, TransactionalId};
+use types::{EpochOffset, Marker};
+
+use super::network::Attempt;
 
 pub(super) type Violation = String;
 
@@ -10,6 +13,8 @@ pub(super) type Violation = String;
 #[derive(Debug, Default)]
 pub(super) struct Outline {
     pub(super) partitions: Vec<usize>,
+    /// The partition and sequence of each batch that was sent.
+    pub(super) batches: BTreeSet<(usize, u32)>,
     pub(super) is_commit_sent: bool,
     pub(super) is_commit_acknowledged: bool,
     /// A partition whose batch was still in flight at an abort that kept the epoch. The protocol
@@ -22,6 +27,14 @@ pub(super) struct History {
     pub(super) transactions: Vec<Outline>,
     /// The client that was given each producer ID and epoch.
     owners: BTreeMap<Producer, usize>,
+    /// The InitProducerId of each ID that has reached a coordinator last.
+    pub(super) last_init: BTreeMap<TransactionalId, Attempt>,
+    /// The producers whose transaction an operator has tried to abort.
+    pub(super) aborted: BTreeSet<Producer>,
+    /// The markers that have reached a partition, by their decision.
+    marked: BTreeSet<(Option<EpochOffset>, usize)>,
+    /// The last time at which a marker with this epoch first reached a partition.
+    last_marked_ms: BTreeMap<Producer, u64>,
 }
 
 impl History {
@@ -35,16 +48,27 @@ impl History {
         Ok(())
     }
 
+    pub(super) fn marker_arrived(&mut self, marker: &Marker, partition: usize, now_ms: u64) {
+        if self.marked.insert((marker.decision, partition)) {
+            let producer = Producer::new(marker.producer.0, marker.epoch.0);
+            self.last_marked_ms.insert(producer, now_ms);
+        }
+    }
+
+    /// Returns a time before which the producer's current transaction cannot have begun.
+    pub(super) fn unblocked_ms(&self, producer: Producer) -> u64 {
+        self.last_marked_ms.get(&producer).copied().unwrap_or(0)
+    }
+
     /// Checks the transactions that are visible in each partition, and counts the committed ones.
-    pub(super) fn check(&self, visible: &[BTreeSet<usize>]) -> Result<usize, Violation> {
+    pub(super) fn check(&self, visible: &[BTreeSet<(usize, u32)>]) -> Result<usize, Violation> {
         let mut committed = 0;
         for (number, outline) in self.transactions.iter().enumerate() {
-            let partitions = outline.partitions.iter().copied();
-            let partitions = partitions.filter(|&it| Some(it) != outline.abandoned);
-            let seen = partitions
-                .filter(|&it| visible[it].contains(&number))
+            let seen = (outline.batches.iter())
+                .filter(|(partition, _)| Some(*partition) != outline.abandoned)
+                .filter(|&&(partition, sequence)| visible[partition].contains(&(number, sequence)))
                 .count();
-            let is_whole = seen == outline.partitions.len();
+            let is_whole = seen > 0 && seen == outline.batches.len();
             let problem = if seen > 0 && !outline.is_commit_sent {
                 "is visible without a commit"
             } else if seen > 0 && !is_whole {

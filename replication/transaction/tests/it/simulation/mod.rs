@@ -2,7 +2,7 @@
 //!
 //! Coordinators and leaders fail over and lose their uncommitted records, and a replaced
 //! coordinator may keep running. Messages are lost, delayed and repeated. No committed record is
-//! ever lost.
+//! ever lost, but leaders forget producers, and partitions stay offline for long.
 
 mod campaign;
 mod client;

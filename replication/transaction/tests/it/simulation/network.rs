@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rng::Rng;
 use transaction::{Claim, Now, Producer, Request, Response, TransactionError, TransactionalId};
-use types::{EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
+use types::{EpochOffset, Marker, Monotonic, ProducerId, Sequence, TimestampMs};
 
 pub(super) type Outcome = Result<Response, TransactionError>;
 
@@ -16,12 +16,32 @@ pub(super) struct Attempt {
     pub(super) number: u64,
 }
 
+/// A batch, and those that are pipelined behind it on its connection.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
     pub(super) attempt: Attempt,
     pub(super) claim: Claim,
-    /// The index of the transaction in the history. It writes at most one batch per partition.
+    /// The index of the transaction in the history.
     pub(super) transaction: usize,
+    pub(super) partition: usize,
+    /// Each batch has one record.
+    pub(super) sequence: u32,
+    /// The sequence after the last batch of the pipeline.
+    pub(super) end: u32,
+}
+
+impl Batch {
+    pub(super) fn identity(&self) -> (Producer, Sequence) {
+        let producer = Producer::new(self.claim.producer.0, self.claim.epoch.0);
+        (producer, Sequence::ZERO.after(self.sequence))
+    }
+}
+
+/// The reason why a leader did not append a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Unconfirmed(TransactionError),
+    OutOfOrder,
 }
 
 /// A partition in one of its leader epochs.
@@ -35,7 +55,8 @@ pub(super) struct Leader {
 #[derive(Clone, Debug)]
 pub(super) enum Caller {
     Client(Attempt),
-    Confirming(Leader, Batch),
+    /// A leader, and the number of its request.
+    Confirming(Leader, u64),
     /// A leader with an open transaction that starts at the given index of its log.
     Resolving(Leader, Producer, usize),
 }
@@ -62,7 +83,11 @@ pub(super) enum Event {
     Wake(Attempt),
     Request(usize, Request, Caller),
     Response(Caller, Outcome),
-    Produce(usize, Batch),
+    /// A node that doubts the connection of an EndTxn has waited for its end.
+    Doubted(usize, Request, Attempt),
+    Produce(Batch),
+    /// The result for the batch with this sequence.
+    Produced(Attempt, u32, Result<(), Refusal>),
     /// The coordinator with this leader epoch commits its oldest uncommitted record.
     CommitRecord(i32),
     Allocated(i32),
@@ -74,6 +99,8 @@ pub(super) enum Event {
     Marked(Delivery),
     /// A partition's high watermark reaches the given end.
     Replicated(Leader, usize),
+    /// An offline partition gets a leader.
+    Online(usize),
     Fault,
 }
 
