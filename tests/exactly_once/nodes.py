@@ -59,12 +59,15 @@ class Nodes:
             if process.poll() is not None:
                 raise Failed(f"node {node} has exited:\n{(self.scratch / f'{node}.log').read_text()[-2000:]}")
 
+    def kill(self, node: int) -> None:
+        self.processes[node].kill()
+        self.processes[node].wait()
+
     def crash(self):
         """Kills the next node, restarts it, and waits until it has caught up."""
         node = next(self.victims)
         self.check_alive()
-        self.processes[node].kill()
-        self.processes[node].wait()
+        self.kill(node)
         self.start(node)
         self.await_health()
 

@@ -9,6 +9,7 @@ import traceback
 from pathlib import Path
 
 import checks
+import upgrades
 from harness.bench import text_lines
 from kafka import Kafka
 from nodes import Nodes
@@ -44,7 +45,9 @@ def run(name, options):
         nodes = Nodes(riverrun, scratch, options.nodes, options.upgrade_from)
         try:
             nodes.await_health()
-            if options.upgrade_from:
+            if options.upgrade_from and upgrades.has_transactions(options.upgrade_from):
+                upgrades.check(nodes, options.upgrade_from, options.tools)
+            elif options.upgrade_from:
                 checks.upgrade(nodes, options.upgrade_from)
             else:
                 CHECKS[name](Kafka(nodes.bootstrap, options.tools, scratch, text_lines(ROOT)), nodes, options.tools)
