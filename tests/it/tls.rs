@@ -336,3 +336,78 @@ fn a_secure_development_node_serves_only_its_user_across_restarts() {
     std::fs::write(&properties, first.replace("password=\"", "password=\"x")).unwrap();
     assert!(!run(&broker, &["topic", "list"]).status.success());
 }
+
+#[test]
+fn no_output_has_a_secret_from_a_file_or_a_provider() {
+    let scratch = Scratch::new("secrets");
+    let path = |name: &str| scratch.path().join(name).display().to_string();
+    std::fs::write(path("secret"), "zq7-provided\n").unwrap();
+    let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+    let placeholder = format!("${{dir:{}:secret}}", scratch.path().display());
+    let provider = [
+        "config.providers=dir".to_owned(),
+        format!("config.providers.dir.class={class}"),
+    ];
+    let password = format!("ssl.key.password={placeholder}");
+    let node = Node::start("secrets-node", &[&provider[0], &provider[1], &password]);
+    let mut printed = String::new();
+    let mut run = |arguments: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+        let output = command.args(arguments.split(' ')).output().unwrap();
+        printed.extend([output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap()));
+        output.status.success()
+    };
+    let (file, bundle, broker) = (
+        path("server.properties"),
+        path("bundle"),
+        node.broker.bootstrap(),
+    );
+    // A client's placeholder is only text, so it is not a number.
+    std::fs::write(path("number"), "7777").unwrap();
+    let number = placeholder.replace(":secret}", ":number}");
+    assert!(!run(&format!(
+        "config set --broker 1 log.retention.ms={number} -b {broker}"
+    )));
+    assert!(run(&format!(
+        "config set --broker 1 log.retention.ms=7777 -b {broker}"
+    )));
+    let pem =
+        "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIzq7A+b\nzq7==\n-----END PRIVATE KEY-----";
+    for (content, is_valid) in [
+        (
+            format!("{password}\nssl.truststore.password=zq7\nzq7\n{pem}"),
+            true,
+        ),
+        (format!("listeners=SSL://127.0.0.1:0\n{pem}"), false),
+        ("broker.rack=a\\\nssl.key.password=zq7".to_owned(), false),
+        (format!("num.partitions={placeholder}"), false),
+    ] {
+        std::fs::write(&file, format!("{}\n{content}\n", provider.join("\n"))).unwrap();
+        assert_eq!(
+            run(&format!("config check {file} -o json")),
+            is_valid,
+            "{content}"
+        );
+        if !is_valid {
+            assert!(!run(&format!(
+                "serve --config {file} --set data.dir={}",
+                path("data")
+            )));
+        }
+        std::fs::remove_file(&bundle).unwrap_or_default();
+        // The bundle includes the output of `doctor`.
+        assert!(run(&format!(
+            "debug bundle --config {file} --out {bundle} -b {broker}"
+        )));
+        let archive = Command::new("tar")
+            .args(["xzOf", &bundle])
+            .output()
+            .unwrap();
+        let archive = String::from_utf8_lossy(&archive.stdout);
+        assert!(
+            archive.contains("ssl.key.password") && !archive.contains("zq7"),
+            "{content}"
+        );
+    }
+    assert!(!(printed + &node.log()).contains("zq7"));
+}

@@ -162,7 +162,8 @@ impl Security {
             let (_, row) = find(name)?;
             let value = entry.value.expose();
             // A URL can have a password or a token in it.
-            let is_secret = row.is_secret || name.ends_with(".url") && value.contains(['@', '?']);
+            let is_secret =
+                row.is_secret || name.ends_with("endpoint.url") && value.contains(['@', '?']);
             Some((entry.name.as_str(), row, (!is_secret).then_some(value)))
         })
     }
