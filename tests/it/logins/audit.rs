@@ -21,7 +21,13 @@ fn assert_line(node: &Nodes, id: usize, parts: &[&str]) {
 
 #[test]
 fn logins_console_reads_and_deletions_of_groups_have_lines() {
-    let node = Secured::start("audit-lines", &["offsets.topic.num.partitions=1"]);
+    let node = Secured::start(
+        "audit-lines",
+        &[
+            "offsets.topic.num.partitions=1",
+            "offsets.topic.replication.factor=1",
+        ],
+    );
     let mut alice = node.caller();
     log_in(&mut alice, &plain("alice")).unwrap();
     assert_line(
