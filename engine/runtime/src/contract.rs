@@ -33,6 +33,7 @@
 //! | `launch`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -273,4 +274,14 @@ pub fn is_disk_full(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
+}
+
+/// Acts on the listeners of this process without the shards that own them. Failures are ignored,
+/// because the supervisor repeats the calls for as long as it needs them.
+pub trait Ports {
+    /// Shuts down every connection that the listener at an address has accepted.
+    fn disconnect(&self, listener: SocketAddr);
+
+    /// Accepts the pending connections of a listener, sends `response` on each, and closes them.
+    fn refuse(&self, listener: SocketAddr, response: &[u8]);
 }

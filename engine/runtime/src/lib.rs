@@ -60,6 +60,7 @@ mod queue;
 mod resolver;
 mod semaphore;
 mod shard;
+mod supervisor;
 mod task;
 mod tcp;
 pub mod testing;
@@ -79,8 +80,8 @@ pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, LaunchError, LaunchOptions, LockError, OpenMode,
-    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls, Synced, Transferred,
-    is_disk_full,
+    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Ports, Queue, Signal, Stalls, Synced,
+    Transferred, is_disk_full,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
@@ -102,6 +103,7 @@ pub use queue::{Closed, LocalQueue, TryPushError};
 pub use resolver::Resolver;
 pub use semaphore::{Permit, Semaphore};
 pub use shard::{allowed_cpus, check_data_dir, launch, preflight, register_memory_barrier, stalls};
+pub use supervisor::{Supervisor, supervise};
 pub use task::{Task, offload, sleep, sleep_until, spawn, yield_if_due};
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use watch::Watch;

@@ -28,6 +28,7 @@ mod network;
 mod node;
 mod rng;
 mod simulation;
+mod supervisor;
 mod task;
 mod world;
 
@@ -47,4 +48,5 @@ pub(crate) use disk::file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use network::stream::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};
 pub(crate) use node::{boot_id, next_signal, shortages, stalls};
+pub(crate) use supervisor::Supervisor;
 pub(crate) use task::{Task, fill_random, in_background, offload, spawn, yield_if_due};

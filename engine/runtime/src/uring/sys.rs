@@ -586,6 +586,13 @@ pub(super) fn duplicate(fd: &impl AsFd) -> io::Result<OwnedFd> {
     fd.as_fd().try_clone_to_owned()
 }
 
+/// Duplicates whatever descriptor has this number now. Fails if there is none.
+pub(super) fn duplicate_number(fd: RawFd) -> io::Result<OwnedFd> {
+    // SAFETY: no pointers are passed, the original descriptor is not changed, and the result is
+    // checked before it is owned.
+    own(unsafe { libc::fcntl(fd, libc::F_DUPFD_CLOEXEC, 0) })
+}
+
 fn own(fd: RawFd) -> io::Result<OwnedFd> {
     check(fd.into())?;
     // SAFETY: the kernel has just returned the descriptor, so it has no other owner.

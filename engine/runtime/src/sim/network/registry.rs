@@ -137,6 +137,19 @@ impl Network {
         count
     }
 
+    /// Resets every connection that a port has accepted.
+    pub(crate) fn reset_port(&self, host: HostId, port: u16) {
+        let links = self.links.borrow();
+        for link in links.iter().filter(|it| it.is_to(host, port)) {
+            link.pipes.iter().for_each(Pipe::reset);
+        }
+    }
+
+    /// Takes a connection from a listener's accept queue.
+    pub(crate) fn accept(&self, host: HostId, port: u16) -> Option<Arc<Socket>> {
+        self.listeners.borrow().get(&(host, port))?.try_pop()
+    }
+
     /// Blocks traffic from one host to another. The reverse direction is unaffected.
     pub(crate) fn cut(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().insert((from, to));
