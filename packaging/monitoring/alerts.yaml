@@ -9,6 +9,18 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} does not respond"
+      - alert: RiverrunNodeFault
+        expr: max by (node, cause) (riverrun_node_fault{cause!~"no_heartbeat|no_controller"}) == 1
+        labels: { severity: page }
+        annotations:
+          summary: "node {{ $labels.node }} cannot do its work: {{ $labels.cause }}"
+      # A restart also causes these faults, so they must last.
+      - alert: RiverrunNodeCutOff
+        expr: max by (node, cause) (riverrun_node_fault{cause=~"no_heartbeat|no_controller"}) == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "node {{ $labels.node }} has no contact with the controller: {{ $labels.cause }}"
       - alert: RiverrunPartitionsWithoutLeader
         expr: max(riverrun_partitions_without_leader) > 0
         for: 30s

@@ -95,6 +95,7 @@ fn health_and_readiness_endpoints_respond() {
     producer.send("x", 0, 0, b"x");
     producer.flush();
     assert_eq!(get(broker.admin(), "/readyz").0, 200);
+    assert_eq!(get(broker.admin(), "/livez"), (200, "alive\n".to_owned()));
     assert_eq!(get(broker.admin(), "/nothing").0, 404);
 }
 

@@ -362,6 +362,45 @@ fn a_node_that_stops_responds_to_requests_that_are_still_waiting() {
 }
 
 #[test]
+fn a_leader_that_reaches_no_other_node_refuses_clients_until_one_returns() {
+    let nodes = start("replicas-cut-off", &[1, 2, 3], "min.insync.replicas=2");
+    let leader = nodes.partition("t")["leader"].as_u64().unwrap();
+    let leader = usize::try_from(leader).unwrap();
+    let others = || (1..=3).filter(|&id| id != leader);
+    others().for_each(|id| nodes.signal(id, "-STOP"));
+    let (mut client, deadline) = (caller(&nodes, leader), Instant::now() + TIMEOUT);
+    let refusal = loop {
+        if let Some(refusal) = code(&client.call(&record(1, 30_000), 9)) {
+            break refusal;
+        }
+        assert!(Instant::now() < deadline, "the leader keeps acknowledging");
+    };
+    assert_eq!(refusal, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(read(&nodes, leader, "").error_code, refusal.code());
+    others().for_each(|id| nodes.signal(id, "-CONT"));
+    nodes.await_health();
+    nodes.run_ok("produce t", b"last\n");
+}
+
+#[test]
+fn cluster_health_names_the_cause_of_a_fenced_broker() {
+    let mut nodes = start("replicas-cause", &[1, 2, 3], "min.insync.replicas=2");
+    nodes.kill(3);
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let output = nodes.run("cluster health -o json", b"").stdout;
+        let health: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
+        let mut problems = health["problems"].as_array().into_iter().flatten();
+        if let Some(fenced) = problems.find(|it| it["kind"] == "broker_fenced") {
+            assert_eq!(fenced["broker"], 3);
+            assert_eq!(fenced["cause"], "no_heartbeat");
+            return;
+        }
+        assert!(Instant::now() < deadline, "{health}");
+    }
+}
+
+#[test]
 fn a_stopping_leader_returns_not_leader_to_an_old_producer_before_closing() {
     let nodes = start("replicas-old", &[1, 2, 3], "min.insync.replicas=2");
     let mut producer = caller(&nodes, 1);

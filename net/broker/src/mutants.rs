@@ -37,5 +37,24 @@ types::mutants! {
         ServesBeforeMetadata,
         /// A starting node checks passwords before it has loaded its users.
         LoginBeforeMetadata,
+
+        /// A node with a hung shard keeps its lease.
+        HungShardKeepsLease,
+        /// The clients of a node with a hung shard stay connected.
+        HungShardKeepsClients,
+        /// A node that receives no metadata keeps its lease.
+        DeafBrokerKeepsLease,
+        /// A node whose metadata log hangs keeps its lease.
+        HungDiskKeepsLease,
+        /// A leader that is cut off from all other nodes keeps serving.
+        IsolatedLeaderServes,
+        /// A leader without a controller stops serving although its followers are there.
+        FollowersNotProbed,
+        /// A node that refuses a partition keeps the clients that ask it for the leader.
+        StaleMetadataKeepsClients,
+        /// A leader whose disk is slow keeps its partitions.
+        SlowLeaderStays,
+        /// A leader whose disk is slow hands over even if its followers are just as slow.
+        FollowerDisksIgnored,
     }
 }

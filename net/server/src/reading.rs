@@ -91,7 +91,9 @@ pub(crate) async fn read_requests<S: Service>(
             Next::Stop => return Ok(ReadEnd::Stopped),
         }
         connection.liveness.reading.set(Reading::Serving);
-        if let Some(shard) = connection.session.moves_to() {
+        if session.is_closing() {
+            connection.liveness.drain();
+        } else if let Some(shard) = connection.session.moves_to() {
             return Ok(ReadEnd::Moves(shard));
         }
         // Yield, so that a connection that always has a frame ready cannot starve the others.

@@ -234,6 +234,15 @@ impl<S: Service> Server<S> {
         metrics
     }
 
+    /// Aborts the connections that are waiting for a response.
+    pub fn abort_waiting(&self) {
+        self.connections.for_each_open(|connection| {
+            if connection.window.in_flight() > 0 {
+                connection.liveness.abort(Error::Shutdown);
+            }
+        });
+    }
+
     /// Stops reading, responds to the requests already read, and closes all connections.
     ///
     /// Connections that are not done after `grace_period` are aborted. A client that keeps sending

@@ -40,6 +40,7 @@ pub struct Session {
     has_affinity: Cell<bool>,
     moves_to: Cell<Option<ShardId>>,
     moves: Cell<u32>,
+    is_closing: Cell<bool>,
     rejected_batches: RefCell<RejectedBatches>,
     first_batches: RefCell<FirstBatches>,
 }
@@ -80,6 +81,7 @@ impl Session {
             has_affinity: Cell::new(false),
             moves_to: Cell::new(None),
             moves: Cell::new(0),
+            is_closing: Cell::new(false),
             rejected_batches: RefCell::default(),
             first_batches: RefCell::default(),
         }
@@ -192,6 +194,15 @@ impl Session {
 
     pub fn first_batches(&self) -> RefMut<'_, FirstBatches> {
         self.first_batches.borrow_mut()
+    }
+
+    /// Closes the connection once the requests that have arrived have their responses.
+    pub fn close_after_response(&self) {
+        self.is_closing.set(true);
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing.get()
     }
 
     /// Stops reading requests until `until`. This never shortens an existing mute.

@@ -8,8 +8,8 @@
 //! timer ─► fence_expired ─► fencing requests ─► decide, commit, apply
 //! ```
 //!
-//! The controller measures a lease from the arrival of the last heartbeat. The broker measures it
-//! from the time of sending, so its own view of the lease expires before other brokers take over.
+//! The controller measures a lease from the arrival of the last heartbeat. A broker that sends
+//! heartbeats is fenced too if it asks for that, or if it has stopped applying metadata.
 //!
 //! Each heartbeat carries the length of the broker's lease, so `broker.session.timeout.ms` may
 //! differ between nodes. The controller's value applies until the first heartbeat, and to older
@@ -31,6 +31,19 @@ use crate::request::{BrokerStep, Request};
 /// The maximum extension of a lease beyond the end of a stall.
 const STALL_EXTENSION_MAX: Duration = Duration::from_secs(5);
 
+/// A broker is fenced if it is behind and applies no metadata for this long, or for five leases if
+/// that is longer. A saturated disk delays metadata by seconds, and a broker that knows of a fault
+/// asks to be fenced much sooner.
+const METADATA_STALL_MAX: Duration = Duration::from_secs(10);
+
+/// The same limit for a broker whose disk hangs. If all disks hang, nothing is committed, so no
+/// broker falls behind.
+const HUNG_DISK_STALL_MAX: Duration = Duration::from_millis(100);
+
+/// The most that one heartbeat adds to a broker's stall. A longer gap may be a pause of the
+/// controller, after which the heartbeat is outdated.
+const STALL_STEP_MAX: Duration = Duration::from_millis(250);
+
 /// A broker's heartbeat, equivalent to Kafka's `BrokerHeartbeat` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
@@ -40,6 +53,8 @@ pub struct Heartbeat {
     pub revision: u64,
     /// Whether the broker requests to be fenced because it is not ready.
     pub wants_fence: bool,
+    /// Whether the disk with the broker's metadata log hangs.
+    pub cannot_persist: bool,
     /// Whether the broker requests a controlled shutdown.
     pub wants_shutdown: bool,
     /// The length of the broker's lease, or `None` for the controller's default.
@@ -76,6 +91,9 @@ struct Session {
     lease: Duration,
     /// The highest image revision that the broker has reported.
     revision: u64,
+    /// The time for which the broker has been behind without progress, and the time of the
+    /// heartbeat that last showed it.
+    stall: Option<(Duration, Monotonic)>,
     /// A revision that contains the registration. The broker must reach it before it is unfenced.
     registration_revision: u64,
     /// A revision in which other brokers lead this broker's partitions. A controlled shutdown
@@ -83,18 +101,50 @@ struct Session {
     handover_revision: Option<u64>,
 }
 
+impl Session {
+    fn record_revision(&mut self, revision: u64, image: &Image, now: Monotonic) {
+        let stalled = match self.stall {
+            Some((stalled, at)) if revision <= self.revision => {
+                stalled + now.since(at).min(STALL_STEP_MAX)
+            }
+            _ => Duration::ZERO,
+        };
+        self.revision = self.revision.max(revision);
+        self.stall = (self.revision < image.revision()).then_some((stalled, now));
+    }
+
+    fn has_stalled_for(&self, limit: Duration) -> bool {
+        self.stall.is_some_and(|(stalled, _)| stalled >= limit)
+    }
+
+    /// Returns whether the broker cannot work although it sends heartbeats.
+    fn is_broken(&self, heartbeat: &Heartbeat) -> bool {
+        let limit = if heartbeat.cannot_persist {
+            HUNG_DISK_STALL_MAX
+        } else {
+            METADATA_STALL_MAX.max(self.lease.saturating_mul(5))
+        };
+        heartbeat.wants_fence || self.has_stalled_for(limit)
+    }
+}
+
 /// The leases of all registered brokers.
 #[derive(Clone, Debug)]
 pub struct BrokerLeases {
     lease: Duration,
     sessions: BTreeMap<NodeId, Session>,
+    /// No broker counts as broken before this time. See [`Self::allow_for_stall`].
+    lenient_until: Monotonic,
 }
 
 impl BrokerLeases {
     /// Starts a fresh lease for every broker. Called when a controller becomes active.
     pub fn new(lease: Duration, image: &Image, now: Monotonic) -> Self {
-        let sessions = BTreeMap::new();
-        let mut brokers = Self { lease, sessions };
+        let mut brokers = Self {
+            lease,
+            sessions: BTreeMap::new(),
+            lenient_until: Monotonic::ZERO,
+        };
         let now = if mutants::is_on(Mutant::LeasesNotRenewed) {
             Monotonic::ZERO
         } else {
@@ -119,6 +169,7 @@ impl BrokerLeases {
                 renewed_at: now,
                 lease: self.lease,
                 revision: 0,
+                stall: None,
                 registration_revision: image.revision(),
                 handover_revision: None,
             };
@@ -152,13 +203,13 @@ impl BrokerLeases {
         session.process = Process::Running;
         session.renewed_at = session.renewed_at.max(now);
         session.lease = heartbeat.session_timeout.unwrap_or(self.lease);
-        session.revision = session.revision.max(heartbeat.revision);
+        session.record_revision(heartbeat.revision, image, now);
         if broker.is_shutting_down {
             session
                 .handover_revision
                 .get_or_insert_with(|| image.revision());
         }
-        let step = self.next_step(image, broker, heartbeat);
+        let step = self.next_step(image, broker, heartbeat, now);
         Ok(step.map(|step| Request::ChangeBroker { node, epoch, step }))
     }
 
@@ -200,11 +251,13 @@ impl BrokerLeases {
         image: &Image,
         broker: &Broker,
         heartbeat: &Heartbeat,
+        now: Monotonic,
     ) -> Option<BrokerStep> {
         if image.level() < LEVEL_CLUSTER {
             return None;
         }
-        let is_ready = !heartbeat.wants_fence && !heartbeat.wants_shutdown;
+        let is_broken = self.sessions[&heartbeat.node].is_broken(heartbeat);
+        let is_ready = !is_broken && !heartbeat.cannot_persist && !heartbeat.wants_shutdown;
         if broker.is_fenced {
             let may_unfence = is_ready && !broker.is_shutting_down && self.is_caught_up(heartbeat);
             may_unfence.then_some(BrokerStep::Unfence)
@@ -214,7 +267,7 @@ impl BrokerLeases {
         } else if heartbeat.wants_shutdown {
             Some(BrokerStep::ShutDown)
         } else {
-            heartbeat.wants_fence.then_some(BrokerStep::Fence)
+            (is_broken && now >= self.lenient_until).then_some(BrokerStep::Fence)
         }
     }
 
@@ -224,7 +277,7 @@ impl BrokerLeases {
     }
 
     /// Returns whether all active brokers have seen the new leaders of a stopping broker's
-    /// partitions.
+    /// partitions. A broker that has applied nothing for a whole lease is not waited for.
     fn is_handover_complete(&self, image: &Image, node: NodeId) -> bool {
         let Some(handover_revision) = self
             .sessions
@@ -234,7 +287,9 @@ impl BrokerLeases {
             return false;
         };
         let mut others = image.brokers().filter(|(_, broker)| broker.is_active());
-        others.all(|(other, _)| self.sessions[&other].revision >= handover_revision)
+        let is_done =
+            |it: &Session| it.revision >= handover_revision || it.has_stalled_for(it.lease);
+        others.all(|(other, _)| is_done(&self.sessions[&other]))
             || mutants::is_on(Mutant::StopsBeforeOthersKnow)
     }
 
@@ -257,6 +312,7 @@ impl BrokerLeases {
     /// Leases are therefore extended by twice the length of the stall.
     pub fn allow_for_stall(&mut self, stall: Duration, now: Monotonic) {
         let latest = now.after(stall.min(STALL_EXTENSION_MAX));
+        self.lenient_until = self.lenient_until.max(latest);
         for session in self.sessions.values_mut() {
             session.renewed_at = session
                 .renewed_at

@@ -164,6 +164,11 @@ impl Follower {
         }
     }
 
+    /// Returns the leader epoch in the latest metadata.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
     /// Returns the fetch to send to [`Self::leader`] now, if any.
     ///
     /// Call this after every other method, and at the [`Self::deadline`].

@@ -269,6 +269,13 @@ impl InSyncReplicas {
         SLOW_LATENCY_MIN.max(median.saturating_mul(SLOW_FACTOR))
     }
 
+    /// Returns the latency of the slowest follower in the ISR, if the leader is writing.
+    pub(crate) fn follower_latency(&self, now: Monotonic) -> Option<Duration> {
+        let in_sync = self.followers.iter().filter(|it| it.is_in_sync);
+        let slowest = in_sync.map(|it| it.lag.latency(now)).max();
+        slowest.filter(|_| self.leader_lag.is_active(now))
+    }
+
     pub(crate) fn resend(&mut self, now: Monotonic) {
         if let Some(pending) = &mut self.pending {
             pending.due = now;

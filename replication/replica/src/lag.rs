@@ -112,6 +112,11 @@ impl Lag {
         }
     }
 
+    /// Returns whether an append is being timed, or was a moment ago.
+    pub(crate) fn is_active(&self, now: Monotonic) -> bool {
+        self.target.is_some() || (!self.last.is_zero() && now.since(self.since) < SLOW_FOR)
+    }
+
     pub(crate) fn is_slow(&self, now: Monotonic) -> bool {
         self.slow_since.is_some() && self.fast_at().is_none_or(|at| now < at)
     }

@@ -314,6 +314,12 @@ impl Leader {
         }
     }
 
+    /// Returns the time that the slowest follower in the ISR takes to persist an append. Returns
+    /// `None` if there is no such follower or no recent append.
+    pub fn follower_latency(&self, now: Monotonic) -> Option<Duration> {
+        self.replicas.follower_latency(now)
+    }
+
     /// Returns the replicas to query in order to confirm that there is no newer leader.
     pub fn leadership_check(&self) -> LeadershipCheck {
         self.replicas.leadership_check()

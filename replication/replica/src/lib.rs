@@ -42,6 +42,7 @@
 //!
 //! **Time.** Call `poll` when the `deadline` is reached.
 
+mod disk;
 mod follower;
 mod isr;
 mod lag;
@@ -51,6 +52,7 @@ pub mod mutants;
 mod recovery;
 mod remote;
 
+pub use disk::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
 pub use follower::{FetchTimeouts, Follower, Halted, InheritedState, Step};
 pub use isr::LeadershipCheck;
 pub use leader::{Acknowledgement, Error, Leader};

@@ -83,6 +83,14 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
     }
 }
 
+/// Waits for a disk operation that holds up the next acknowledgements, so that a hang is noticed.
+async fn awaited<T>(shared: &Shared, operation: impl Future<Output = T>) -> T {
+    shared.writing_since.set(Some(runtime::now()));
+    let result = operation.await;
+    shared.writing_since.set(None);
+    result
+}
+
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -161,7 +169,8 @@ impl Rounds {
             self.write(&built.slot, built.buffer, Synced::Yes).await?;
         } else {
             self.write(&built.slot, built.buffer, Synced::No).await?;
-            self.check(built.slot.file.file.sync_data().await)?;
+            let synced = built.slot.file.file.sync_data();
+            self.check(awaited(&self.shared, synced).await)?;
             let deferred = self.deferred.take();
             self.complete(deferred);
         }
@@ -268,10 +277,7 @@ impl Rounds {
         let position = block_floor(slot.position);
         let (space, file) = (&self.shared.space, &slot.file.file);
         let written = space.write(should_abort, file, buffer, position, synced);
-        self.shared.writing_since.set(Some(runtime::now()));
-        let written = written.await;
-        self.shared.writing_since.set(None);
-        self.check(written)
+        self.check(awaited(&self.shared, written).await)
     }
 
     fn check(&self, result: io::Result<()>) -> Result<(), Offline> {
@@ -324,7 +330,7 @@ impl Rounds {
         let Some(sync) = &mut self.deferred_sync else {
             return Ok(());
         };
-        let synced = (&mut sync.task).await;
+        let synced = awaited(&self.shared, &mut sync.task).await;
         self.end_deferred_sync(synced)
     }
 

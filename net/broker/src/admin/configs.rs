@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use controller::image::{Configs, LEVEL_TRANSACTIONS};
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
 use controller::{DecideError, Reply as Controlled, Request as Control};
+use serde_json::{Value, json};
 use server::Request;
 use types::{ErrorCode, NodeId};
 use wire::messages::describe_configs::{
@@ -40,6 +41,10 @@ const LIST_ALL_TYPES_VERSION: i16 = 1;
 /// A read-only broker config that states the release, for which Kafka's protocol has no field. It is
 /// returned only by name, so that tools that copy a broker's configs do not meet it.
 const VERSION_KEY: &str = "riverrun.version";
+
+/// Like [`VERSION_KEY`], for the faults of all nodes that a broker knows of. The value is a JSON
+/// array of objects with the members `node`, `cause` and `reason`.
+const FAULTS_KEY: &str = "riverrun.node.faults";
 
 /// Handles DescribeConfigs.
 pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
@@ -86,17 +91,30 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         .filter(wanted)
         .map(|entry| config(entry, body))
         .collect();
-    if kind == RESOURCE_BROKER && keys.into_iter().flatten().any(|key| key == VERSION_KEY) {
-        result.configs.push(ConfigResult {
-            name: VERSION_KEY.to_owned(),
-            value: Some(env!("CARGO_PKG_VERSION").to_owned()),
-            read_only: true,
-            config_source: SOURCE_DEFAULT,
-            config_type: TYPE_STRING,
-            ..Default::default()
-        });
+    for name in [VERSION_KEY, FAULTS_KEY] {
+        if kind == RESOURCE_BROKER && keys.into_iter().flatten().any(|key| key == name) {
+            let value = match name {
+                VERSION_KEY => env!("CARGO_PKG_VERSION").to_owned(),
+                _ => node_faults(context.shard),
+            };
+            result.configs.push(ConfigResult {
+                name: name.to_owned(),
+                value: Some(value),
+                read_only: true,
+                config_source: SOURCE_DEFAULT,
+                config_type: TYPE_STRING,
+                ..Default::default()
+            });
+        }
     }
     result
+}
+
+fn node_faults(shard: &Shard) -> String {
+    let faults = shard.node_faults().into_iter();
+    let faults =
+        faults.map(|it| json!({ "node": it.node_id, "cause": it.cause, "reason": it.reason }));
+    Value::from_iter(faults).to_string()
 }
 
 /// Checks an operation on a topic or a group, or on the cluster for the configs of brokers.

@@ -19,7 +19,7 @@ use controller::{
 use quorum::Change;
 use runtime::{Queue, TaskGroup};
 use types::{Monotonic, NodeId, TopicPartition, VoterId};
-use wire::cluster::calls::{CallRejection, Introduction};
+use wire::cluster::calls::{CallRejection, Introduction, NodeFault};
 
 use super::driver::ControllerDriver;
 use super::error::ControlError;
@@ -27,6 +27,7 @@ use super::roster::{DesiredMembers, Roster};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
+use crate::shard::Cause;
 
 /// The interval between checks for work that no event triggers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,6 +41,12 @@ const LONG_STALL: Duration = Duration::from_millis(250);
 /// The time allowed for processing queued heartbeats after a stall.
 const STALL_GRACE: Duration = Duration::from_millis(150);
 
+/// The time after its last report at which a broker's fault is forgotten.
+const FAULT_EXPIRY: Duration = Duration::from_secs(2);
+
+/// The size limit of a fault's description, which every heartbeat response repeats.
+const FAULT_SIZE_MAX: usize = 8 * 1024;
+
 const MIN_ISR_KEY: &str = "min.insync.replicas";
 
 /// Performs the controller's duties while this node leads the quorum.
@@ -49,6 +56,8 @@ pub(crate) struct ActiveController {
     lease: Duration,
     /// `None` while another node leads.
     brokers: RefCell<Option<BrokerLeases>>,
+    /// The fault that each broker has reported, with the time of its last report.
+    faults: RefCell<BTreeMap<NodeId, (NodeFault, Monotonic)>>,
     /// The number of open RPC connections from each node.
     connections: RefCell<BTreeMap<NodeId, usize>>,
     /// The interval between preferred leader elections, or `None` if they are disabled.
@@ -84,6 +93,7 @@ impl ActiveController {
             dialer,
             lease: config.session_timeout,
             brokers: RefCell::new(None),
+            faults: RefCell::default(),
             connections: RefCell::default(),
             balance_interval: config
                 .balances_leaders
@@ -201,7 +211,7 @@ impl ActiveController {
             self.replicate_internal(name, replicas).await;
         }
         let since_balanced = runtime::now().since(self.balanced_at.get());
-        if self.balance_interval.is_some_and(|it| since_balanced >= it) {
+        if self.balance_interval.is_some_and(|it| since_balanced >= it) && !self.has_bad_disk() {
             self.balanced_at.set(runtime::now());
             while let Some(Reply::BalanceLeaders { more: true }) =
                 self.execute_internal(&Request::BalanceLeaders).await
@@ -256,23 +266,66 @@ impl ActiveController {
 
     pub(super) async fn on_heartbeat(
         &self,
-        heartbeat: &Heartbeat,
+        heartbeat: Heartbeat,
+        fault: Option<NodeFault>,
     ) -> Result<HeartbeatReply, CallRejection> {
+        // A suspended controller sends no metadata, for which no broker is to blame. It renews the
+        // lease, and does not respond as the controller.
+        let is_suspended = self.controller.quorum().is_suspended();
         let accepted = {
             let image = self.controller.image();
             let mut brokers = self.brokers.borrow_mut();
             let brokers = brokers.as_mut().ok_or(CallRejection::NotController)?;
-            brokers.on_heartbeat(&image, runtime::now(), heartbeat)
+            brokers.on_heartbeat(&image, runtime::now(), &heartbeat)
         };
         let request = accepted.map_err(|error| CallRejection::Refused(error.to_string()))?;
+        // A deposed controller keeps its leases until its next check.
+        if is_suspended || !self.controller.leads() {
+            return Err(CallRejection::NotController);
+        }
+        self.record_fault(heartbeat.node, fault);
         if let Some(request) = request {
             let result = self.controller.execute(&request).await;
             result.map_err(|_| CallRejection::NotController)?;
+            if !heartbeat.wants_shutdown && is_fencing(&request) {
+                self.log_fencing(heartbeat.node);
+            }
         }
         let image = self.controller.image();
         let brokers = self.brokers.borrow();
         let brokers = brokers.as_ref().ok_or(CallRejection::NotController)?;
-        Ok(brokers.respond(&image, heartbeat))
+        Ok(brokers.respond(&image, &heartbeat))
+    }
+
+    fn record_fault(&self, node: NodeId, fault: Option<NodeFault>) {
+        let (mut faults, now) = (self.faults.borrow_mut(), runtime::now());
+        faults.retain(|&it, (_, at)| it != node && now.since(*at) < FAULT_EXPIRY);
+        let is_valid = |it: &NodeFault| {
+            it.node_id == node.0 && it.cause.len() + it.reason.len() <= FAULT_SIZE_MAX
+        };
+        faults.extend(fault.filter(is_valid).map(|it| (node, (it, now))));
+    }
+
+    /// Returns the faults that brokers report.
+    pub(super) fn faults(&self) -> Vec<NodeFault> {
+        let faults = self.faults.borrow();
+        faults.values().map(|(fault, _)| fault.clone()).collect()
+    }
+
+    /// Returns whether an active broker would hand preferred leadership straight back.
+    fn has_bad_disk(&self) -> bool {
+        let causes = [Cause::SlowDisk, Cause::HungDisk].map(Cause::name);
+        let image = self.controller.image();
+        self.faults.borrow().iter().any(|(&node, (fault, _))| {
+            causes.contains(&&*fault.cause) && image.broker(node).is_some_and(|it| !it.is_fenced)
+        })
+    }
+
+    fn log_fencing(&self, node: NodeId) {
+        let faults = self.faults.borrow();
+        let reason = faults.get(&node).map(|(fault, _)| &*fault.reason);
+        let reason = reason.unwrap_or("it does not apply metadata");
+        tracing::warn!(%node, reason, "a broker cannot work: others have taken over its partitions");
     }
 
     /// Returns the other brokers that are restarting together with the one that registers (see
@@ -460,6 +513,11 @@ impl ActiveController {
             tracing::debug!(%error, "the members of the controller quorum cannot be changed now");
         }
     }
+}
+
+fn is_fencing(request: &Request) -> bool {
+    let step = BrokerStep::Fence;
+    matches!(request, Request::ChangeBroker { step: it, .. } if *it == step)
 }
 
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,14 +15,15 @@ use types::{
     TopicPartition,
 };
 use wire::cluster::calls::{
-    AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, LogEnd, Proposal,
-    QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker, ReportLogEnds, Resign,
-    ResignedPartition, TakeOffline,
+    AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, HeartbeatResponse,
+    LogEnd, Proposal, QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker, ReportLogEnds,
+    Resign, ResignedPartition, TakeOffline,
 };
 
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
 use super::error::ControlError;
 use super::forwarder::Forwarder;
+use super::health::BrokerHealth;
 use super::rpc_handlers::clock_skew;
 use super::rpc_service::{NodeService, RpcHandler};
 use crate::causes::with_causes;
@@ -63,7 +64,9 @@ pub(crate) struct BrokerLifecycle {
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
-    session_timeout: Duration,
+    health: BrokerHealth,
+    /// The node that was last known to be the controller.
+    last_controller: Cell<Option<NodeId>>,
     forwarder: Forwarder,
     /// Passes client requests to the controller one at a time, so that a burst cannot delay a
     /// leader election.
@@ -76,7 +79,7 @@ impl BrokerLifecycle {
         calls: Rc<RpcClient>,
         service: Rc<NodeService>,
         controller: Rc<ControllerDriver>,
-        session_timeout: Duration,
+        health: BrokerHealth,
     ) -> Self {
         let own_calls = RpcClient::new(Rc::clone(calls.dialer()));
         Self {
@@ -87,7 +90,8 @@ impl BrokerLifecycle {
             service,
             controller,
             epoch: Cell::new(None),
-            session_timeout,
+            health,
+            last_controller: Cell::new(None),
         }
     }
 
@@ -102,10 +106,22 @@ impl BrokerLifecycle {
         call: &C,
     ) -> Result<C::Response, CallError> {
         let leader = self.controller.leader().ok_or(CallError::NotController)?;
-        if leader == self.node() {
-            return Ok(call.clone().serve(&self.service, leader).await?);
-        }
-        let response = Box::pin(self.calls.call(leader, call, RPC_TIMEOUT));
+        self.call_leader(leader, call).await
+    }
+
+    async fn call_leader<C: RpcHandler + Clone>(
+        &self,
+        leader: NodeId,
+        call: &C,
+    ) -> Result<C::Response, CallError> {
+        // A request to this node's own controller would wait forever if its disk hangs.
+        let response = Box::pin(async {
+            if leader == self.node() {
+                Ok(call.clone().serve(&self.service, leader).await?)
+            } else {
+                self.calls.call(leader, call, RPC_TIMEOUT).await
+            }
+        });
         match race(response, self.controller.replaced(leader)).await {
             Either::Left(response) => response,
             Either::Right(()) => {
@@ -168,29 +184,43 @@ impl BrokerLifecycle {
         }
     }
 
-    fn heartbeat(&self, wants_shutdown: bool) -> Heartbeat {
-        let revision = self.controller.applied_revision();
-        Heartbeat {
+    /// Sends a heartbeat. A voter that gets no Raft messages forgets its leader, but still tries
+    /// it, so that the controller learns the reason.
+    async fn heartbeat(&self, wants_shutdown: bool) -> Result<HeartbeatResponse, CallError> {
+        let leader = self.controller.leader().or(self.last_controller.get());
+        self.last_controller.set(leader);
+        let (revision, lease) = (
+            self.controller.applied_revision(),
+            self.health.session_timeout(),
+        );
+        let mut heartbeat = Heartbeat {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             revision: i64::try_from(revision).unwrap_or(i64::MAX),
             wants_shutdown,
             clock: runtime::wall_clock().0,
-            session_timeout_ms: i32::try_from(self.session_timeout.as_millis()).unwrap_or(i32::MAX),
-        }
+            session_timeout_ms: i32::try_from(lease.as_millis()).unwrap_or(i32::MAX),
+            ..Heartbeat::default()
+        };
+        self.health.complete(&mut heartbeat);
+        let leader = leader.ok_or(CallError::NotController)?;
+        let response = self.call_leader(leader, &heartbeat).await?;
+        self.health.on_response(response.clone());
+        Ok(response)
     }
 
     /// Sends heartbeats until [`Self::controlled_shutdown`] takes over. Registers again if the
     /// controller no longer knows the broker.
     pub(crate) async fn keep_alive(&self, registration: RegisterBroker) {
         let leaving = self.stage.wait_until(|&stage| stage != Stage::Running);
-        race(leaving, self.send_heartbeats(registration)).await;
+        let heartbeats = Box::pin(self.send_heartbeats(registration));
+        race(leaving, race(heartbeats, self.health.run())).await;
     }
 
     async fn send_heartbeats(&self, registration: RegisterBroker) {
         let mut was_fenced = false;
         let clocks = PeerWarnings::new("clock skew between this node and the controller");
         loop {
-            match self.call_controller(&self.heartbeat(false)).await {
+            match self.heartbeat(false).await {
                 Ok(response) => {
                     if let (Some(difference), Some(leader)) =
                         (clock_skew(response.clock), self.controller.leader())
@@ -200,7 +230,7 @@ impl BrokerLifecycle {
                     if response.is_fenced != was_fenced {
                         if response.is_fenced {
                             tracing::warn!(
-                                "this broker was fenced because the controller had not heard from it: other brokers have taken over"
+                                "this broker was fenced because it was silent or has a fault: other brokers have taken over"
                             );
                         } else {
                             tracing::info!("this broker is no longer fenced");
@@ -237,7 +267,7 @@ impl BrokerLifecycle {
         self.stage.set(Stage::Leaving);
         let leaving = async {
             loop {
-                match self.call_controller(&self.heartbeat(true)).await {
+                match self.heartbeat(true).await {
                     Ok(response) if response.should_shut_down => return,
                     Err(CallError::Refused { .. }) => return,
                     Ok(_) | Err(_) => runtime::sleep(RETRY_BACKOFF / 4).await,

@@ -140,6 +140,9 @@ pub(crate) struct QuorumDriver<S> {
     pending_commit: Cell<Option<(u64, Monotonic)>>,
     /// The start time of the sync in progress.
     syncing_since: Cell<Option<Monotonic>>,
+    /// The arrival of the leader's last message.
+    heard_at: Cell<Monotonic>,
+    abstains: Cell<bool>,
 }
 
 impl<S: StateMachine + 'static> QuorumDriver<S> {
@@ -174,6 +177,8 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             current_at: Cell::new(runtime::now()),
             pending_commit: Cell::new(None),
             syncing_since: Cell::new(None),
+            heard_at: Cell::new(runtime::now()),
+            abstains: Cell::new(false),
         };
         driver.execute()?;
         Ok(Rc::new(driver))
@@ -226,6 +231,29 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             return Duration::ZERO;
         }
         runtime::now().since(self.current_at.get())
+    }
+
+    /// Returns the time since this node last led or received a message from the leader.
+    pub(crate) fn silence(&self) -> Duration {
+        let since_heard = runtime::now().since(self.heard_at.get());
+        since_heard.min(self.staleness())
+    }
+
+    /// Returns the age of the sync in progress, or zero if there is none.
+    pub(crate) fn sync_age(&self) -> Duration {
+        let since = self.syncing_since.get();
+        since.map_or(Duration::ZERO, |since| runtime::now().since(since))
+    }
+
+    /// Sets whether this node leaves the leadership to others.
+    pub(crate) fn abstain(&self, abstains: bool) {
+        self.abstains.set(abstains);
+    }
+
+    /// Returns whether the member gets no ticks. It then sends no heartbeats and does not campaign,
+    /// so a node that works replaces it as the leader.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.abstains.get() || self.sync_age() > SYNC_TIME_MAX
     }
 
     /// Returns whether the quorum works without any other node.
@@ -528,8 +556,11 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
 
     fn record_contact(&self, from: VoterId) {
         let member = self.member.borrow();
-        if self.pending_commit.get().is_none() && member.role() == (Role::Follower { leader: from })
-        {
+        if member.role() != (Role::Follower { leader: from }) {
+            return;
+        }
+        self.heard_at.set(runtime::now());
+        if self.pending_commit.get().is_none() {
             let commit = member.leader_commit();
             self.pending_commit.set(Some((commit, runtime::now())));
         }
@@ -541,10 +572,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 .wait_until(|&needs_ticks| needs_ticks)
                 .await;
             runtime::sleep(TICK).await;
-            let since = self.syncing_since.get();
-            if since.is_some_and(|since| runtime::now().since(since) > SYNC_TIME_MAX) {
-                // Without ticks a leader sends no heartbeats, so a node with a working disk
-                // replaces it.
+            if self.is_suspended() {
                 continue;
             }
             self.member.borrow_mut().tick();

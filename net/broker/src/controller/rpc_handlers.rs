@@ -132,7 +132,8 @@ impl RpcHandler for calls::Heartbeat {
             node: from,
             epoch: BrokerEpoch(self.broker_epoch),
             revision: u64::try_from(self.revision).unwrap_or(0),
-            wants_fence: false,
+            wants_fence: self.wants_fence,
+            cannot_persist: self.cannot_persist,
             wants_shutdown: self.wants_shutdown,
             session_timeout: session_timeout
                 .filter(|&it| it > 0)
@@ -142,10 +143,13 @@ impl RpcHandler for calls::Heartbeat {
         if let Some(difference) = clock_skew(self.clock) {
             active.clocks.warn(&from, difference);
         }
-        let reply = active.on_heartbeat(&heartbeat).await?;
+        let fault = self.faults.into_iter().next();
+        let reply = active.on_heartbeat(heartbeat, fault).await?;
         Ok(calls::HeartbeatResponse {
             is_fenced: reply.is_fenced,
             should_shut_down: reply.should_shut_down,
+            knows_faults: true,
+            faults: active.faults(),
             clock: runtime::wall_clock().0,
         })
     }

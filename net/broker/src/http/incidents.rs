@@ -23,6 +23,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Incident {
     Fenced(NodeId),
+    Fault(NodeId),
     LowDisk(PathBuf),
 }
 
@@ -61,6 +62,8 @@ impl Incidents {
         let image = shard.image();
         let fenced = image.brokers().filter(|(_, it)| it.is_fenced);
         current.extend(fenced.map(|(node, _)| Incident::Fenced(node)));
+        let faults = shard.node_faults().into_iter();
+        current.extend(faults.map(|it| Incident::Fault(NodeId(it.node_id))));
         let mut since = self.0.borrow_mut();
         since.retain(|incident, _| current.contains(incident));
         for incident in current {
@@ -95,8 +98,14 @@ impl Incidents {
                 last_copy += u64::from(in_sync == 1);
             }
         }
+        let faults = shard.node_faults();
         let nodes = image.brokers().map(|(node, it)| {
+            let fault = faults.iter().find(|it| it.node_id == node.0).map(|it| {
+                let seconds = self.seconds(&Incident::Fault(node));
+                json!({ "cause": it.cause, "reason": it.reason, "seconds": seconds })
+            });
             json!({
+                "fault": fault,
                 "id": node.0,
                 "host": it.internal_endpoints.first().map(|it| &it.host),
                 "fenced": it.is_fenced,

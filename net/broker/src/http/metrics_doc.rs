@@ -24,7 +24,7 @@ This page is generated from the metric families in `net/broker/src`. To update i
 `UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date`.
 
 If you set `admin.listen` or run `riverrun dev --admin HOST:PORT`, the node serves metrics in the Prometheus text format at
-`/metrics`. [operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, which are on the same port, and
+`/metrics`. [operating.md](operating.md#health-checks) describes the health routes, which are on the same port, and
 provides a dashboard and alert rules.
 
 The last column suggests when to alert. Metrics without an alert condition are for diagnosing problems.
@@ -49,6 +49,7 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `store` | `keystore` or `truststore` |
 | `pool` | the [memory pool](limits.md#memory) |
 | `state` | the state of the brokers |
+| `node`, `cause` | the ID of a node, and the [cause of its fault](operating.md#a-node-with-a-fault) |
 | `quota` | the quota type, such as `producer_byte_rate` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
 | `reason` | the reason why a connection was closed, from the next table |
@@ -68,7 +69,7 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `authentication_throttled` | too many [failed logins](security.md#failed-logins) from the client's address were waiting |
 | `session_expired` | the client's SASL session had ended, and it did not authenticate again |
 | `evicted` | the client had not authenticated when the node ran out of connections or of memory for logins |
-| `shutdown` | the node stopped before the client had read its responses |
+| `shutdown` | the node stopped or was fenced for a fault before the client had read its responses |
 
 If the client was at fault, the node logs a warning with the client's address, its client ID and the request.
 ";

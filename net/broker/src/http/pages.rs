@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::{Broker, Partition, Reassignment, ReplicaState};
-use runtime::Watch;
+use runtime::{Either, Watch, race};
 use server::Acceptor;
 use types::NodeId;
 use wire::api::ApiKey;
@@ -29,13 +29,17 @@ use crate::controller::{ControllerDriver, PeerBackend};
 use crate::groups::LagMonitor;
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::security::Logins;
-use crate::shard::Shard;
+use crate::shard::{Cause, Shard, hung_shard_reason};
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable";
+const FENCED: &str = "the controller has fenced this broker";
 
 /// The maximum number of faulty partitions that a page lists. The rest are only counted.
 const PARTITIONS_NAMED_MAX: usize = 100;
+
+/// The interval at which a page that waits for the shards checks whether one of them is hung.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of routing a request.
 pub(super) enum Page {
@@ -139,7 +143,7 @@ impl Pages {
             return Page::Ready(file);
         }
         if path == "/api/live" {
-            let reports = self.shard.reports().await;
+            let reports = self.reports().await;
             let mut document = live_document(&self.report().await, &reports, &self.shard);
             document["cluster"] = self.incidents.document(&self.shard);
             return Page::Ready(Response::json("200 OK", &document));
@@ -213,21 +217,41 @@ impl Pages {
                 body: self.kafka_metrics().await.into(),
             },
             "/healthz" => self.health(is_detailed).await,
+            "/livez" => self.liveness(),
             "/readyz" => self.readiness(is_detailed).await,
             _ => Response::text(
                 "404 Not Found",
-                "available pages: /, /metrics, /metrics/kafka, /healthz, /readyz\n",
+                "available pages: /, /metrics, /metrics/kafka, /healthz, /livez, /readyz\n",
             ),
         }
     }
 
+    /// Collects something from all shards, or returns the default if one of them is hung. Pages
+    /// matter most at that time.
+    async fn unless_hung<T: Default>(&self, collect: impl Future<Output = T>) -> T {
+        let hung = async {
+            while self.shard.vitals().hung_shard().is_none() {
+                runtime::sleep(HANG_CHECK_INTERVAL).await;
+            }
+        };
+        match race(hung, Box::pin(collect)).await {
+            Either::Left(()) => T::default(),
+            Either::Right(collected) => collected,
+        }
+    }
+
+    async fn reports(&self) -> Vec<ShardReport> {
+        self.unless_hung(self.shard.reports()).await
+    }
+
     async fn metrics(&self) -> String {
         let shard = &self.shard;
-        let reports = shard.reports().await;
-        let lags = self.lags.measure(shard, &reports).await;
+        let reports = self.reports().await;
+        let lags = self.unless_hung(self.lags.measure(shard, &reports)).await;
         let node = self.report().await;
-        let groups = crate::groups::census(shard).await;
-        let transactions = crate::transactions::TransactionReport::collect(shard).await;
+        let groups = self.unless_hung(crate::groups::census(shard)).await;
+        let transactions = crate::transactions::TransactionReport::collect(shard);
+        let transactions = self.unless_hung(transactions).await;
         render(
             &node,
             &reports,
@@ -242,8 +266,8 @@ impl Pages {
     /// Renders the metrics under the names that Kafka dashboards expect.
     async fn kafka_metrics(&self) -> String {
         let shard = &self.shard;
-        let reports = shard.reports().await;
-        let lags = self.lags.measure(shard, &reports).await;
+        let reports = self.reports().await;
+        let lags = self.unless_hung(self.lags.measure(shard, &reports)).await;
         render_as_kafka(&self.report().await, &reports, &lags).await
     }
 
@@ -261,6 +285,7 @@ impl Pages {
             log_lines_lost: self.log_lines_lost.load(Ordering::Relaxed),
             disks,
             cluster: self.cluster(),
+            faults: shard.node_faults(),
         }
     }
 
@@ -284,10 +309,29 @@ impl Pages {
         }
     }
 
-    /// Builds `/healthz`, which fails if a directory is offline or a partition is faulty. It is
-    /// meant for alerts.
+    /// Builds `/livez`, which fails only if a restart would help. It waits for no disk and no other
+    /// shard. If this shard is the hung one, the supervisor responds instead.
+    fn liveness(&self) -> Response {
+        match self.shard.vitals().hung_shard() {
+            None => Response::text("200 OK", "alive\n"),
+            Some(shard) => Response::text(UNAVAILABLE, hung_shard_reason(shard) + "\n"),
+        }
+    }
+
+    /// Describes this node's own fault in one line. A missing controller may be no fault of this
+    /// node, so it does not count.
+    fn own_fault(&self) -> Option<String> {
+        let mut faults = self.shard.node_faults().into_iter();
+        let own = faults.find(|it| it.node_id == self.shard.node().0)?;
+        (own.cause != Cause::NoController.name())
+            .then(|| format!("{}: {}\n", own.cause, own.reason))
+    }
+
+    /// Builds `/healthz`, which fails if the node has a fault, a directory is offline or a
+    /// partition is faulty. It is meant for alerts.
     async fn health(&self, is_detailed: bool) -> Response {
-        let problems = problems(&self.shard.reports().await);
+        let problems = problems(&self.reports().await);
+        let problems = self.own_fault().unwrap_or_default() + &problems;
         match (problems.is_empty(), is_detailed) {
             (true, true) => Response::text("200 OK", format!("ok\n{}", self.unknown_logs().await)),
             (true, false) => Response::text("200 OK", "ok\n"),
@@ -313,11 +357,14 @@ impl Pages {
     /// partitions, and a rolling restart can move on to the next node.
     async fn readiness(&self, is_detailed: bool) -> Response {
         let shard = &self.shard;
-        let reports = shard.reports().await;
+        let reports = self.reports().await;
+        let hung_shard = shard.vitals().hung_shard();
         let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
         let details = problems(if is_detailed { &reports } else { &[] });
         if self.is_stopping.get() {
             Response::text(UNAVAILABLE, "stopping\n")
+        } else if let Some(shard) = hung_shard {
+            Response::text(UNAVAILABLE, hung_shard_reason(shard) + "\n")
         } else if !is_ready {
             Response::text(UNAVAILABLE, "starting\n")
         } else if !shard.service::<Logins>().can_check_tokens() {
@@ -334,6 +381,9 @@ impl Pages {
         let controller = shard
             .try_service::<ControllerDriver>()
             .filter(|_| shard.is_clustered())?;
+        if shard.vitals().standing().is_withdrawn {
+            return Some(FENCED.to_owned());
+        }
         let (staleness, timeout) = (
             controller.quorum().staleness(),
             shard.config.session_timeout,
@@ -385,7 +435,7 @@ fn readiness_obstacle(
         return Some(format!("no metadata from the controller for {seconds} s"));
     }
     if !image.broker(node).is_some_and(Broker::is_active) {
-        return Some("the controller has fenced this broker".to_owned());
+        return Some(FENCED.to_owned());
     }
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
     let lagging = partitions.filter(|it| is_lagging_on(it, node)).count();

@@ -229,8 +229,8 @@ pub(super) struct PartitionState {
 impl PartitionState {
     /// Returns the state of each partition of a topic, in index order.
     ///
-    /// If this node leads a partition but its log is offline, the partition is reported as
-    /// leaderless.
+    /// If this node leads a partition but its log is offline or it is cut off, the partition is
+    /// reported as leaderless.
     pub(super) fn of<'a>(
         shard: &'a Shard,
         topic: &'a image::Topic,
@@ -245,8 +245,9 @@ impl PartitionState {
             partition: PartitionIndex::new(index).expect("partitions are counted from zero"),
         };
         let is_log_offline = shard.is_partition_offline(partition);
+        let serves = || !is_log_offline && !shard.vitals().refuses(partition);
         let (code, leader) = match entry.leader {
-            Some(leader) if !is_log_offline || leader != shard.node() => (ErrorCode::None, leader),
+            Some(leader) if leader != shard.node() || serves() => (ErrorCode::None, leader),
             _ => (ErrorCode::LeaderNotAvailable, NO_LEADER),
         };
         let image = shard.image();

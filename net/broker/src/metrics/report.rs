@@ -8,6 +8,7 @@ use controller::quota::QuotaKind;
 use runtime::{DiskSpace, ProcessUsage};
 use storage::StoreMetrics;
 use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use wire::cluster::calls::NodeFault;
 
 use crate::config::Pool;
 use crate::partition::Traffic;
@@ -75,6 +76,8 @@ pub(crate) struct NodeReport {
     /// The disk space of each data directory whose file system could be queried.
     pub(crate) disks: Vec<(PathBuf, DiskSpace)>,
     pub(crate) cluster: ClusterReport,
+    /// The faults of all nodes, as far as this one knows.
+    pub(crate) faults: Vec<NodeFault>,
 }
 
 /// This node's view of the cluster.

@@ -1,6 +1,7 @@
 //! Dispatches a request to the handler of its API.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use server::{Authenticator, Reply, Request, Service, Session};
 use wire::api::ApiKey;
@@ -10,6 +11,10 @@ use crate::api::{Access, Caller, HandlerResult, RequestContext, cost};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
+
+/// A node that turns clients away leaves connections of this age open, so that the commands of an
+/// operator can finish and a client with no other node does not reconnect in a loop.
+const YOUNG_CONNECTION: Duration = Duration::from_millis(500);
 
 /// The request handlers of one shard.
 pub(super) struct Handlers {
@@ -81,6 +86,7 @@ impl Handlers {
 
     /// Serves any API but Produce and Fetch, here or at the controller.
     async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
+        turn_away_if_cut_off(context, request.key);
         let _memory = cost::reserve(context.shard, &request).await;
         if let Some(result) = security::reload_stores(context, &request).await {
             return result.unwrap_or_else(Reply::Close);
@@ -108,6 +114,18 @@ impl Handlers {
             _ => Box::pin(execute(&context, &self.services, &request)).await,
         };
         result.unwrap_or_else(Reply::Close)
+    }
+}
+
+/// Closes the connection of a client that looks for a leader or coordinator which this node may not
+/// know. Clients prefer a connection that they have, and would keep asking on it.
+fn turn_away_if_cut_off(context: &RequestContext<'_>, key: ApiKey) {
+    if matches!(key, ApiKey::Metadata | ApiKey::FindCoordinator)
+        && context.shard.vitals().turns_clients_away()
+        && runtime::now().since(context.session.opened()) >= YOUNG_CONNECTION
+        && !mutants::is_on(Mutant::StaleMetadataKeepsClients)
+    {
+        context.session.close_after_response();
     }
 }
 

@@ -19,9 +19,9 @@ use super::peer_handler::PeerHandler;
 use super::plan::StartError;
 use super::worker::Worker;
 use crate::controller::{
-    ActiveController, BrokerLifecycle, ControllerDriver, MessageQueue, NodeListener, NodeService,
-    QuorumDriver, QuorumLinks, ReplicationSink, StartMode, discover_cluster, initial_metadata,
-    introduce, wanted_voters,
+    ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, MessageQueue, NodeListener,
+    NodeService, QuorumDriver, QuorumLinks, ReplicationSink, StartMode, discover_cluster,
+    initial_metadata, introduce, wanted_voters,
 };
 use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};
@@ -125,7 +125,6 @@ pub(super) async fn join(
         content
     };
     let controller = start_quorum(shard, &transport, id, (log, content))?;
-    let lease = shard.config.session_timeout;
     let dialer = Rc::clone(&transport.dialer);
     let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
     transport.service.open(Rc::clone(&active));
@@ -149,11 +148,13 @@ pub(super) async fn join(
     if let Either::Left(exit_reason) = race(quorum.left(), entered).await {
         return Err(exit_reason.into());
     }
+    let (config, vitals) = (Arc::clone(&shard.config), Arc::clone(&shard.vitals()));
+    let health = BrokerHealth::new(config, vitals, Rc::clone(&controller));
     let broker = BrokerLifecycle::new(
         transport.calls,
         Rc::clone(&transport.service),
         Rc::clone(&controller),
-        lease,
+        health,
     );
     Ok(Joined {
         controller,

@@ -12,6 +12,7 @@ mod plan;
 mod quorum_recovery;
 mod run;
 mod services;
+mod supervisor;
 mod watchdog;
 mod worker;
 

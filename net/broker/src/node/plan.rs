@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use runtime::PeerGone;
+use types::ShardId;
 
 use crate::config::NodeConfig;
 use crate::controller::{ControlError, ExitReason, MetadataError};
@@ -23,7 +24,7 @@ pub struct Plan {
     pub listen: Vec<SocketAddr>,
     /// The address of the admin port.
     pub admin: Option<SocketAddr>,
-    /// Called on shard 0 at each milestone.
+    /// Called at each milestone, on shard 0 except for [`Milestone::Hung`].
     pub announce: Box<dyn Fn(Milestone) + Send + Sync>,
     /// Receives the console's requests, which must be served outside the shards.
     pub serve_console: Box<dyn Fn(ConsoleRequest) + Send + Sync>,
@@ -55,6 +56,8 @@ pub enum Milestone {
     Stopping,
     /// A second signal was received, so the process should exit immediately.
     ForcedStop,
+    /// A shard has stayed hung, so the process should exit immediately.
+    Hung { shard: ShardId },
 }
 
 /// The reason why a node failed to start or to stop cleanly.
@@ -117,6 +120,8 @@ pub enum StartError {
         "the controller refuses to register this broker again: check that no other node has its node.id"
     )]
     RegistrationLost,
+    #[error("cannot start the thread that supervises the shards")]
+    Supervisor(#[source] std::io::Error),
     #[error("a shard ended unexpectedly")]
     Shard(#[from] PeerGone),
 }

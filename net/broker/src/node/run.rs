@@ -35,6 +35,7 @@ use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
 use super::peer_handler::PeerHandler;
 use super::plan::{Milestone, Plan, StartError};
+use super::supervisor::{Listening, run_pulses, supervise};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, endpoints, mesh};
@@ -71,6 +72,8 @@ pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     shard.register(Rc::new(audit::Backlog(Arc::clone(&plan.audit_backlog))));
     node.start_background();
+    let pulses = run_pulses(Rc::clone(&shard), Arc::clone(&plan));
+    shard.tasks.spawn(Queue::Latency, pulses);
     let peers = runtime::spawn(Queue::Latency, mesh::serve(Rc::clone(&node)));
     if shard.id() == ShardId(0)
         && let Err(error) = Box::pin(run_node(&node, &plan)).await
@@ -95,15 +98,9 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let listening = Listening {
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
+        has_admin_tls: shard.service::<Certificates>().admin().is_some(),
     };
-    for (listener, address) in plan.config.listen.iter().zip(&listening.clients).skip(1) {
-        tracing::info!(listener = listener.name, %address, "listening");
-    }
-    (plan.announce)(Milestone::Listening {
-        // A dedicated controller has no listener for clients.
-        address: (listening.clients.first().copied()).unwrap_or_else(|| ([0; 4], 0).into()),
-        admin: listening.admin,
-    });
+    announce_listening(plan, &listening);
     let connections = Rc::new(TaskGroup::new());
     let accepting = accept_all(node, &acceptor, &endpoints, &connections);
 
@@ -124,6 +121,12 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
             return Ok(());
         }
     };
+    let supervisor = supervise(shard, plan, listening).map_err(StartError::Supervisor)?;
+    // It runs until the shard's tasks end, because a shutdown may wait for a hung shard.
+    shard.tasks.spawn(Queue::Background, async move {
+        let _supervisor = supervisor;
+        std::future::pending::<()>().await;
+    });
     (plan.announce)(Milestone::Ready);
     start_watchdog(&node.shard, plan, &stop_requested);
 
@@ -156,6 +159,17 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     data.close_clean(&is_clean).await?;
     drop(signals);
     Ok(())
+}
+
+fn announce_listening(plan: &Plan, listening: &Listening) {
+    for (listener, address) in plan.config.listen.iter().zip(&listening.clients).skip(1) {
+        tracing::info!(listener = listener.name, %address, "listening");
+    }
+    (plan.announce)(Milestone::Listening {
+        // A dedicated controller has no listener for clients.
+        address: (listening.clients.first().copied()).unwrap_or_else(|| ([0; 4], 0).into()),
+        admin: listening.admin,
+    });
 }
 
 /// A future that resolves, with the reason, when the node can no longer take part in its cluster.
@@ -208,13 +222,6 @@ async fn next_stop_signal() {
     while runtime::next_signal().await == Signal::HangUp {
         tracing::info!("SIGHUP is ignored: the configuration is only read at startup");
     }
-}
-
-/// The bound addresses of a node, with the ports that the system chose.
-struct Listening {
-    /// In the order of the configured listeners.
-    clients: Vec<SocketAddr>,
-    admin: Option<SocketAddr>,
 }
 
 async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
@@ -298,6 +305,11 @@ async fn accept(
                 return;
             }
         };
+        if node.shard.is_clustered() && node.shard.vitals().hung_shard().is_some() {
+            // The supervisor would close the connection in a moment.
+            acceptor.closed(permit);
+            continue;
+        }
         let (node, acceptor) = (Rc::clone(&node), Rc::clone(&acceptor));
         let incoming = IncomingConnection::on(accepted, Arc::clone(&endpoint));
         connections.spawn(Queue::Latency, async move {
@@ -416,7 +428,9 @@ async fn open_logs(
     shard.register(driver);
     // Serve only after registration. Metadata without this broker would leave its clients with no
     // address.
+    let vitals = Arc::clone(&shard.vitals());
     let serve = |shard: Rc<Shard>| async move {
+        shard.share_vitals(vitals);
         start_replication(&shard);
         shard.set_ready();
     };

@@ -1,4 +1,4 @@
-//! Shard watchdog. Only a restart recovers a hung shard.
+//! Feeds a service manager's watchdog, which also notices a hang of the whole process.
 
 use std::time::Duration;
 

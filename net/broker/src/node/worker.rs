@@ -17,7 +17,7 @@ use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
 use crate::partition::Partition;
-use crate::replication::{announce_offline, repair_logs, watch_disk};
+use crate::replication::{announce_offline, repair_logs, watch_contact, watch_disk};
 use crate::security::Certificates;
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
@@ -27,6 +27,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that requests wait for followers on a stopping node. They then fail, well before
 /// [`DRAIN_TIMEOUT`] expires.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
+
+/// The interval between checks whether the node is withdrawn.
+const WITHDRAWAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A shard and the connections it serves.
 pub(super) struct Worker {
@@ -148,7 +151,7 @@ impl Worker {
             let inspecting = inspect_unreadable(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, inspecting);
             tasks.spawn(
-                Queue::Background,
+                Queue::Latency,
                 watch_disk(Rc::clone(&self.shard), store.clone()),
             );
             let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
@@ -198,11 +201,33 @@ impl Worker {
         }
     }
 
+    /// Turns clients away while the node is cut off or withdrawn.
+    async fn watch_standing(self: Rc<Self>) {
+        self.shard.ready().await;
+        if !self.shard.is_clustered() {
+            return;
+        }
+        // The requests that can fail have done so by the second check. The others wait for a disk.
+        let abort_stuck = async {
+            let mut checks = 0_u64;
+            loop {
+                runtime::sleep(WITHDRAWAL_CHECK_INTERVAL).await;
+                let is_withdrawn = self.shard.vitals().standing().is_withdrawn;
+                checks = if is_withdrawn { checks + 1 } else { 0 };
+                if checks == 2 {
+                    self.server.abort_waiting();
+                }
+            }
+        };
+        runtime::race(watch_contact(Rc::clone(&self.shard)), abort_stuck).await;
+    }
+
     /// Starts the shard's background tasks.
     pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
         tasks.spawn(Queue::Background, Rc::clone(self).run_retention());
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
+        tasks.spawn(Queue::Latency, Rc::clone(self).watch_standing());
         let shard = Rc::clone(&self.shard);
         tasks.spawn(Queue::Background, async move {
             shard.faults.run().await;

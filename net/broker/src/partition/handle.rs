@@ -38,6 +38,9 @@ pub struct Partition {
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
     /// Whether this is the only replica.
     is_sole_replica: Cell<bool>,
+    /// Whether this replica refuses clients because another node may have taken over unnoticed. Its
+    /// role is then [`Role::Follower`], whatever the metadata says.
+    is_cut_off: Cell<bool>,
     /// Whether the ISR is large enough to commit records.
     has_min_isr: Cell<bool>,
     /// The stall that replication has reported since the repair task last checked.
@@ -230,6 +233,7 @@ impl Partition {
             role: Watch::new(Role::Follower),
             last_led: Cell::new(None),
             is_sole_replica: Cell::new(true),
+            is_cut_off: Cell::new(false),
             stall: Cell::new(None),
             has_min_isr: Cell::new(true),
             epoch_start: Cell::new(Offset::ZERO),
@@ -268,6 +272,7 @@ impl Partition {
             Watermark::Replicated
         });
         if is_sole_replica {
+            self.set_cut_off(false);
             self.set_has_min_isr(true);
             self.epoch_start.set(Offset::ZERO);
             self.set_low_watermark(self.log.positions().start);
@@ -295,6 +300,14 @@ impl Partition {
             }
             self.role.set(role);
         }
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.get()
+    }
+
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.set(is_cut_off);
     }
 
     /// Returns whether other nodes have replicas of this partition.
@@ -431,8 +444,16 @@ impl Partition {
         }
     }
 
-    /// Waits until a failed append can be retried, or fails if it cannot.
+    /// Waits until a failed append can be retried, or fails if it cannot. The disk may hang, so a
+    /// change of the role ends the wait too.
     pub(super) async fn prepare_retry(&self, error: AppendError) -> Result<(), AppendRejection> {
+        match race(self.role.changed(), Box::pin(self.recover_from(error))).await {
+            Either::Left(_) => Ok(()),
+            Either::Right(recovered) => recovered,
+        }
+    }
+
+    async fn recover_from(&self, error: AppendError) -> Result<(), AppendRejection> {
         match error {
             AppendError::Busy => {
                 let writable = self.log.until_writable().await;
@@ -614,6 +635,9 @@ impl Partition {
     async fn visible_end(&self, isolation: Isolation) -> Result<Offset, PartitionError> {
         if isolation == Isolation::ReadCommitted {
             self.log.load_transactions().await?;
+        }
+        if self.is_cut_off() {
+            return Err(PartitionError::NotLeader);
         }
         let positions = self.log.positions();
         // The metadata may name this node as the leader before its replica has taken that role.

@@ -64,6 +64,9 @@ impl Partition {
     /// unknown.
     pub(crate) fn empty_read(&self) -> Result<PartitionData, PartitionError> {
         self.log().check_online()?;
+        if self.is_cut_off() {
+            return Err(PartitionError::NotLeader);
+        }
         let positions = self.log().positions();
         Ok(PartitionData {
             chunks: Vec::new(),

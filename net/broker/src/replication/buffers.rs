@@ -3,10 +3,16 @@
 //! In addition to this memory, each connection holds the one frame that it is sending or receiving.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, Permit, Semaphore, Watch, race};
 use types::ByteCount;
+
+/// Records that wait this long for their log are dropped and fetched again. The shorter limit
+/// applies while other partitions, whose disk may be healthy, wait for the memory.
+const KEEP_MAX: Duration = Duration::from_secs(2);
+const KEEP_CONTENDED_MAX: Duration = Duration::from_millis(300);
 
 /// The memory is split evenly between the partitions that the shard follows and those that it
 /// leads.
@@ -22,6 +28,7 @@ pub(super) struct Buffers {
 #[derive(Debug)]
 pub(super) struct Frame {
     received: Rc<Watch<u64>>,
+    received_max: u64,
     size: u64,
 }
 
@@ -29,7 +36,7 @@ pub(super) struct Frame {
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) bytes: Bytes,
-    _frame: Option<Rc<Frame>>,
+    frame: Option<Rc<Frame>>,
 }
 
 impl Buffers {
@@ -57,6 +64,7 @@ impl Buffers {
         let received = Rc::clone(&self.received);
         Rc::new(Frame {
             received,
+            received_max: self.read.capacity(),
             size: size.0,
         })
     }
@@ -74,9 +82,19 @@ impl Buffers {
 impl Records {
     pub(super) fn of(frame: &Rc<Frame>, bytes: Bytes) -> Self {
         let frame = Some(Rc::clone(frame));
-        Self {
-            bytes,
-            _frame: frame,
+        Self { bytes, frame }
+    }
+
+    /// Waits until the records have been kept for too long.
+    pub(super) async fn overdue(&self) {
+        runtime::sleep(KEEP_CONTENDED_MAX).await;
+        if let Some(frame) = &self.frame {
+            let contended = frame.received.wait_until(|&size| size > frame.received_max);
+            race(
+                contended,
+                runtime::sleep(KEEP_MAX.saturating_sub(KEEP_CONTENDED_MAX)),
+            )
+            .await;
         }
     }
 }

@@ -12,6 +12,7 @@
 mod buffers;
 mod conditions;
 mod fetcher;
+mod health;
 mod isr;
 mod messages;
 mod metrics;
@@ -23,10 +24,11 @@ mod throttle;
 mod truncation;
 
 pub(crate) use conditions::Conditions;
+pub(crate) use health::{watch_contact, watch_disk};
 pub(crate) use isr::{announce_offline, start_replication, still_leads};
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
-pub(crate) use repair::{repair_logs, watch_disk};
+pub(crate) use repair::repair_logs;
 pub(crate) use replicas::Replicas;
 pub(crate) use throttle::ThrottleSchedule;

@@ -1,5 +1,5 @@
-//! Repairs damaged logs from other replicas, and hands over leadership while a repair keeps failing
-//! or a disk is full or hung.
+//! Repairs damaged logs from other replicas, and hands over leadership while a repair keeps
+//! failing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,12 +31,6 @@ const RESIGNATIONS_MAX: usize = 3;
 
 /// The timeout for reading the missing batches from another node.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The interval between disk health checks.
-const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The disk is considered hung if a journal write takes longer than this.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The retry state of one log's repair.
 struct Attempts {
@@ -172,7 +166,7 @@ async fn repair(
 }
 
 /// Sends resignations to the controller. Callers repeat them for as long as the cause persists.
-async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
+pub(super) async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
     with_lifecycle(&shard.mesh, |lifecycle| async move {
         lifecycle.resign(partitions).await;
     })
@@ -216,37 +210,6 @@ async fn fetch_batches(
         }
     }
     None
-}
-
-/// Hands over the leadership of a store's partitions while its disk is full or hung. Runs until the
-/// store goes offline.
-pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
-    if !shard.is_clustered() {
-        return;
-    }
-    let mut was_full = false;
-    while store.offline().is_none() {
-        runtime::sleep(DISK_CHECK_INTERVAL).await;
-        // Space is often freed immediately, so the disk must be full in two consecutive checks.
-        let is_full = store.is_full();
-        let is_stuck = (is_full && was_full) || store.pending_write_age() > WRITE_TIME_MAX;
-        was_full = is_full;
-        if !is_stuck {
-            continue;
-        }
-        let is_led_here = |partition: &Rc<Partition>| {
-            let log = partition.log();
-            matches!(partition.role(), Role::Leader(_))
-                && partition.is_replicated()
-                && store.log(log.id().incarnation).is_some()
-        };
-        let led = shard.partitions().into_iter().filter(is_led_here);
-        let resignation = Resignation::Leadership { successor: None };
-        let led: Vec<_> = led.map(|partition| (partition.id(), resignation)).collect();
-        if !led.is_empty() {
-            resign(Rc::clone(&shard), led).await;
-        }
-    }
 }
 
 #[cfg(test)]

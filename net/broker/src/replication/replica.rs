@@ -5,6 +5,7 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
+mod contact;
 mod leader;
 
 use std::cell::{Cell, RefCell};
@@ -16,14 +17,15 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
-    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Proposal,
-    Relation, Step,
+    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Peers,
+    Proposal, Relation, Step,
 };
-use runtime::{Queue, TaskGroup};
+use runtime::{Either, Queue, TaskGroup, Watch, race};
 use storage::{CopyError, Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::LogEnd;
 
+use self::contact::Contact;
 use super::buffers::Records;
 use super::conditions::durability;
 use super::messages::{FetchRequest, Mailbox};
@@ -37,10 +39,6 @@ const FETCH_TIMEOUTS: FetchTimeouts = FetchTimeouts {
     response: Duration::from_mins(1),
     initial_backoff: Duration::from_millis(2),
 };
-
-/// Records that wait longer than this for their log are dropped and fetched again, because other
-/// partitions may need the memory.
-const KEEP_RECORDS_MAX: Duration = Duration::from_secs(2);
 
 /// The delay before retrying after the log rejected records or could not be read.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -99,6 +97,9 @@ pub(super) struct ReplicaDriver {
     is_loaded: Cell<bool>,
     /// Whether a log operation that must run to completion is in progress.
     is_busy: Cell<bool>,
+    /// Set when the metadata changes while the driver is busy.
+    metadata_changed: Watch<()>,
+    contact: Cell<Contact>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
@@ -126,6 +127,8 @@ impl ReplicaDriver {
             machine: RefCell::new(Machine::Waiting),
             is_loaded: Cell::new(false),
             is_busy: Cell::new(false),
+            metadata_changed: Watch::new(()),
+            contact: Cell::new(Contact::at(runtime::now())),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
             sent_marks: RefCell::default(),
@@ -184,6 +187,24 @@ impl ReplicaDriver {
         self.is_busy.get()
     }
 
+    /// Returns whether the metadata names this node as the leader.
+    pub(super) fn is_elected(&self) -> bool {
+        let image = self.image.borrow();
+        (image.partition(self.id())).is_some_and(|it| it.leader == Some(self.node))
+    }
+
+    /// Returns what the other replicas reveal about this replica's disk.
+    pub(super) fn peers(&self, now: Monotonic) -> Peers {
+        let state = self.state_of(self.node);
+        Peers {
+            follower_latency: match &*self.machine.borrow() {
+                Machine::Leader(leader) => leader.follower_latency(now),
+                Machine::Waiting | Machine::Follower(_) => None,
+            },
+            is_lagging: state.is_some_and(|(_, it)| it != ReplicaState::InSync),
+        }
+    }
+
     fn id(&self) -> TopicPartition {
         self.partition.id()
     }
@@ -216,6 +237,7 @@ impl ReplicaDriver {
 
     fn update_role(&self) {
         if !self.is_loaded.get() || self.is_busy.get() {
+            self.metadata_changed.set(());
             return; // Invariant 1.
         }
         let now = runtime::now();
@@ -248,8 +270,12 @@ impl ReplicaDriver {
                 }
             }
         });
+        if is_new {
+            self.partition.set_cut_off(false);
+            self.contact.set(Contact::at(now));
+        }
         let role = match &next {
-            Some(Machine::Leader(leader)) => {
+            Some(Machine::Leader(leader)) if !self.partition.is_cut_off() => {
                 self.partition.set_epoch_start(leader.epoch_start().start);
                 Role::Leader(leader.epoch())
             }
@@ -267,13 +293,19 @@ impl ReplicaDriver {
             self.sent_marks.borrow_mut().clear();
         }
         if self.partition.role() != role {
-            self.partition.set_role(role);
-            if let Role::Leader(epoch) = role {
-                self.begin_epoch(epoch);
-            }
-            if let Some(host) = self.host.upgrade() {
-                host.role_changed(&self.partition);
-            }
+            self.take_role(role, is_new);
+        }
+    }
+
+    fn take_role(&self, role: Role, is_new_epoch: bool) {
+        self.partition.set_role(role);
+        if let Role::Leader(epoch) = role
+            && is_new_epoch
+        {
+            self.begin_epoch(epoch);
+        }
+        if let Some(host) = self.host.upgrade() {
+            host.role_changed(&self.partition);
         }
     }
 
@@ -440,6 +472,7 @@ impl ReplicaDriver {
             Relation::Matches | Relation::StartsLater => None,
         };
         let now = runtime::now();
+        self.contact.set(Contact::at(now));
         let step = match &mut *self.machine.borrow_mut() {
             Machine::Follower(follower) => match relation {
                 Relation::Matches => follower.matched(fetch, leader, now),
@@ -582,13 +615,16 @@ impl ReplicaDriver {
             match self.log().copy(&records.bytes, runtime::wall_clock()) {
                 Ok(_) => return true,
                 Err(CopyError::Busy) => {
+                    // The disk may hang. A new role cannot wait for it, because this node may
+                    // have to lead and then resign.
                     let mut writable = pin!(self.log().until_writable());
-                    match runtime::timeout(KEEP_RECORDS_MAX, &mut writable).await {
-                        Ok(Ok(())) => {}
-                        Ok(Err(_)) => return false,
-                        Err(_) => {
+                    let mut woken = pin!(race(&mut writable, self.epoch_ended()));
+                    match race(&mut woken, records.overdue()).await {
+                        Either::Left(Either::Left(Ok(()))) => {}
+                        Either::Left(woken) => return !matches!(woken, Either::Left(Err(_))),
+                        Either::Right(()) => {
                             drop(records);
-                            return writable.await.is_ok();
+                            return !matches!(woken.await, Either::Left(Err(_)));
                         }
                     }
                 }
@@ -617,6 +653,17 @@ impl ReplicaDriver {
                 }
             }
         }
+    }
+
+    /// Waits until the metadata has a later leader epoch than the follower.
+    async fn epoch_ended(&self) {
+        let followed = match &*self.machine.borrow() {
+            Machine::Follower(follower) => Some(follower.leader_epoch()),
+            Machine::Waiting | Machine::Leader(_) => None,
+        };
+        let current = || self.state_of(self.node).map(|(epoch, _)| epoch);
+        let has_ended = |(): &()| current() != followed;
+        self.metadata_changed.wait_until(has_ended).await;
     }
 
     /// Truncates or restarts the log to match the leader of `epoch`.

@@ -9,8 +9,9 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
-use replica::{Broker, FetchResponse, LeadershipCheck, Proposal};
+use replica::{Broker, FetchResponse, LeadershipCheck, Peers, Proposal};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
+use storage::ShardStore;
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{FetchResponses, Fetches, PartitionFetchResponse};
 use wire::cluster::{calls, decode, encode};
@@ -23,7 +24,7 @@ use super::throttle::Throttle;
 use crate::config::leader_rate;
 use crate::partition::Partition;
 use crate::rpc::Dialer;
-use crate::shard::ShardMesh;
+use crate::shard::{ShardMesh, Standing};
 
 /// A response frame is sent once it holds this many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
@@ -133,8 +134,7 @@ impl Replicas {
     /// heartbeats.
     async fn start_each(&self, waiting: Vec<Rc<ReplicaDriver>>) {
         for driver in waiting {
-            let current = self.drivers.borrow().get(&driver.partition().id()).cloned();
-            if current.is_some_and(|current| Rc::ptr_eq(&current, &driver)) {
+            if self.is_current(&driver) {
                 driver.start();
             }
             runtime::yield_if_due().await;
@@ -198,6 +198,52 @@ impl Replicas {
     /// is not the leader or has the only replica.
     pub(crate) fn leadership_check(&self, id: TopicPartition) -> Option<LeadershipCheck> {
         self.drivers.borrow().get(&id)?.leadership_check()
+    }
+
+    /// Applies the node's standing to every replica, and returns the partitions that this node
+    /// refuses although it leads them according to its metadata.
+    pub(super) async fn check_contact(
+        &self,
+        standing: Standing,
+        session_timeout: Duration,
+    ) -> BTreeSet<TopicPartition> {
+        let mut refused = BTreeSet::new();
+        for driver in self.all() {
+            // The driver may have been replaced since the last yield.
+            if self.is_current(&driver) && driver.check_contact(standing, session_timeout) {
+                refused.insert(driver.partition().id());
+            }
+            runtime::yield_if_due().await;
+        }
+        refused
+    }
+
+    fn is_current(&self, driver: &Rc<ReplicaDriver>) -> bool {
+        let drivers = self.drivers.borrow();
+        let current = drivers.get(&driver.partition().id());
+        current.is_some_and(|it| Rc::ptr_eq(it, driver))
+    }
+
+    fn in_store(&self, store: &ShardStore) -> impl Iterator<Item = Rc<ReplicaDriver>> {
+        let all = self.all().into_iter();
+        all.filter(|it| store.log(it.partition().log().id().incarnation).is_some())
+    }
+
+    /// Returns what the other replicas reveal about the disk of a store.
+    pub(super) fn peers(&self, store: &ShardStore) -> Peers {
+        let now = runtime::now();
+        let each = self.in_store(store).map(|it| it.peers(now));
+        each.fold(Peers::default(), |all, one| Peers {
+            follower_latency: all.follower_latency.max(one.follower_latency),
+            is_lagging: all.is_lagging || one.is_lagging,
+        })
+    }
+
+    /// Returns the partitions of a store that the metadata assigns to this node as the leader. A
+    /// replica that waits for its disk may not have taken that role yet.
+    pub(super) fn elected(&self, store: &ShardStore) -> Vec<TopicPartition> {
+        let elected = self.in_store(store).filter(|it| it.is_elected());
+        elected.map(|it| it.partition().id()).collect()
     }
 
     /// Resigns all roles at shutdown, so that requests waiting for followers fail.

@@ -9,6 +9,7 @@ mod router;
 mod run_on;
 mod state;
 mod stores;
+mod vitals;
 
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub use messages::{
@@ -26,3 +27,4 @@ pub(crate) use run_on::{Pending, run_on, spawn_job};
 pub use state::Shard;
 pub(crate) use state::{OpenParams, TopicConfigs};
 pub(crate) use stores::{Directories, Directory, Stores};
+pub(crate) use vitals::{Cause, Standing, Vitals, hung_shard_reason};

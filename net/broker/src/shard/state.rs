@@ -20,11 +20,13 @@ use peer::Identity;
 use runtime::{BlockingWork, Queue, Semaphore, TaskGroup, Watch};
 use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
+use wire::cluster::calls::NodeFault;
 
 use super::faults::FaultLog;
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
 use super::router::Router;
 use super::stores::{Directories, Stores};
+use super::vitals::{Cause, Vitals, hung_shard_reason};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, TopicConfig, is_internal};
 use crate::metrics::ShardReport;
@@ -75,6 +77,8 @@ pub struct Shard {
     /// The offline partitions of the whole node, as announced by their shards.
     offline_partitions: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
+    /// Every shard has that of shard 0 once it is ready.
+    vitals: RefCell<Arc<Vitals>>,
     ready: Watch<bool>,
     /// Whether other nodes are about to take over the partitions.
     is_handing_over: Cell<bool>,
@@ -103,6 +107,7 @@ impl Shard {
             table: PartitionTable::default(),
             offline_partitions: RefCell::default(),
             stores: OnceCell::new(),
+            vitals: RefCell::new(Arc::new(Vitals::new(router, config.data_dirs.len()))),
             ready: Watch::new(false),
             is_handing_over: Cell::new(false),
             is_stopping: Watch::new(false),
@@ -207,6 +212,33 @@ impl Shard {
     /// Marks partitions of this node as offline until the next restart.
     pub(crate) fn mark_offline(&self, partitions: &[TopicPartition]) {
         self.offline_partitions.borrow_mut().extend(partitions);
+    }
+
+    /// Returns the health of the node. Do not hold it across an `await`.
+    pub(crate) fn vitals(&self) -> Ref<'_, Arc<Vitals>> {
+        self.vitals.borrow()
+    }
+
+    pub(crate) fn share_vitals(&self, vitals: Arc<Vitals>) {
+        self.vitals.replace(vitals);
+    }
+
+    /// Returns the most serious fault of each node that has one, as far as this node knows.
+    pub fn node_faults(&self) -> Vec<NodeFault> {
+        let mut faults = self.vitals().faults();
+        if let Some(shard) = self.vitals().hung_shard() {
+            faults.retain(|it| it.node_id != self.node().0);
+            faults.push(Cause::HungShard.of(self.node(), hung_shard_reason(shard)));
+        }
+        for (node, broker) in self.image().brokers() {
+            let is_known = node == self.node() || faults.iter().any(|it| it.node_id == node.0);
+            if broker.is_fenced && !is_known {
+                let reason = "it is stopped, paused or cut off from the controller";
+                faults.push(Cause::NoHeartbeat.of(node, reason));
+            }
+        }
+        faults.sort_by_key(|it| it.node_id);
+        faults
     }
 
     /// Waits until partitions can be served.

@@ -6,10 +6,10 @@ use broker::config::OFFSETS_TOPIC;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use controller::image::LEVEL_FEATURE;
-use serde_json::json;
+use serde_json::{Value, json};
 use types::NodeId;
 
-use super::problem::{PartitionProblem, Problem, directory_problem, partition_problems};
+use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partition_problems};
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
 use crate::output::Report;
@@ -17,6 +17,9 @@ use crate::output::Report;
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
+
+/// The read-only config in which a riverrun broker lists the faults of all nodes.
+const FAULTS: &str = "riverrun.node.faults";
 
 /// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
@@ -72,15 +75,39 @@ impl Health {
         let described = Admin::new(cluster).describe_cluster()?;
         self.brokers = described.brokers.len();
         let mut responsive = None;
-        for broker in described.brokers {
+        let mut faults = BTreeMap::new();
+        for broker in described.brokers.iter().filter(|it| !it.is_fenced) {
             let node = broker.node;
-            if broker.is_fenced {
-                self.problems.push(Problem::Fenced { node });
-            } else if self.check_directories(cluster, node) {
+            let reported = match Admin::new(cluster).broker_config(node, FAULTS) {
+                Ok(reported) => reported,
+                // The next check would wait for the broker again.
+                Err(error @ client::Error::TimedOut { .. }) => {
+                    let reason = describe_error(&error);
+                    self.problems.push(Problem::Unreachable { node, reason });
+                    continue;
+                }
+                Err(_) => None,
+            };
+            for (faulty, fault) in parse_faults(&reported.unwrap_or_default()) {
+                // A node knows its own fault best.
+                if faulty == node || !faults.contains_key(&faulty) {
+                    faults.insert(faulty, fault);
+                }
+            }
+            if self.check_directories(cluster, node) {
                 responsive = Some(node);
                 self.responding.push(node);
             }
         }
+        for broker in described.brokers.iter().filter(|it| it.is_fenced) {
+            let (node, fault) = (broker.node, faults.remove(&broker.node));
+            self.problems.push(Problem::Fenced { node, fault });
+        }
+        // The remaining silent nodes are dedicated controllers, which the quorum's check covers.
+        let faults = faults.into_iter();
+        let faults = faults.filter(|(_, it)| it.cause != "no_heartbeat");
+        let problems = faults.map(|(node, fault)| Problem::NodeFault { node, fault });
+        self.problems.extend(problems);
         Ok(responsive)
     }
 
@@ -244,6 +271,18 @@ impl Health {
         });
         Report { text, json }
     }
+}
+
+/// Parses the value of [`FAULTS`]. Entries that cannot be read are skipped.
+fn parse_faults(text: &str) -> Vec<(NodeId, Fault)> {
+    let parse = |entry: &Value| {
+        let node = NodeId(entry["node"].as_i64()?.try_into().ok()?);
+        let cause = entry["cause"].as_str()?.to_owned();
+        let reason = entry["reason"].as_str()?.to_owned();
+        Some((node, Fault { cause, reason }))
+    };
+    let entries: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
+    entries.iter().filter_map(parse).collect()
 }
 
 fn pluralize(count: usize, one: &str, many: &str) -> String {

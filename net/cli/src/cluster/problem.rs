@@ -12,7 +12,9 @@ pub(crate) enum Problem {
     /// The cluster has no active controller.
     NoController,
     /// A broker is registered but fenced.
-    Fenced { node: NodeId },
+    Fenced { node: NodeId, fault: Option<Fault> },
+    /// A node is active, but cannot do all of its work.
+    NodeFault { node: NodeId, fault: Fault },
     /// A request to a broker failed.
     Unreachable { node: NodeId, reason: String },
     /// A log directory is offline.
@@ -42,6 +44,14 @@ pub(crate) enum Problem {
         /// The cause, if a replica reported one.
         reason: Option<String>,
     },
+}
+
+/// The reason why a node cannot work, as the brokers report it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fault {
+    /// A stable name, such as `hung_disk`.
+    pub(crate) cause: String,
+    pub(crate) reason: String,
 }
 
 /// A problem with a partition, in order of decreasing severity.
@@ -96,7 +106,15 @@ impl Problem {
         let kind = self.kind();
         match self {
             Self::NoController => json!({ "kind": kind }),
-            Self::Fenced { node } => json!({ "kind": kind, "broker": node.0 }),
+            Self::Fenced { node, fault: None } => json!({ "kind": kind, "broker": node.0 }),
+            Self::Fenced {
+                node,
+                fault: Some(Fault { cause, reason }),
+            }
+            | Self::NodeFault {
+                node,
+                fault: Fault { cause, reason },
+            } => json!({ "kind": kind, "broker": node.0, "cause": cause, "reason": reason }),
             Self::Unreachable { node, reason } => {
                 json!({ "kind": kind, "broker": node.0, "reason": reason })
             }
@@ -134,6 +152,7 @@ impl Problem {
         match self {
             Self::NoController => "no_controller",
             Self::Fenced { .. } => "broker_fenced",
+            Self::NodeFault { .. } => "node_fault",
             Self::Unreachable { .. } => "broker_unreachable",
             Self::LogDirectory { .. } => "log_directory_offline",
             Self::DiskFull { .. } => "log_directory_full",
@@ -152,7 +171,11 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoController => f.write_str("the cluster has no controller"),
-            Self::Fenced { node } => write!(f, "broker {node} is not active"),
+            Self::Fenced { node, fault } => {
+                write!(f, "broker {node} is not active")?;
+                (fault.as_ref()).map_or(Ok(()), |it| write!(f, ": {}", it.reason))
+            }
+            Self::NodeFault { node, fault } => write!(f, "node {node}: {}", fault.reason),
             Self::Unreachable { node, reason } => write!(f, "broker {node}: {reason}"),
             Self::LogDirectory { node, path, reason } => {
                 write!(

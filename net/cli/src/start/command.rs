@@ -92,7 +92,7 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
             }
             Milestone::Ready | Milestone::Alive => {}
             Milestone::Stopping => log.push(stderr_message("stopping").into_bytes()),
-            Milestone::ForcedStop => {
+            Milestone::ForcedStop | Milestone::Hung { .. } => {
                 // Best effort: any leftovers are in the system's temporary directory.
                 let _ignored = temporary_dir.as_ref().map(std::fs::remove_dir_all);
             }
@@ -123,6 +123,7 @@ pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
                 notify_systemd("STOPPING=1");
             }
             Milestone::ForcedStop => tracing::warn!("second signal: stopping at once"),
+            Milestone::Hung { .. } => {}
         },
     )
 }
@@ -182,11 +183,7 @@ fn run_node(
             logged.log_memory(shards);
         }
         announce(&log, milestone);
-        if milestone == Milestone::ForcedStop {
-            log.flush();
-            print_stderr("stopped at once; the next start replays the journal");
-            std::process::exit(1);
-        }
+        exit_if_due(&log, milestone);
     };
     // Block signals before spawning threads. A signal delivered to such a thread would end the
     // process without a clean shutdown.
@@ -218,6 +215,18 @@ fn run_node(
         }
         Some(error) => Err(error.into()),
     }
+}
+
+/// Ends the process at a milestone that cannot wait for the shards.
+fn exit_if_due(log: &LogWriter, milestone: Milestone) {
+    let reason = match milestone {
+        Milestone::ForcedStop => "stopped at once".to_owned(),
+        Milestone::Hung { shard } => format!("stopped because shard {shard} is hung"),
+        _ => return,
+    };
+    log.flush();
+    print_stderr(&format!("{reason}; the next start replays the journal"));
+    std::process::exit(1);
 }
 
 /// Runs the node until it stops. Returns `None` after a requested shutdown, and the error

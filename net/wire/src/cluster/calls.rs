@@ -267,6 +267,12 @@ message! {
         /// The broker is fenced after this long without a heartbeat. 0 selects the controller's
         /// default.
         pub session_timeout_ms: i32 [0+ tag 0],
+        /// Whether the broker asks to be fenced because it cannot work.
+        pub wants_fence: bool [0+ tag 1],
+        /// Whether the disk with the broker's metadata log hangs.
+        pub cannot_persist: bool [0+ tag 2],
+        /// The broker's most serious fault, if it has one.
+        pub faults: Vec<NodeFault> [0+ tag 3],
     }
 }
 
@@ -277,6 +283,21 @@ message! {
         pub should_shut_down: bool [0+],
         /// The controller's wall clock, in milliseconds since the Unix epoch.
         pub clock: i64 [0+],
+        /// Whether the controller understands the tags 1 to 3 of the request.
+        pub knows_faults: bool [0+ tag 0],
+        /// The faults that brokers have reported.
+        pub faults: Vec<NodeFault> [0+ tag 1],
+    }
+}
+
+message! {
+    /// The reason why a running node cannot do all of its work.
+    pub struct NodeFault {
+        pub node_id: i32 [0+],
+        /// The kind of fault, such as `hung_disk`.
+        pub cause: String [0+],
+        /// A description for operators.
+        pub reason: String [0+],
     }
 }
 

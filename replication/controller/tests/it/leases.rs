@@ -22,6 +22,7 @@ fn heartbeat(harness: &Harness, node: i32) -> Heartbeat {
         epoch: harness.epoch(node),
         revision: harness.image().revision(),
         wants_fence: false,
+        cannot_persist: false,
         wants_shutdown: false,
         session_timeout: None,
     }
@@ -227,4 +228,97 @@ fn a_controller_stall_extends_leases_by_twice_its_length() {
     assert_eq!(brokers.deadline(harness.image()), Some(at(8_100)));
     brokers.allow_for_stall(Duration::from_mins(1), at(68_000));
     assert_eq!(brokers.deadline(harness.image()), Some(at(74_500)));
+}
+
+/// Repeats a heartbeat every 100 ms from `from_ms` on, and returns the time at which `is_done`
+/// accepts the response. Gives up after a minute.
+fn repeat_until(
+    (harness, brokers): (&mut Harness, &mut BrokerLeases),
+    from_ms: u64,
+    heartbeat: &Heartbeat,
+    is_done: fn(HeartbeatReply) -> bool,
+) -> Option<u64> {
+    let mut times = (from_ms..from_ms + 60_000).step_by(100);
+    times.find(|&ms| is_done(send_heartbeat(harness, brokers, ms, heartbeat)))
+}
+
+/// Builds the heartbeat of a broker that lacks the last record.
+fn behind(harness: &Harness, node: i32) -> Heartbeat {
+    Heartbeat {
+        revision: harness.image().revision() - 1,
+        ..heartbeat(harness, node)
+    }
+}
+
+#[test]
+fn a_broker_that_applies_no_metadata_is_fenced_until_it_does() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let stuck = heartbeat(&harness, 1);
+    let unready = Heartbeat {
+        wants_fence: true,
+        ..heartbeat(&harness, 3)
+    };
+    assert!(send_heartbeat(&mut harness, &mut brokers, 0, &unready).is_fenced);
+    let fenced_at = repeat_until((&mut harness, &mut brokers), 0, &stuck, |it| it.is_fenced);
+    assert_eq!(fenced_at, Some(10_000));
+    let state = (&mut harness, &mut brokers);
+    assert_eq!(
+        repeat_until(state, 10_100, &stuck, |it| !it.is_fenced),
+        None
+    );
+    let current = heartbeat(&harness, 1);
+    assert!(!send_heartbeat(&mut harness, &mut brokers, 80_000, &current).is_fenced);
+}
+
+#[test]
+fn a_broker_with_a_hung_disk_is_fenced_only_once_it_is_behind() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let hung = |heartbeat| Heartbeat {
+        cannot_persist: true,
+        ..heartbeat
+    };
+    let (current, stuck) = (hung(heartbeat(&harness, 1)), hung(behind(&harness, 2)));
+    let mut fenced_at =
+        |it| repeat_until((&mut harness, &mut brokers), 0, it, |reply| reply.is_fenced);
+    assert_eq!(fenced_at(&current), None);
+    assert_eq!(fenced_at(&stuck), Some(100));
+    let caught_up = hung(heartbeat(&harness, 2));
+    assert!(send_heartbeat(&mut harness, &mut brokers, 200, &caught_up).is_fenced);
+}
+
+#[test]
+fn a_pause_of_the_controller_does_not_make_a_broker_look_broken() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let queued = behind(&harness, 1);
+    for ms in [0, 60_000] {
+        assert!(!send_heartbeat(&mut harness, &mut brokers, ms, &queued).is_fenced);
+    }
+    brokers.allow_for_stall(Duration::from_secs(3), at(60_000));
+    let busy = Heartbeat {
+        wants_fence: true,
+        ..heartbeat(&harness, 2)
+    };
+    let state = (&mut harness, &mut brokers);
+    let fenced_at = repeat_until(state, 60_000, &busy, |it| it.is_fenced);
+    assert_eq!(fenced_at, Some(63_000));
+}
+
+#[test]
+fn controlled_shutdown_does_not_wait_for_a_broker_that_applies_no_metadata() {
+    let mut harness = cluster(2, &[&[1, 2]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let stuck = heartbeat(&harness, 2);
+    let stopping = Heartbeat {
+        wants_shutdown: true,
+        ..heartbeat(&harness, 1)
+    };
+    let stopped_at = (0..5_000).step_by(100).find(|&ms| {
+        let reply = send_heartbeat(&mut harness, &mut brokers, ms, &stopping);
+        send_heartbeat(&mut harness, &mut brokers, ms, &stuck);
+        reply.should_shut_down
+    });
+    assert_eq!(stopped_at, Some(1_600));
 }

@@ -7,6 +7,7 @@
 )]
 
 mod arbitrary_input;
+mod disk;
 mod follower;
 mod leader;
 mod recovery;

@@ -18,6 +18,14 @@ const restart = (where) => [
   ["Start it again", "systemctl restart riverrun"],
 ];
 
+/** The title and the first step for each fault that a running node reports. */
+const FAULTS = {
+  hung_shard: ["has a hung shard", "It exits by itself; read its log", "journalctl -u riverrun -n 50"],
+  hung_disk: ["has a hung disk", "Look for disk errors", "dmesg --level err,warn"],
+  slow_disk: ["has a slow disk", "Check the latency of its disks", "iostat -x 1"],
+  no_metadata: ["cannot be reached by other nodes", "Check the firewall for cluster.listen", "nft list ruleset"],
+};
+
 /**
  * Returns the incidents, most urgent first. Each has a stable `id`, a `title`, a `risk`, `steps` as pairs of advice and
  * command, and the `seconds` that it has lasted if a node knows them.
@@ -102,13 +110,24 @@ export function incidents({ live, problems, nodes, groups, broker }) {
     .filter(Boolean)
     .join(" ");
   for (const node of cluster.nodes) {
+    if (Object.hasOwn(FAULTS, node.fault?.cause)) {
+      const [title, advice, command] = FAULTS[node.fault.cause];
+      found.push({
+        id: `node ${node.id}`,
+        title: `Node ${node.id} ${title}`,
+        seconds: node.fault.seconds ?? undefined,
+        risk: `Cause: ${node.fault.reason}. Other replicas take over where they can. ${redundancy}`.trim(),
+        steps: [[`${advice}, on ${node.host ?? "its machine"}`, command]],
+      });
+      continue;
+    }
     // Without a quorum, the nodes that do not respond are already named above.
     if (!node.fenced && (isStale || !unreachable.has(node.id))) continue;
     found.push({
       id: `node ${node.id}`,
       title: `Node ${node.id} is ${node.fenced ? "down" : "unreachable"}`,
       seconds: node.fenced_seconds ?? undefined,
-      risk: `${redundancy || "The cluster has less redundancy."} Do not stop another node until this one is back.`,
+      risk: `${node.fault ? `Cause: ${node.fault.reason}. ` : ""}${redundancy || "The cluster has less redundancy."} Do not stop another node until this one is back.`,
       steps: [
         ...restart(node.host ?? "its machine"),
         ["If it is lost for good", run(`cluster ${node.broker ? "drain" : "remove"} ${node.id}`)],

@@ -11,6 +11,7 @@ use storage::{FirstBatch, ReadError, ReadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
 use wire::cluster::replication::PartitionFetchResponse;
 
+use super::contact::Contact;
 use super::{Machine, Parked, ReplicaDriver, SentMarks, earliest, is_eligible};
 use crate::partition::Stall;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
@@ -119,6 +120,9 @@ impl ReplicaDriver {
             }
             Machine::Waiting | Machine::Follower(_) => None,
         };
+        if relation.is_some() {
+            self.contact.set(Contact::at(now));
+        }
         match relation {
             Some((Relation::Matches, _)) => {
                 if fetch.wants_records {

@@ -153,6 +153,7 @@ impl World {
             epoch,
             revision: process.revision(),
             wants_fence: false,
+            cannot_persist: false,
             wants_shutdown: process.is_stopping,
             session_timeout: None,
         };

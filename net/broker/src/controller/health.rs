@@ -1,0 +1,194 @@
+//! The broker's judgement of its own health, which its heartbeats carry to the controller.
+//!
+//! A broker that cannot work asks to be fenced. It turns its clients away only once the controller
+//! has done so, because a fault of the controller alone can look the same from here.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
+use types::Monotonic;
+use wire::cluster::calls::{Heartbeat, HeartbeatResponse, NodeFault};
+
+use super::driver::ControllerDriver;
+use crate::config::NodeConfig;
+use crate::mutants::{Mutant, is_on};
+use crate::shard::{Cause, Standing, Vitals, hung_shard_reason};
+
+/// The least time without Raft messages that counts as a fault. A lost connection of the quorum
+/// can take a second to come back.
+const DEAF_LIMIT_MIN: Duration = Duration::from_millis(1_500);
+
+/// The most that one response adds to that time, so that a pause of either node does not count.
+const DEAF_STEP_MAX: Duration = Duration::from_millis(200);
+
+/// Runs on shard 0.
+pub(crate) struct BrokerHealth {
+    config: Arc<NodeConfig>,
+    vitals: Arc<Vitals>,
+    controller: Rc<ControllerDriver>,
+    metadata_log: RefCell<DiskMonitor>,
+    /// The time for which the controller has responded to heartbeats but sent no Raft message.
+    deaf_for: Cell<Duration>,
+    responded_at: Cell<Monotonic>,
+    /// The controller's latest response.
+    response: RefCell<HeartbeatResponse>,
+    /// The fault that was logged last.
+    logged: RefCell<Option<NodeFault>>,
+}
+
+impl BrokerHealth {
+    pub(crate) fn new(
+        config: Arc<NodeConfig>,
+        vitals: Arc<Vitals>,
+        controller: Rc<ControllerDriver>,
+    ) -> Self {
+        Self {
+            config,
+            vitals,
+            controller,
+            metadata_log: RefCell::new(DiskMonitor::new(runtime::now())),
+            deaf_for: Cell::new(Duration::ZERO),
+            responded_at: Cell::new(runtime::now()),
+            response: RefCell::default(),
+            logged: RefCell::default(),
+        }
+    }
+
+    pub(super) fn session_timeout(&self) -> Duration {
+        self.config.session_timeout
+    }
+
+    /// Watches the metadata log and keeps the node's vitals current. Never returns.
+    pub(super) async fn run(&self) {
+        loop {
+            runtime::sleep(DISK_CHECK_INTERVAL).await;
+            let (progress, written) = self.vitals.writes(0);
+            let sample = DiskSample {
+                pending: self.controller.quorum().sync_age(),
+                syncs: 0,
+                progress,
+                written,
+            };
+            (self.metadata_log.borrow_mut()).observe(sample, runtime::now(), Peers::default);
+            self.publish();
+        }
+    }
+
+    /// Adds this broker's health to a heartbeat.
+    pub(super) fn complete(&self, heartbeat: &mut Heartbeat) {
+        heartbeat.wants_fence = self.wants_fence();
+        heartbeat.cannot_persist = self.cannot_persist();
+        heartbeat.faults.extend(self.fault());
+        let is_broken = heartbeat.wants_fence || heartbeat.cannot_persist;
+        // An earlier release ignores those fields, but lets a lease of a millisecond expire.
+        let ends_lease = is_broken && !self.response.borrow().knows_faults;
+        if ends_lease {
+            heartbeat.session_timeout_ms = 1;
+        }
+        // No controller unfences a broker that claims to have no metadata.
+        if ends_lease || self.controller.quorum().silence() >= self.session_timeout() {
+            heartbeat.revision = 0;
+        }
+    }
+
+    pub(super) fn on_response(&self, response: HeartbeatResponse) {
+        let now = runtime::now();
+        let interval = now.since(self.responded_at.replace(now));
+        self.deaf_for
+            .set(if self.controller.quorum().silence() < interval {
+                Duration::ZERO
+            } else {
+                self.deaf_for.get() + interval.min(DEAF_STEP_MAX)
+            });
+        self.response.replace(response);
+        self.publish();
+    }
+
+    fn is_deaf(&self) -> bool {
+        let limit = self.session_timeout().max(DEAF_LIMIT_MIN);
+        self.deaf_for.get().min(self.controller.quorum().silence()) >= limit
+    }
+
+    fn wants_fence(&self) -> bool {
+        (self.vitals.hung_shard().is_some() && !is_on(Mutant::HungShardKeepsLease))
+            || (self.is_deaf() && !is_on(Mutant::DeafBrokerKeepsLease))
+    }
+
+    fn cannot_persist(&self) -> bool {
+        self.disk(0) == DiskCondition::Hung && !is_on(Mutant::HungDiskKeepsLease)
+    }
+
+    fn disk(&self, directory: usize) -> DiskCondition {
+        let journals = self.vitals.disk(directory);
+        if directory == 0 {
+            journals.max(self.metadata_log.borrow().condition())
+        } else {
+            journals
+        }
+    }
+
+    /// Returns the most serious fault that the controller should know of.
+    fn fault(&self) -> Option<NodeFault> {
+        let node = self.config.node_id;
+        if let Some(shard) = self.vitals.hung_shard() {
+            return Some(Cause::HungShard.of(node, hung_shard_reason(shard)));
+        }
+        if self.is_deaf() {
+            let reason = "it receives no metadata, because the controller cannot connect to its \
+                          cluster.listen";
+            return Some(Cause::NoMetadata.of(node, reason));
+        }
+        let directories = self.config.data_dirs.iter().enumerate().rev();
+        let conditions = directories.map(|(index, path)| (self.disk(index), path.display()));
+        match conditions.max_by_key(|it| it.0)? {
+            (DiskCondition::Healthy, _) => None,
+            (DiskCondition::Slow, path) => {
+                let reason = format!("the disk of {path} is much slower than those of other nodes");
+                Some(Cause::SlowDisk.of(node, reason))
+            }
+            (DiskCondition::Hung, path) => {
+                let reason = format!("the disk of {path} does not complete writes");
+                Some(Cause::HungDisk.of(node, reason))
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let (node, quorum) = (self.config.node_id, self.controller.quorum());
+        let response = self.response.borrow();
+        self.vitals.set_standing(Standing {
+            staleness: quorum.staleness(),
+            is_withdrawn: response.is_fenced && (self.wants_fence() || self.cannot_persist()),
+        });
+        // A controller waits for its own shards and its own disk, so it could fence no one. Two
+        // voters cannot elect one of them without the other.
+        let cannot_lead = self.vitals.hung_shard().is_some()
+            || (self.cannot_persist() && self.controller.leader() == Some(node));
+        quorum.abstain(cannot_lead && quorum.status().voters.len() > 2);
+
+        let own = self.fault();
+        self.log(own.as_ref());
+        let has_controller = runtime::now().since(self.responded_at.get()) < self.session_timeout();
+        let is_cut_off = !has_controller && quorum.silence() >= self.session_timeout();
+        let cut_off = || Cause::NoController.of(node, "it has no contact with a controller");
+        let own = own.or_else(|| is_cut_off.then(cut_off));
+        let others = response.faults.iter();
+        let others = others.filter(|it| has_controller && it.node_id != node.0);
+        self.vitals.set_faults(others.cloned().chain(own).collect());
+    }
+
+    fn log(&self, fault: Option<&NodeFault>) {
+        if self.logged.borrow().as_ref() == fault {
+            return;
+        }
+        if let Some(NodeFault { cause, reason, .. }) = fault {
+            tracing::warn!(cause, reason, "this node has a fault");
+        } else {
+            tracing::info!("the fault of this node has ended");
+        }
+        self.logged.replace(fault.cloned());
+    }
+}

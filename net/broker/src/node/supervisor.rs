@@ -1,0 +1,150 @@
+//! Detects a hung shard from outside the shards, and gets the node out of the way.
+//!
+//! Every shard counts pulses. When one stops, the node asks to be fenced and drops its clients,
+//! whose connections and requests may be on that shard. If it does not recover, the process exits.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::{Ports, Supervisor};
+use types::ShardId;
+
+use super::plan::{Milestone, Plan};
+use crate::mutants::{Mutant, is_on};
+use crate::shard::{Shard, Vitals, hung_shard_reason};
+
+/// The interval between pulses, and between checks of them.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The interval on a standalone node without an admin port, which only ever exits.
+const RELAXED_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A shard is hung after the session timeout, but not before this time or this many checks.
+const HANG_LIMIT_MIN: Duration = Duration::from_secs(2);
+const CHECKS_MIN: u32 = 4;
+
+/// The least time per partition. A shard applies a change to all of them without yielding,
+/// and fencing its node would cause another such change.
+const TIME_PER_PARTITION: Duration = Duration::from_micros(100);
+
+/// The time for which a shard may stay hung before the process exits.
+const EXIT_AFTER: Duration = Duration::from_secs(25);
+
+fn interval(plan: &Plan) -> Duration {
+    if plan.cluster.is_some() || plan.admin.is_some() {
+        INTERVAL
+    } else {
+        RELAXED_INTERVAL
+    }
+}
+
+/// Counts the shard's pulses until its task is cancelled.
+pub(super) async fn run_pulses(shard: Rc<Shard>, plan: Arc<Plan>) {
+    struct Running(Arc<Vitals>, ShardId);
+    impl Drop for Running {
+        fn drop(&mut self) {
+            self.0.end_pulses(self.1);
+        }
+    }
+    shard.ready().await;
+    let running = Running(Arc::clone(&shard.vitals()), shard.id());
+    loop {
+        let partition_count = shard.image().partition_count();
+        running.0.pulse(shard.id(), partition_count);
+        runtime::sleep(interval(&plan)).await;
+    }
+}
+
+/// The bound addresses of a node, with the ports that the system chose.
+#[derive(Clone, Debug)]
+pub(super) struct Listening {
+    /// In the order of the configured listeners.
+    pub(super) clients: Vec<SocketAddr>,
+    pub(super) admin: Option<SocketAddr>,
+    pub(super) has_admin_tls: bool,
+}
+
+/// Supervises the shards until the result is dropped.
+pub(super) fn supervise(
+    shard: &Shard,
+    plan: &Arc<Plan>,
+    listening: Listening,
+) -> std::io::Result<Supervisor> {
+    let mut supervision = Supervision {
+        plan: Arc::clone(plan),
+        vitals: Arc::clone(&shard.vitals()),
+        listening,
+        pulses: vec![(0, 0); shard.router.shards().into()],
+    };
+    runtime::supervise(interval(plan), move |ports| supervision.check(ports))
+}
+
+struct Supervision {
+    plan: Arc<Plan>,
+    vitals: Arc<Vitals>,
+    listening: Listening,
+    /// The last pulse count of each shard, and the number of checks since it changed. Counting
+    /// checks instead of time ignores pauses of the whole process.
+    pulses: Vec<(u64, u32)>,
+}
+
+impl Supervision {
+    fn check(&mut self, ports: &dyn Ports) {
+        for (count, (known, missed)) in self.vitals.pulses().zip(&mut self.pulses) {
+            let is_silent = count.is_some_and(|it| std::mem::replace(known, it) == it);
+            *missed = if is_silent { *missed + 1 } else { 0 };
+        }
+        let (interval, limit) = (interval(&self.plan), self.limit());
+        let silences = (0..).map(ShardId).zip(&self.pulses);
+        let mut silences = silences.map(|(shard, &(_, missed))| (shard, interval * missed));
+        let hung = silences.find(|&(_, silence)| silence >= limit);
+        let before = self.vitals.hung_shard();
+        self.vitals.set_hung_shard(hung.map(|it| it.0));
+        let Some((shard, silence)) = hung else {
+            if let Some(shard) = before {
+                tracing::info!(%shard, "the hung shard runs again");
+            }
+            return;
+        };
+        self.get_out_of_the_way(shard, ports);
+        if before.is_none() {
+            let seconds = EXIT_AFTER.as_secs();
+            tracing::error!(%shard, "a shard is hung: the node exits unless it runs within {seconds} s");
+        }
+        if silence >= limit + EXIT_AFTER {
+            (self.plan.announce)(Milestone::Hung { shard });
+        }
+    }
+
+    fn limit(&self) -> Duration {
+        let limit = self.plan.config.session_timeout.max(HANG_LIMIT_MIN);
+        let partitions = u32::try_from(self.vitals.partition_count()).unwrap_or(u32::MAX);
+        (limit.max(interval(&self.plan) * CHECKS_MIN)).max(TIME_PER_PARTITION * partitions)
+    }
+
+    fn get_out_of_the_way(&self, shard: ShardId, ports: &dyn Ports) {
+        // The clients of a standalone node have nowhere else to go.
+        if self.plan.cluster.is_some() && !is_on(Mutant::HungShardKeepsClients) {
+            for &listener in &self.listening.clients {
+                ports.refuse(listener, &[]);
+                ports.disconnect(listener);
+            }
+        }
+        // Shard 0 serves the admin port. Over TLS, closing the connection has to do.
+        if let Some(admin) = self.listening.admin.filter(|_| shard == ShardId(0)) {
+            let response = (!self.listening.has_admin_tls).then(|| unavailable(shard));
+            ports.refuse(admin, response.unwrap_or_default().as_bytes());
+        }
+    }
+}
+
+fn unavailable(shard: ShardId) -> String {
+    let body = hung_shard_reason(shard) + "\n";
+    format!(
+        "HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    )
+}

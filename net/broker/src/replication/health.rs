@@ -1,0 +1,95 @@
+//! Takes a shard's replicas out of the way when their disk or their contact with the cluster fails.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller::request::Resignation;
+use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
+use runtime::{Queue, TaskGroup};
+use storage::ShardStore;
+use types::ByteCount;
+
+use super::repair::resign;
+use super::replicas::Replicas;
+use crate::mutants::{Mutant, is_on};
+use crate::shard::Shard;
+
+/// The bounds on the interval between checks of the node's standing.
+const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
+
+/// Reports the condition of a store's disk, and hands over the leadership of its partitions while
+/// it is full, hung or slow. Runs until the store goes offline.
+pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
+    let path = store.metrics().directory;
+    let directory = shard.config.data_dirs.iter().position(|it| *it == path);
+    let Some(directory) = directory.filter(|_| shard.is_clustered()) else {
+        return;
+    };
+    let (vitals, replicas) = (Arc::clone(&shard.vitals()), shard.service::<Replicas>());
+    let own = (shard.id(), directory);
+    let mut monitor = DiskMonitor::new(runtime::now());
+    let (mut was_full, resigning) = (false, TaskGroup::new());
+    while store.offline().is_none() {
+        runtime::sleep(DISK_CHECK_INTERVAL).await;
+        let metrics = store.metrics();
+        let written = ByteCount(metrics.journal_written_bytes + metrics.segment_written_bytes);
+        vitals.set_writes(own, metrics.syncs + metrics.segment_written_bytes, written);
+        let (progress, written) = vitals.writes(directory);
+        let sample = DiskSample {
+            pending: store.pending_write_age(),
+            syncs: metrics.syncs,
+            progress,
+            written,
+        };
+        let peers = || {
+            let mut peers = replicas.peers(&store);
+            if is_on(Mutant::FollowerDisksIgnored) {
+                peers.follower_latency = peers.follower_latency.map(|_| Duration::ZERO);
+            }
+            peers
+        };
+        let is_behind = monitor.observe(sample, runtime::now(), peers)
+            && !(is_on(Mutant::SlowLeaderStays) && monitor.condition() == DiskCondition::Slow);
+        vitals.set_disk(own, monitor.condition());
+        // Space is often freed immediately, so the disk must be full in two consecutive checks.
+        let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
+        if (is_behind || stays_full) && resigning.is_empty() {
+            let resignation = Resignation::Leadership { successor: None };
+            let elected = replicas.elected(&store).into_iter();
+            let elected: Vec<_> = elected.map(|id| (id, resignation)).collect();
+            if !elected.is_empty() {
+                // The samples must go on while the controller is slow to respond.
+                resigning.spawn(Queue::Latency, resign(Rc::clone(&shard), elected));
+            }
+        }
+    }
+    vitals.set_disk(own, DiskCondition::Healthy);
+}
+
+/// Makes the shard's replicas refuse clients while they are cut off. Never returns.
+pub(crate) async fn watch_contact(shard: Rc<Shard>) {
+    let (vitals, replicas) = (Arc::clone(&shard.vitals()), shard.service::<Replicas>());
+    let timeout = shard.config.session_timeout;
+    let interval = (timeout / 8).clamp(CONTACT_CHECK_INTERVAL_MIN, CONTACT_CHECK_INTERVAL_MAX);
+    let (mut was_doubtful, mut was_refusing) = (false, false);
+    loop {
+        runtime::sleep(interval).await;
+        let standing = vitals.standing();
+        let is_doubtful = standing.is_doubtful(timeout);
+        // A healthy node visits no partition.
+        if !std::mem::replace(&mut was_doubtful, is_doubtful) && !is_doubtful {
+            continue;
+        }
+        let refused = replicas.check_contact(standing, timeout).await;
+        if !std::mem::replace(&mut was_refusing, !refused.is_empty()) && was_refusing {
+            tracing::warn!(
+                shard = %shard.id(),
+                partitions = refused.len(),
+                "refusing clients: other nodes may have taken over partitions"
+            );
+        }
+        vitals.set_refused(shard.id(), refused);
+    }
+}

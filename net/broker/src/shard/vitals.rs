@@ -1,0 +1,238 @@
+//! The health of the node, in memory that all shards and the supervisor share.
+//!
+//! Messages would not do, because the shard that has to send or forward one may be the one that
+//! hangs. Each value has one writer, and readers poll it.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use replica::DiskCondition;
+use types::{ByteCount, NodeId, ShardId, TopicPartition};
+use wire::cluster::calls::NodeFault;
+
+use super::router::Router;
+
+/// The kind of a [`NodeFault`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    HungShard,
+    HungDisk,
+    SlowDisk,
+    /// The node reaches the controller, but the controller does not reach it.
+    NoMetadata,
+    /// The node reaches no controller. Only the node itself knows this.
+    NoController,
+    /// The controller has fenced the node, and has no report from it.
+    NoHeartbeat,
+}
+
+impl Cause {
+    /// Returns the name that messages, metrics and JSON documents use.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::HungShard => "hung_shard",
+            Self::HungDisk => "hung_disk",
+            Self::SlowDisk => "slow_disk",
+            Self::NoMetadata => "no_metadata",
+            Self::NoController => "no_controller",
+            Self::NoHeartbeat => "no_heartbeat",
+        }
+    }
+
+    pub(crate) fn of(self, node: NodeId, reason: impl Into<String>) -> NodeFault {
+        NodeFault {
+            node_id: node.0,
+            cause: self.name().to_owned(),
+            reason: reason.into(),
+        }
+    }
+}
+
+/// The node's relation to the controller, which decides whether its replicas serve clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// The time since the node last knew that its metadata was current.
+    pub(crate) staleness: Duration,
+    /// Whether the controller has fenced the node for a fault that also keeps it from learning the
+    /// new leaders.
+    pub(crate) is_withdrawn: bool,
+}
+
+impl Standing {
+    /// Returns whether replicas must watch their contact with each other.
+    pub(crate) fn is_doubtful(self, session_timeout: Duration) -> bool {
+        self.is_withdrawn || self.staleness >= session_timeout / 4
+    }
+}
+
+#[derive(Debug, Default)]
+struct ShardVitals {
+    pulses: AtomicU64,
+    /// The partitions that the metadata assigns to this node as the leader, but that it refuses.
+    refused: Mutex<BTreeSet<TopicPartition>>,
+    has_refused: AtomicBool,
+    /// The state of this shard's store in each data directory.
+    stores: Vec<StoreVitals>,
+}
+
+#[derive(Debug, Default)]
+struct StoreVitals {
+    progress: AtomicU64,
+    written: AtomicU64,
+    is_slow: AtomicBool,
+    is_hung: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Vitals {
+    router: Router,
+    shards: Vec<ShardVitals>,
+    /// The ID of the hung shard, or a number that is none.
+    hung_shard: AtomicU32,
+    partition_count: AtomicU64,
+    staleness_ms: AtomicU64,
+    is_withdrawn: AtomicBool,
+    /// The faults of this node and those that the controller has reported of others.
+    faults: Mutex<Vec<NodeFault>>,
+}
+
+/// The pulse count of a shard that has ended.
+const ENDED: u64 = u64::MAX;
+
+impl Vitals {
+    pub(crate) fn new(router: Router, directories: usize) -> Self {
+        let shard = |_| ShardVitals {
+            stores: (0..directories).map(|_| StoreVitals::default()).collect(),
+            ..ShardVitals::default()
+        };
+        Self {
+            router,
+            shards: router.all().map(shard).collect(),
+            hung_shard: AtomicU32::new(u32::MAX),
+            partition_count: AtomicU64::new(0),
+            staleness_ms: AtomicU64::new(0),
+            is_withdrawn: AtomicBool::new(false),
+            faults: Mutex::default(),
+        }
+    }
+
+    /// Records that a shard is running, and the number of partitions in its metadata.
+    pub(crate) fn pulse(&self, shard: ShardId, partition_count: usize) {
+        self.shards[shard.index()].pulses.fetch_add(1, Relaxed);
+        let count = ByteCount::from(partition_count).0;
+        if shard == ShardId(0) {
+            self.partition_count.store(count, Relaxed);
+        }
+    }
+
+    pub(crate) fn end_pulses(&self, shard: ShardId) {
+        self.shards[shard.index()].pulses.store(ENDED, Relaxed);
+    }
+
+    /// Returns the pulse count of each shard, or `None` for one that has ended.
+    pub(crate) fn pulses(&self) -> impl Iterator<Item = Option<u64>> {
+        let counts = self.shards.iter().map(|it| it.pulses.load(Relaxed));
+        counts.map(|count| (count != ENDED).then_some(count))
+    }
+
+    pub(crate) fn partition_count(&self) -> u64 {
+        self.partition_count.load(Relaxed)
+    }
+
+    pub(crate) fn hung_shard(&self) -> Option<ShardId> {
+        let id = u16::try_from(self.hung_shard.load(Relaxed));
+        id.ok().map(ShardId)
+    }
+
+    pub(crate) fn set_hung_shard(&self, shard: Option<ShardId>) {
+        let id = shard.map_or(u32::MAX, |it| it.0.into());
+        self.hung_shard.store(id, Relaxed);
+    }
+
+    fn stores(&self, directory: usize) -> impl Iterator<Item = &StoreVitals> {
+        (self.shards.iter()).filter_map(move |it| it.stores.get(directory))
+    }
+
+    /// Records a store's counters of completed writes and of written bytes.
+    pub(crate) fn set_writes(&self, store: (ShardId, usize), progress: u64, written: ByteCount) {
+        let store = &self.shards[store.0.index()].stores[store.1];
+        store.progress.store(progress, Relaxed);
+        store.written.store(written.0, Relaxed);
+    }
+
+    /// Returns the sums of [`Self::set_writes`] for a data directory.
+    pub(crate) fn writes(&self, directory: usize) -> (u64, ByteCount) {
+        let sum = |counter: fn(&StoreVitals) -> &AtomicU64| {
+            let stores = self.stores(directory);
+            stores.map(|it| counter(it).load(Relaxed)).sum()
+        };
+        (sum(|it| &it.progress), ByteCount(sum(|it| &it.written)))
+    }
+
+    pub(crate) fn set_disk(&self, store: (ShardId, usize), condition: DiskCondition) {
+        let store = &self.shards[store.0.index()].stores[store.1];
+        (store.is_slow).store(condition == DiskCondition::Slow, Relaxed);
+        (store.is_hung).store(condition == DiskCondition::Hung, Relaxed);
+    }
+
+    /// Returns the worst condition that any shard sees in a data directory.
+    pub(crate) fn disk(&self, directory: usize) -> DiskCondition {
+        if self.stores(directory).any(|it| it.is_hung.load(Relaxed)) {
+            DiskCondition::Hung
+        } else if self.stores(directory).any(|it| it.is_slow.load(Relaxed)) {
+            DiskCondition::Slow
+        } else {
+            DiskCondition::Healthy
+        }
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        Standing {
+            staleness: Duration::from_millis(self.staleness_ms.load(Relaxed)),
+            is_withdrawn: self.is_withdrawn.load(Relaxed),
+        }
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        let staleness_ms = u64::try_from(standing.staleness.as_millis()).unwrap_or(u64::MAX);
+        self.staleness_ms.store(staleness_ms, Relaxed);
+        self.is_withdrawn.store(standing.is_withdrawn, Relaxed);
+    }
+
+    pub(crate) fn set_refused(&self, shard: ShardId, refused: BTreeSet<TopicPartition>) {
+        let shard = &self.shards[shard.index()];
+        shard.has_refused.store(!refused.is_empty(), Relaxed);
+        *lock(&shard.refused) = refused;
+    }
+
+    /// Returns whether this node refuses to lead a partition although the metadata says so.
+    pub(crate) fn refuses(&self, partition: TopicPartition) -> bool {
+        let shard = &self.shards[self.router.owner(partition).index()];
+        shard.has_refused.load(Relaxed) && lock(&shard.refused).contains(&partition)
+    }
+
+    /// Returns whether clients must ask another node to find the leaders of some partitions.
+    pub(crate) fn turns_clients_away(&self) -> bool {
+        self.is_withdrawn.load(Relaxed) || self.shards.iter().any(|it| it.has_refused.load(Relaxed))
+    }
+
+    pub(crate) fn faults(&self) -> Vec<NodeFault> {
+        lock(&self.faults).clone()
+    }
+
+    pub(crate) fn set_faults(&self, faults: Vec<NodeFault>) {
+        *lock(&self.faults) = faults;
+    }
+}
+
+/// Describes a hung shard for operators.
+pub(crate) fn hung_shard_reason(shard: ShardId) -> String {
+    format!("shard {shard} does not run")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
