@@ -117,6 +117,39 @@ const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
         "newer-leader-ignored",
         Mutant::Replica(Replica::NewerLeaderIgnored),
     ),
+    (
+        "hung-shard-keeps-lease",
+        Mutant::Broker(Broker::HungShardKeepsLease),
+    ),
+    (
+        "hung-shard-keeps-clients",
+        Mutant::Broker(Broker::HungShardKeepsClients),
+    ),
+    (
+        "deaf-broker-keeps-lease",
+        Mutant::Broker(Broker::DeafBrokerKeepsLease),
+    ),
+    (
+        "hung-disk-keeps-lease",
+        Mutant::Broker(Broker::HungDiskKeepsLease),
+    ),
+    (
+        "isolated-leader-serves",
+        Mutant::Broker(Broker::IsolatedLeaderServes),
+    ),
+    (
+        "followers-not-probed",
+        Mutant::Broker(Broker::FollowersNotProbed),
+    ),
+    (
+        "stale-metadata-keeps-clients",
+        Mutant::Broker(Broker::StaleMetadataKeepsClients),
+    ),
+    ("slow-leader-stays", Mutant::Broker(Broker::SlowLeaderStays)),
+    (
+        "follower-disks-ignored",
+        Mutant::Broker(Broker::FollowerDisksIgnored),
+    ),
 ];
 
 /// The mutants that only operations runs catch.

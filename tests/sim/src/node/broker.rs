@@ -45,6 +45,7 @@ pub(super) enum LifecycleError {
 struct Process {
     plan: Arc<Plan>,
     ready: Arc<AtomicBool>,
+    hung: Arc<AtomicBool>,
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
 
@@ -160,6 +161,11 @@ impl<'a> Broker<'a> {
         self.process.ready.load(Ordering::Relaxed)
     }
 
+    /// Returns whether a real process would have exited because of a hung shard.
+    pub(super) fn wants_exit(&self) -> bool {
+        self.process.hung.load(Ordering::Relaxed)
+    }
+
     /// Waits until the broker serves its partitions.
     pub(super) fn wait_ready(&self) -> Result<(), LifecycleError> {
         let reached = self
@@ -207,7 +213,13 @@ impl Process {
     fn new(config: &Arc<NodeConfig>, cluster: Option<Arc<ClusterSettings>>) -> Self {
         let ready = Arc::new(AtomicBool::new(false));
         let is_ready = Arc::clone(&ready);
+        let hung = Arc::new(AtomicBool::new(false));
+        let is_hung = Arc::clone(&hung);
         let announce = move |milestone| {
+            is_hung.fetch_or(
+                matches!(milestone, Milestone::Hung { .. }),
+                Ordering::Relaxed,
+            );
             if milestone == Milestone::Ready {
                 is_ready.store(true, Ordering::Relaxed);
             }
@@ -230,6 +242,7 @@ impl Process {
         Self {
             plan: Arc::new(plan),
             ready,
+            hung,
             shards: Rc::default(),
         }
     }

@@ -7,23 +7,27 @@
 //!
 //! At the end all faults are lifted, and the partition is audited under two successive leaders.
 //! Last, a follower of the now idle partition loses a response, and must still catch up.
+//!
+//! One seed in eight is a run of [`lasting`] instead.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::sim::{Crash, DiskPlan, NetworkPlan, NodeHandle, Simulation};
 use runtime::{Mesh, Queue, TaskGroup};
-use types::{ByteCount, TopicId};
+use types::{ByteCount, ShardId, TopicId};
 
 use super::admin::Admin;
 use super::audit::audit;
-use super::broker::{Broker, LifecycleError, PORT};
+use super::broker::{Broker, CLUSTER_PORT, LifecycleError, PORT};
 use super::cluster_clients::{self, TOPIC, View};
 use super::committer;
 use super::consumer::Consumer;
 use super::context::ClientContext;
 use super::disk_damage::{self, DiskDamage};
 use super::group::Group;
+use super::lasting;
 use super::producer::Producer;
 use super::script::InjectedFault;
 use super::topic::Topic;
@@ -81,8 +85,17 @@ enum Step {
     Partition { node: usize, direction: Direction },
     /// A node freezes, and later resumes as if no time had passed.
     Pause { node: usize },
+    /// A part of a node stops for a while, and the rest keeps running.
+    Hang { node: usize, part: Part },
     /// A node's wall clock jumps.
     Jump { node: usize, by_ms: i64 },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Part {
+    Disk,
+    Shard(ShardId),
+    ClusterPort,
 }
 
 /// The direction of the traffic that a network partition blocks.
@@ -115,6 +128,9 @@ struct Driver<'a> {
 
 /// Executes a cluster run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    if seed % 8 == 2 {
+        return lasting::run(seed, verbosity);
+    }
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[3, 3, 3, 5]);
@@ -302,7 +318,12 @@ impl Driver<'_> {
             Some(leader) if self.rng.percent(50) => leader,
             _ => self.rng.index(self.nodes.len()),
         };
-        match self.rng.between(1, 19) {
+        match self.rng.between(1, 21) {
+            20..=21 => {
+                let shard = Part::Shard(ShardId(self.rng.pick(&[0, 1])));
+                let part = self.rng.pick(&[Part::Disk, shard, Part::ClusterPort]);
+                Step::Hang { node, part }
+            }
             17..=19 if std::mem::take(&mut self.may_damage) => Step::DamageDisk {
                 node,
                 damage: self
@@ -394,6 +415,7 @@ impl Driver<'_> {
                 self.wait(2_000);
                 self.simulation.resume(&node);
             }
+            Step::Hang { node, part } => self.hang(node, part),
             Step::Jump { node, by_ms } => self.nodes[node].node.step_wall_clock(by_ms),
         }
         Ok(())
@@ -418,6 +440,19 @@ impl Driver<'_> {
         self.wait(500);
         self.start(node);
         Ok(())
+    }
+
+    fn hang(&mut self, node: usize, part: Part) {
+        let (node, disk) = (self.nodes[node].node.clone(), Path::new("/"));
+        match part {
+            Part::Disk => node.hang_directory(disk),
+            Part::Shard(shard) => self.simulation.pause_shard(&node, shard),
+            Part::ClusterPort => self.simulation.block_port(&node, CLUSTER_PORT),
+        }
+        self.wait(5_000);
+        node.resume_directory(disk);
+        self.simulation.resume(&node);
+        self.simulation.unblock_port(&node, CLUSTER_PORT);
     }
 
     /// Injects a disk fault on one node, or a network fault on all nodes, for a while.

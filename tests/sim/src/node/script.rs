@@ -21,7 +21,7 @@ pub(super) enum Directories {
 /// The directory that holds the metadata log.
 pub(super) const FIRST_DIRECTORY: &str = "/data";
 
-const SECOND_DIRECTORY: &str = "/more";
+pub(super) const SECOND_DIRECTORY: &str = "/more";
 
 impl Directories {
     pub(super) fn draw(rng: &mut Rng) -> Self {
