@@ -114,7 +114,7 @@ fn node_faults(shard: &Shard) -> String {
     let faults = shard.node_faults().into_iter();
     let faults =
         faults.map(|it| json!({ "node": it.node_id, "cause": it.cause, "reason": it.reason }));
-    Value::from_iter(faults).to_string()
+    faults.collect::<Value>().to_string()
 }
 
 /// Checks an operation on a topic or a group, or on the cluster for the configs of brokers.

@@ -187,7 +187,8 @@ impl BrokerLifecycle {
     /// Sends a heartbeat. A voter that gets no Raft messages forgets its leader, but still tries
     /// it, so that the controller learns the reason.
     async fn heartbeat(&self, wants_shutdown: bool) -> Result<HeartbeatResponse, CallError> {
-        let leader = self.controller.leader().or(self.last_controller.get());
+        let last = self.last_controller.get();
+        let leader = self.controller.leader().or(last);
         self.last_controller.set(leader);
         let (revision, lease) = (
             self.controller.applied_revision(),
