@@ -1,7 +1,7 @@
 //! Runs a shard's long blocking jobs on a helper thread, one at a time.
 //!
-//! A shard has two helper threads, which also open and read files. Running one job at a time leaves
-//! a thread free for that, and limits the memory in use to that of one job per shard.
+//! A shard has two helper threads for computations. Running one long job at a time leaves a thread
+//! free for short ones, and limits the memory in use to that of one job per shard.
 
 use std::fmt;
 use std::rc::Rc;

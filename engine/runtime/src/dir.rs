@@ -12,6 +12,12 @@ use types::ByteCount;
 
 use crate::contract::{Denied, DirEntry, DiskSpace, LockError};
 
+/// Gives the files below `path` their own helper threads and limits on this shard, so that a hung
+/// disk delays no operation in another directory. Call this before opening them.
+pub fn isolate_directory(path: &Path) {
+    dispatch!(isolate_directory(path));
+}
+
 /// Creates a directory and its missing parents, and syncs every directory that changed.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     dispatch!(create_dir_all(path).await)

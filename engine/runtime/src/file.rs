@@ -174,7 +174,7 @@ impl File {
         FileReader(on_backend!(&self.0, FileBackend as FileReaderBackend, file => file.reader()))
     }
 
-    /// Closes the file and, unlike a drop, reports any error.
+    /// Closes the file. Only a sync shows that its writes have succeeded.
     pub async fn close(self) -> io::Result<()> {
         on_backend!(self.0, FileBackend, file => file.close().await)
     }

@@ -137,6 +137,23 @@ impl FrameReader {
         self.buffer.get(LENGTH_SIZE..)?.first_chunk().copied()
     }
 
+    /// Waits until the first `count` bytes of the next frame's body have arrived, or until EOF.
+    /// The frame must be at least that long.
+    pub async fn wait_for_start(&mut self, count: usize) -> io::Result<()> {
+        while self.buffer.len() < LENGTH_SIZE + count && self.fill(None).await? > 0 {}
+        Ok(())
+    }
+
+    /// Returns the size of the bytes that have been received but not consumed.
+    pub fn buffered(&self) -> ByteCount {
+        ByteCount::of(&self.buffer)
+    }
+
+    /// Frees the memory that was reserved for bytes that have not arrived yet.
+    pub fn shrink(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
     /// Returns the socket half and a copy of the unconsumed bytes. The copy shares no block with
     /// earlier frames.
     pub(crate) fn into_parts(self) -> (ReadBackend, BytesMut) {

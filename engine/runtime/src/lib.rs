@@ -85,8 +85,9 @@ pub use contract::{
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
-    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied, list_dir,
-    lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
+    isolate_directory, list_dir, lock_file, read_file, remove_dir_all, remove_file, rename,
+    sync_dir, write_file_durably,
 };
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};

@@ -15,7 +15,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(20);
 type Lookup = Arc<OnceLock<io::Result<Vec<IpAddr>>>>;
 
 /// Runs each lookup on its own thread. An unresponsive name server can block a lookup for many
-/// seconds, and the threads behind [`crate::offload`] are needed to open files.
+/// seconds, and the threads behind [`crate::offload`] are needed for other work.
 ///
 /// There is at most one thread per host name. A lookup continues if its caller stops waiting, and
 /// the next caller gets the result.

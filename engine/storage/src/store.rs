@@ -80,6 +80,7 @@ impl ShardStore {
         logs: Vec<OpenLog>,
         blocking_work: BlockingWork,
     ) -> Result<Self, Error> {
+        runtime::isolate_directory(layout.path());
         let directory = layout.journal(id);
         let create = async || {
             let created = runtime::create_dir_all(&directory).await;

@@ -17,6 +17,7 @@ use super::arena::Arena;
 use super::buffer::AlignedBuffer;
 use super::cold_limits::ColdLimits;
 use super::disk::DiskRing;
+use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
 use super::poller::{Poller, Registration};
 use super::pump_waker::PumpWaker;
@@ -38,6 +39,7 @@ pub(super) struct ShardContext {
     pub(super) pump: Rc<PumpWaker>,
     pub(super) poller: Rc<Poller>,
     pub(super) disk: Rc<DiskRing>,
+    pub(super) files: Rc<FileThreads>,
     /// Memory for write buffers.
     pub(super) arena: Rc<Arena>,
     pub(super) timers: Rc<Timers>,
@@ -76,6 +78,16 @@ impl ShardContext {
 /// Panics outside a shard, or before the shard's executor is running.
 pub(super) fn with<T>(f: impl FnOnce(&ShardContext) -> T) -> T {
     CONTEXT.with(|context| f(context.get().expect("must be called on a shard's thread")))
+}
+
+/// Runs a blocking file operation on the helper threads of its directory.
+pub(super) async fn on_pool<T: Send + 'static>(
+    pool: &Arc<Pool>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let files = with(|context| Rc::clone(&context.files));
+    // Boxed, which keeps the enclosing futures small.
+    Box::pin(files.run(pool, work)).await
 }
 
 /// Records that a task is being polled on this shard.

@@ -10,9 +10,17 @@ use std::sync::Arc;
 
 use types::ByteCount;
 
-use super::{sys, task};
+use super::{context, sys};
 use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
 use crate::descriptors;
+
+pub(crate) fn isolate_directory(path: &Path) {
+    context::with(|context| {
+        context.files.add_directory(path);
+        let directories = context.files.directory_count();
+        context.disk.allow_workers_for(directories);
+    });
+}
 
 /// Creates a directory and its missing parents, and syncs the parent of each new directory.
 pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
@@ -150,8 +158,8 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
         options.read(true).write(true).create(true).truncate(false);
         options.open(path)
     });
-    let (file, path) = (file.await?, path.to_owned());
-    task::offload(move || lock(file, path)).await
+    let file = file.await?;
+    once_on_path(path, move |path| lock(file, path)).await
 }
 
 fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
@@ -189,10 +197,20 @@ async fn on_path<T: Send + 'static>(
 ) -> io::Result<T> {
     let work = Arc::new(work);
     descriptors::retry_on_shortage(async || {
-        let (path, work) = (path.to_owned(), Arc::clone(&work));
-        task::offload(move || work(&path)).await
+        let work = Arc::clone(&work);
+        once_on_path(path, move |path| work(&path)).await
     })
     .await
+}
+
+/// Runs `work` on a helper thread of the directory that contains `path`.
+async fn once_on_path<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce(PathBuf) -> T + Send + 'static,
+) -> T {
+    let pool = context::with(|context| context.files.pool_of(path));
+    let path = path.to_owned();
+    context::on_pool(&pool, move || work(path)).await
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
@@ -238,8 +256,7 @@ pub(crate) async fn find_denied(directory: &Path) -> io::Result<Option<Denied>> 
 }
 
 async fn first_denied(path: &Path, depth: u32) -> io::Result<Option<Denied>> {
-    let path = path.to_owned();
-    let found = task::offload(move || scan_denied(&path, depth)).await?;
+    let found = once_on_path(path, move |path| scan_denied(&path, depth)).await?;
     Ok(found.into_iter().next())
 }
 

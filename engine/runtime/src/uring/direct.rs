@@ -2,30 +2,31 @@
 //!
 //! glommio's `DmaFile` is unsuitable. Opening one reads the queue of device MAJOR:0 in sysfs and
 //! panics if that is a partition. Its `pre_allocate` always starts at byte 0, and XFS then needs
-//! free space for the whole range. glommio is only used to truncate and close the descriptor,
-//! because both can block for a long time.
+//! free space for the whole range.
 
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use glommio::io::BufferedFile;
 use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
+use super::descriptor::Descriptor;
 use super::disk::DiskRing;
 use super::{context, sys};
 
-/// A shard-local `O_DIRECT` descriptor. Clones share it.
+/// An `O_DIRECT` descriptor. Clones share it.
 #[derive(Clone)]
-pub(super) struct DirectFile(Rc<BufferedFile>);
+pub(super) struct DirectFile(Arc<Descriptor>);
 
 impl DirectFile {
     /// Reopens an open file through `/proc/self/fd`, which works even if it has been renamed or
     /// unlinked. This does not block on the disk, because the inode is already in memory.
-    pub(super) fn open(file: &fs::File, writable: bool, flags: libc::c_int) -> io::Result<Self> {
+    pub(super) fn open(file: &Descriptor, writable: bool, flags: libc::c_int) -> io::Result<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         // Before Linux 6.6, tmpfs rejects `O_DIRECT`. The flag makes no difference there, because
         // tmpfs has no disk.
@@ -37,7 +38,8 @@ impl DirectFile {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(writable);
         let opened = options.custom_flags(flags | direct).open(path)?;
-        Ok(Self(Rc::new(sys::ring_file(opened.into()))))
+        let pool = Arc::clone(file.pool());
+        Ok(Self(Arc::new(Descriptor::new(opened, pool, writable))))
     }
 
     /// Reads the blocks that cover `len` bytes at `position`, and trims the result to that range.
@@ -66,6 +68,11 @@ impl DirectFile {
         disk_ring().write(&self.0, buffer, from, position).await
     }
 
+    /// Returns the data directory that contains the file, if any.
+    pub(super) fn directory(&self) -> Option<&Path> {
+        self.0.pool().directory()
+    }
+
     pub(super) async fn sync_data(&self) -> io::Result<()> {
         disk_ring().sync_data(&self.0).await
     }
@@ -76,23 +83,11 @@ impl DirectFile {
     }
 
     pub(super) async fn set_len(&self, len: u64) -> io::Result<()> {
-        let truncating = self.0.truncate(len);
-        let truncating = context::with(|context| context.reactor.track(truncating));
-        Ok(truncating.await?)
-    }
-
-    /// Closes the descriptor. If other clones exist, the last one closes it instead.
-    pub(super) async fn close(self) -> io::Result<()> {
-        let Some(file) = Rc::into_inner(self.0) else {
-            return Ok(());
-        };
-        let closing = file.close();
-        let closing = context::with(|context| context.reactor.track(closing));
-        closing.await?;
-        Ok(())
+        let file = Arc::clone(&self.0);
+        context::on_pool(self.0.pool(), move || file.set_len(len)).await
     }
 }
 
-fn disk_ring() -> Rc<DiskRing> {
+pub(super) fn disk_ring() -> Rc<DiskRing> {
     context::with(|context| Rc::clone(&context.disk))
 }

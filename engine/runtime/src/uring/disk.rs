@@ -2,8 +2,7 @@
 //!
 //! A wake-up through glommio's rings takes 45 us: eleven system calls, a memory barrier on every
 //! core, and an interrupt. Completions on this ring are signalled through the shard's epoll
-//! instance, alongside its sockets, and take three calls (submit, sleep, collect). Truncating and
-//! closing are rare and still use glommio.
+//! instance, alongside its sockets, and take three calls (submit, sleep, collect).
 
 #![expect(
     unsafe_code,
@@ -17,20 +16,26 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use glommio::io::BufferedFile;
 use io_uring::squeue::Entry;
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode};
 use types::ByteCount;
 
 use super::buffer::AlignedBuffer;
+use super::descriptor::Descriptor;
 use super::slots::Slots;
 use super::sys;
 
 /// The size of the submission queue.
 const ENTRIES: u32 = 256;
+
+/// The limits on bounded and unbounded io_uring workers, per shard and data directory. The kernel's
+/// default allows only two concurrent syncs. With 64, a test with 1,024 files reached 48,000 syncs
+/// per second instead of 19,000.
+pub(super) const RING_WORKERS_MAX: [u32; 2] = [64, 64];
 
 /// The size of a partial write when the buffer's length exceeds `u32`. It is a multiple of the
 /// block size.
@@ -61,7 +66,7 @@ struct Operations {
 
 struct Slot {
     state: State,
-    _file: Rc<BufferedFile>,
+    _file: Arc<Descriptor>,
     buffer: Option<AlignedBuffer>,
 }
 
@@ -97,10 +102,19 @@ impl DiskRing {
         self.eventfd.as_fd()
     }
 
+    /// Allows enough kernel workers that those of hung directories cannot use up the limit.
+    pub(super) fn allow_workers_for(&self, directories: usize) {
+        let factor = u32::try_from(directories).unwrap_or(1);
+        let limits = RING_WORKERS_MAX.map(|limit| limit.saturating_mul(factor));
+        if let Err(error) = sys::ring_workers_max(self.ring.borrow().as_raw_fd(), limits) {
+            tracing::debug!(%error, "the kernel's io_uring worker limit could not be set");
+        }
+    }
+
     /// Reads into a buffer. Returns the buffer and the number of bytes read.
     pub(super) async fn read(
         self: Rc<Self>,
-        file: &Rc<BufferedFile>,
+        file: &Arc<Descriptor>,
         mut buffer: AlignedBuffer,
         position: u64,
     ) -> io::Result<(AlignedBuffer, usize)> {
@@ -117,7 +131,7 @@ impl DiskRing {
     /// written.
     pub(super) async fn write(
         self: Rc<Self>,
-        file: &Rc<BufferedFile>,
+        file: &Arc<Descriptor>,
         buffer: AlignedBuffer,
         from: usize,
         position: u64,
@@ -132,7 +146,7 @@ impl DiskRing {
         (buffer.expect("a write has a buffer"), count)
     }
 
-    pub(super) async fn sync_data(self: Rc<Self>, file: &Rc<BufferedFile>) -> io::Result<()> {
+    pub(super) async fn sync_data(self: Rc<Self>, file: &Arc<Descriptor>) -> io::Result<()> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd()))
             .flags(FsyncFlags::DATASYNC)
             .build();
@@ -142,7 +156,7 @@ impl DiskRing {
     /// Allocates space for a range and extends the file to cover it.
     pub(super) async fn allocate(
         self: Rc<Self>,
-        file: &Rc<BufferedFile>,
+        file: &Arc<Descriptor>,
         position: u64,
         len: u64,
     ) -> io::Result<()> {
@@ -154,7 +168,7 @@ impl DiskRing {
 
     fn run(
         self: Rc<Self>,
-        file: &Rc<BufferedFile>,
+        file: &Arc<Descriptor>,
         buffer: Option<AlignedBuffer>,
         entry: &Entry,
     ) -> Operation {
@@ -162,15 +176,10 @@ impl DiskRing {
         Operation { ring: self, key }
     }
 
-    fn begin(
-        &self,
-        file: &Rc<BufferedFile>,
-        buffer: Option<AlignedBuffer>,
-        entry: &Entry,
-    ) -> usize {
+    fn begin(&self, file: &Arc<Descriptor>, buffer: Option<AlignedBuffer>, entry: &Entry) -> usize {
         let slot = Slot {
             state: State::Waiting(None),
-            _file: Rc::clone(file),
+            _file: Arc::clone(file),
             buffer,
         };
         let key = {

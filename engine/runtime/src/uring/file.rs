@@ -13,11 +13,13 @@ use bytes::Bytes;
 use types::ByteCount;
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
-use super::direct::DirectFile;
+use super::descriptor::Descriptor;
+use super::direct::{DirectFile, disk_ring};
+use super::file_threads::Pool;
 use super::residency::ReadHistory;
-use super::{context, residency, sys, task};
+use super::{context, residency, sys};
 use crate::cipher::unaligned_buffer;
-use crate::contract::{OpenMode, Queue, Synced};
+use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
 
 /// The mode of a new file: read and write for the owner, and read for the group.
@@ -40,7 +42,7 @@ pub(crate) struct File {
     /// An `O_DSYNC` descriptor, opened by the first synced write.
     synced: OnceCell<DirectFile>,
     /// A buffered descriptor, opened by the first cached write.
-    cached: OnceCell<fs::File>,
+    cached: OnceCell<Arc<Descriptor>>,
     reader: FileReader,
 }
 
@@ -49,10 +51,11 @@ impl File {
     /// both refer to the same inode.
     pub(crate) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         let mode = Cell::new(mode);
+        let pool = context::with(|context| context.files.pool_of(path));
         descriptors::retry_on_shortage(async || {
-            let reader = task::offload({
-                let (path, mode) = (path.to_owned(), mode.get());
-                move || FileReader::open(&path, mode)
+            let reader = context::on_pool(&pool, {
+                let (path, mode, pool) = (path.to_owned(), mode.get(), Arc::clone(&pool));
+                move || FileReader::open(&path, mode, pool)
             })
             .await?;
             if mode.get() == OpenMode::CreateNew {
@@ -83,12 +86,7 @@ impl File {
         match synced {
             Synced::No => self.direct.write(buffer, from, position).await,
             Synced::Yes => self.write_synced(buffer, from, position).await,
-            Synced::Cached => {
-                let (_, rest) = buffer.as_slice().split_at(from);
-                let position = position + ByteCount::from(from).0;
-                let count = self.write_cached(rest, position).await;
-                (buffer, count)
-            }
+            Synced::Cached => self.write_cached(buffer, from, position).await,
         }
     }
 
@@ -121,20 +119,40 @@ impl File {
         }
     }
 
-    /// Writes to the page cache on the shard's thread.
+    /// Writes to the page cache.
     ///
-    /// This is only a memory copy, because whole blocks need no read from disk and the journal
-    /// limits the amount of dirty data. io_uring would hand the write to a kernel thread.
-    async fn write_cached(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
-        let cached = if let Some(cached) = self.cached.get() {
-            cached
-        } else {
-            let path = format!("/proc/self/fd/{}", self.reader.file().as_raw_fd());
-            let open = async || fs::OpenOptions::new().write(true).open(&path);
-            let opened = descriptors::retry_on_shortage(open).await?;
-            self.cached.get_or_init(|| opened)
+    /// This is normally only a memory copy, because whole blocks need no read from disk and the
+    /// journal limits the amount of dirty data. It runs on the shard's thread, since io_uring would
+    /// hand it to a kernel thread. But it can block if the disk hangs, so a shard that has other
+    /// directories to serve pays that cost.
+    async fn write_cached(
+        &self,
+        buffer: AlignedBuffer,
+        from: usize,
+        position: u64,
+    ) -> (AlignedBuffer, io::Result<usize>) {
+        let cached = match self.open_cached().await {
+            Ok(cached) => cached,
+            Err(error) => return (buffer, Err(error)),
         };
-        cached.write_at(bytes, position)
+        if context::with(|context| context.files.directory_count()) > 1 {
+            return disk_ring().write(cached, buffer, from, position).await;
+        }
+        let (_, rest) = buffer.as_slice().split_at(from);
+        let count = cached.write_at(rest, position + ByteCount::from(from).0);
+        (buffer, count)
+    }
+
+    async fn open_cached(&self) -> io::Result<&Arc<Descriptor>> {
+        if let Some(cached) = self.cached.get() {
+            return Ok(cached);
+        }
+        let file = self.reader.file();
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let open = async || fs::OpenOptions::new().write(true).open(&path);
+        let opened = descriptors::retry_on_shortage(open).await?;
+        let opened = Descriptor::new(opened, Arc::clone(file.pool()), true);
+        Ok(self.cached.get_or_init(|| Arc::new(opened)))
     }
 
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
@@ -149,18 +167,8 @@ impl File {
         self.direct.allocate(position, len).await
     }
 
-    /// Sets the size in a detached task. glommio passes the raw descriptor to a helper thread, so
-    /// it must stay open even if the caller stops waiting.
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
-        let direct = self.direct.clone();
-        let (done, result) = crate::oneshot::oneshot();
-        task::spawn(Queue::Latency, async move {
-            let truncated = direct.set_len(len).await;
-            // The caller may have stopped waiting.
-            done.send(truncated).ok();
-        })
-        .detach();
-        result.await.map_err(io::Error::other)?
+        self.direct.set_len(len).await
     }
 
     /// Returns the size using fstat(2). glommio looks it up by path, which fails after a rename.
@@ -187,16 +195,14 @@ impl File {
         self.reader.clone()
     }
 
-    /// Closes the direct descriptors. Readers keep the buffered one open.
+    /// Closes the descriptors for writing. Readers keep the buffered one open.
+    #[expect(
+        clippy::unused_async,
+        reason = "the backend interface makes this method async"
+    )]
     pub(crate) async fn close(self) -> io::Result<()> {
-        let Self { direct, synced, .. } = self;
-        let synced = match synced.into_inner() {
-            Some(synced) => synced.close().await,
-            None => Ok(()),
-        };
-        // A detached `set_len` task may still hold the descriptor, and closes it when it finishes.
-        direct.close().await?;
-        synced
+        drop(self);
+        Ok(())
     }
 }
 
@@ -205,7 +211,7 @@ impl File {
 pub(crate) struct FileReader(Arc<Readable>);
 
 struct Readable {
-    file: fs::File,
+    file: Descriptor,
     history: ReadHistory,
     /// The position that is being read into the page cache, or [`NOT_FILLING`].
     filling_at: AtomicU64,
@@ -229,9 +235,11 @@ impl FillGuard<'_> {
             let size = FILL_SIZE.min(end - next);
             self.0.0.filling_at.store(next, Ordering::Release);
             // These reads share the in-flight limit with direct reads.
-            let permit = context::with(|context| context.cold.in_flight.acquire(1)).await;
+            let pool = self.0.file().pool();
+            let limits = context::with(|context| context.cold.of(pool.directory()));
+            let permit = limits.in_flight.acquire(1).await;
             let reader = self.0.clone();
-            task::offload(move || reader.fill_now(next, size)).await?;
+            context::on_pool(pool, move || reader.fill_now(next, size)).await?;
             drop(permit);
             next += size;
         }
@@ -240,7 +248,7 @@ impl FillGuard<'_> {
 }
 
 impl FileReader {
-    fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
+    fn open(path: &Path, mode: OpenMode, pool: Arc<Pool>) -> io::Result<Self> {
         // The descriptor is read-only in every mode. Dirty pages written through it would be
         // inconsistent with direct writes.
         let create = match mode {
@@ -254,7 +262,7 @@ impl FileReader {
             .mode(CREATE_PERMISSIONS)
             .open(path)?;
         Ok(Self(Arc::new(Readable {
-            file,
+            file: Descriptor::new(file, pool, false),
             history: ReadHistory::new(),
             filling_at: AtomicU64::new(NOT_FILLING),
         })))
@@ -267,7 +275,7 @@ impl FileReader {
             return self.read_now(position, len);
         }
         let reader = self.clone();
-        task::offload(move || reader.read_now(position, len)).await
+        context::on_pool(self.file().pool(), move || reader.read_now(position, len)).await
     }
 
     pub(super) fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
@@ -278,7 +286,7 @@ impl FileReader {
         Ok(buffer.freeze())
     }
 
-    pub(super) fn file(&self) -> &fs::File {
+    pub(super) fn file(&self) -> &Descriptor {
         &self.0.file
     }
 

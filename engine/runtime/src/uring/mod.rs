@@ -16,7 +16,7 @@
 //! | A panic in the blocking pool hangs the future and breaks the pool, so it is forwarded to the caller. | `task` |
 //! | Alignment is always 4,096 bytes regardless of the device, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
 //! | `DmaFile` panics on device 259:0 and allocates from byte 0, so it is not used. | `direct` |
-//! | A dropped file is only closed in the reactor's next turn, so files are closed explicitly. | `file` |
+//! | One hung disk would block the whole blocking pool, so files have a pool for each directory. | `file_threads` |
 //! | Listeners avoid `SO_REUSEPORT`, set close-on-exec, and back off when descriptors run out. | `tcp` |
 //! | Polling sockets through the ring interrupts the shard for every message, so epoll is used. | `poller` |
 //! | sendfile blocks on a page cache miss, so it is only used for resident ranges. | `send_file` |
@@ -36,10 +36,12 @@ mod clock;
 mod cold_limits;
 mod context;
 mod cpus;
+mod descriptor;
 mod dir;
 mod direct;
 mod disk;
 mod file;
+mod file_threads;
 mod io_polls;
 mod load;
 mod mesh;
@@ -71,8 +73,9 @@ pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
 pub(crate) use context::{coarse_now, next_signal, shortages, stalls, take_buffer};
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
-    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied, list_dir,
-    lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
+    isolate_directory, list_dir, lock_file, read_file, remove_dir_all, remove_file, rename,
+    sync_dir, write_file_durably,
 };
 pub(crate) use file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};

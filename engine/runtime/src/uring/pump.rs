@@ -28,6 +28,7 @@ use types::Monotonic;
 use super::clock;
 use super::context::ShardContext;
 use super::disk::DiskRing;
+use super::file_threads::FileThreads;
 use super::io_polls::IoPolls;
 use super::load::{Gauge, Load};
 use super::poller::{EpollWait, Poller};
@@ -63,6 +64,7 @@ pub(super) fn start(context: &ShardContext, load: Arc<Load>) -> Vec<glommio::Tas
         waker: Rc::clone(&context.pump),
         poller: Rc::clone(&context.poller),
         disk: Rc::clone(&context.disk),
+        files: Rc::clone(&context.files),
         timers: Rc::clone(&context.timers),
         reactor: Rc::clone(&context.reactor),
         gauge: Gauge::new(load),
@@ -80,6 +82,7 @@ struct Pump {
     waker: Rc<PumpWaker>,
     poller: Rc<Poller>,
     disk: Rc<DiskRing>,
+    files: Rc<FileThreads>,
     timers: Rc<Timers>,
     reactor: Rc<Reactor>,
     gauge: Gauge,
@@ -109,7 +112,10 @@ impl Pump {
             if sockets.is_some() {
                 polled_at = now;
             }
-            let found = sockets.unwrap_or(0) + self.disk.collect() + self.timers.fire(now);
+            let found = sockets.unwrap_or(0)
+                + self.disk.collect()
+                + self.files.collect()
+                + self.timers.fire(now);
             if is_awaited && self.is_reactor_due(now) {
                 self.pass_reactor().await;
             }

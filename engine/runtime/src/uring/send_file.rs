@@ -64,17 +64,8 @@ struct FileRange {
 
 impl FileSender {
     /// Marks the end of a flush, and closes the direct descriptor if the flush did not use it.
-    pub(super) async fn end(&mut self) {
-        if let Some(cold) = self.cold.take_if(|cold| !std::mem::take(&mut cold.used)) {
-            cold.close().await;
-        }
-    }
-
-    /// Closes the direct descriptor, if there is one.
-    pub(super) async fn close(self) {
-        if let Some(cold) = self.cold {
-            cold.close().await;
-        }
+    pub(super) fn end(&mut self) {
+        self.cold.take_if(|cold| !std::mem::take(&mut cold.used));
     }
 
     /// Sends some or all of the file range at the front of the queue.
@@ -114,7 +105,7 @@ impl FileSender {
         // Count only this piece as read, since each piece of the range comes by here.
         let is_hot = range.reader.record_read(range.position, piece);
         if !(is_hot && fill_hot(&range).await?)
-            && let Some(direct) = self.open_cold(&range.reader).await?
+            && let Some(direct) = self.open_cold(&range.reader)?
         {
             let read = ColdRead::start(&direct, range.position..range.position + piece, true);
             let bytes = read.expect("the first read always starts").finish().await?;
@@ -132,7 +123,7 @@ impl FileSender {
         range: FileRange,
         queue: &mut SendQueue,
     ) -> io::Result<()> {
-        let Some(direct) = self.open_cold(&range.reader).await? else {
+        let Some(direct) = self.open_cold(&range.reader)? else {
             return send_buffered(stream, &range, queue).await;
         };
         let end = range.position + range.length;
@@ -155,16 +146,14 @@ impl FileSender {
     }
 
     /// Opens a file for direct reads. Returns `None` if no descriptor is available.
-    async fn open_cold(&mut self, reader: &FileReader) -> io::Result<Option<DirectFile>> {
+    fn open_cold(&mut self, reader: &FileReader) -> io::Result<Option<DirectFile>> {
         if let Some(cold) = &mut self.cold
             && cold.reader.is_same(reader)
         {
             cold.used = true;
             return Ok(Some(cold.direct.clone()));
         }
-        if let Some(other) = self.cold.take() {
-            other.close().await;
-        }
+        self.cold = None;
         let permit = context::with(|context| context.cold.files.try_acquire(1));
         let Some(permit) = permit else {
             return Ok(None);
@@ -181,14 +170,6 @@ impl FileSender {
             _permit: permit,
         });
         Ok(Some(direct))
-    }
-}
-
-impl ColdFile {
-    async fn close(self) {
-        if let Err(error) = self.direct.close().await {
-            tracing::debug!(%error, "closing a file after direct reads");
-        }
     }
 }
 
@@ -263,7 +244,9 @@ async fn send_buffered(
     queue: &mut SendQueue,
 ) -> io::Result<()> {
     stream.writable().await;
-    let _permit = context::with(|context| context.cold.buffered_reads.acquire(1)).await;
+    let directory = range.reader.file().pool().directory();
+    let limits = context::with(|context| context.cold.of(directory));
+    let _permit = limits.buffered_reads.acquire(1).await;
     let piece = ByteCount(range.length.min(FALLBACK_READ_SIZE)).as_usize();
     let bytes = range.reader.read_at(range.position, piece).await?;
     if bytes.is_empty() {
@@ -333,7 +316,8 @@ impl ColdRead {
             None => return None,
         };
         let len = ByteCount(until - position).as_usize();
-        let permit = context::with(|context| context.cold.in_flight.acquire(1));
+        let permit =
+            context::with(|context| context.cold.of(file.directory()).in_flight.acquire(1));
         let file = file.clone();
         // Use a separate task, so that the permit is released when the read completes even if the
         // socket is blocked.

@@ -31,7 +31,8 @@ use types::ShardId;
 use super::arena::Arena;
 use super::cold_limits::ColdLimits;
 use super::context::{self, ShardContext, Signals};
-use super::disk::DiskRing;
+use super::disk::{DiskRing, RING_WORKERS_MAX};
+use super::file_threads::FileThreads;
 use super::io_polls::IoPolls;
 use super::mesh::{self, Doorbell, Port};
 use super::poller::Poller;
@@ -52,14 +53,8 @@ use crate::mesh::{Mesh, MeshBackend};
 /// with 1 ms, and with 100 ms under CPU throttling.
 const PREEMPT_NEVER: Duration = Duration::from_hours(1);
 
-/// Helper threads per shard. With two, one slow job such as a directory sync does not block the
-/// rest.
+/// The helper threads of a shard for computations. With two, one long job does not block the rest.
 const POOL_THREADS: usize = 2;
-
-/// The limits on bounded and unbounded io_uring workers per shard. The kernel's default allows only
-/// two concurrent syncs. With 64, a test with 1,024 files reached 48,000 syncs per second instead
-/// of 19,000.
-pub(super) const RING_WORKERS_MAX: [u32; 2] = [64, 64];
 
 /// A status message from a shard's thread to the launcher.
 enum Event {
@@ -246,6 +241,8 @@ fn assemble(
     let poller = Rc::new(Poller::new()?);
     let disk = Rc::new(DiskRing::new()?);
     poller.watch(disk.eventfd())?;
+    let files = Rc::new(FileThreads::new()?);
+    poller.watch(files.eventfd())?;
     let signals = (shard == ShardId(0)).then(|| Signals::open(&poller));
     Ok(ShardContext {
         queues,
@@ -257,6 +254,7 @@ fn assemble(
         signals: signals.transpose()?.map(Rc::new),
         poller,
         disk,
+        files,
         arena: Rc::new(Arena::new()?),
         reactor: Rc::new(Reactor::new()?),
         cold: ColdLimits::new(),

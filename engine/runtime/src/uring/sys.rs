@@ -151,6 +151,17 @@ pub(super) fn affinity() -> io::Result<Vec<usize>> {
         .collect())
 }
 
+/// Lets this thread run on all cores of the process's main thread, which is never pinned.
+pub(super) fn unpin() -> io::Result<()> {
+    let mut set = MaybeUninit::<libc::cpu_set_t>::zeroed();
+    let size = size_of::<libc::cpu_set_t>();
+    let process = std::process::id().cast_signed();
+    // SAFETY: the pointer is valid for writes of `size` bytes.
+    check(unsafe { libc::sched_getaffinity(process, size, set.as_mut_ptr()) }.into())?;
+    // SAFETY: the pointer is valid for reads of `size` bytes.
+    check(unsafe { libc::sched_setaffinity(0, size, set.as_ptr()) }.into()).map(drop)
+}
+
 /// Returns the soft limit of a resource. `u64::MAX` means unlimited.
 pub(super) fn limit(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     Ok(limits(resource)?.rlim_cur)

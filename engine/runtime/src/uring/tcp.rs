@@ -174,13 +174,16 @@ impl Accepted {
     }
 
     /// Deregisters the connection from the current shard.
+    #[expect(
+        clippy::unused_async,
+        reason = "the backend interface makes this method async"
+    )]
     pub(crate) async fn reunite(read: ReadHalf, write: WriteHalf) -> io::Result<Self> {
         assert!(
             Rc::ptr_eq(&read.stream, &write.stream),
             "the halves must belong to one connection"
         );
-        write.files.close().await;
-        drop(write.stream);
+        drop(write);
         let stream = Rc::into_inner(read.stream).expect("only the two halves share the stream");
         let socket = stream.into_socket()?;
         Self::new(socket.0, &socket.1)
@@ -305,7 +308,7 @@ impl WriteHalf {
                 yield_if_due().await;
             }
         }
-        self.files.end().await;
+        self.files.end();
         Ok(())
     }
 
@@ -330,10 +333,12 @@ impl WriteHalf {
 
     /// Shuts down writing. Dropping the read half then closes the connection instead of resetting
     /// it.
+    #[expect(
+        clippy::unused_async,
+        reason = "the backend interface makes this method async"
+    )]
     pub(crate) async fn finish(self) -> io::Result<()> {
-        let result = self.stream.finish();
-        self.files.close().await;
-        result
+        self.stream.finish()
     }
 }
 

@@ -121,6 +121,9 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     execute(Operation::Name, from, work).await
 }
 
+/// Does nothing, because simulated operations share no threads.
+pub(crate) fn isolate_directory(_: &Path) {}
+
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = disk();
     disk.names.borrow().find(path)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use super::super::{shard, sys};
+use super::super::{disk, shard, sys};
 use super::support::{in_child, is_child, on_shard, pattern, write_pattern};
 use crate::{AlignedBuffer, File, OpenMode};
 
@@ -213,7 +213,7 @@ fn the_io_uring_worker_limit_is_raised() {
         let limits = rings
             .iter()
             .filter_map(|&ring| sys::ring_workers_max(ring, [0, 0]).ok());
-        let raised = limits.filter(|&limits| limits == shard::RING_WORKERS_MAX);
+        let raised = limits.filter(|&limits| limits == disk::RING_WORKERS_MAX);
         assert!(raised.count() >= 3);
     });
 }
@@ -285,5 +285,33 @@ fn only_the_given_range_is_allocated() {
         crate::remove_file(&path).await.unwrap();
         assert_eq!(file.linked_size().unwrap(), None);
         file.close().await.unwrap();
+    });
+}
+
+/// Opening a named pipe blocks until it has a writer, like any call on a hung disk.
+#[test]
+fn blocked_operations_in_one_directory_delay_nothing_else() {
+    on_shard("isolated", |dir| async move {
+        let [hung, healthy] = ["hung", "healthy"].map(|name| dir.join(name));
+        for directory in [&hung, &healthy] {
+            crate::isolate_directory(directory);
+            crate::create_dir_all(directory).await.unwrap();
+        }
+        let pipe = hung.join("pipe");
+        let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+        assert!(made.unwrap().success());
+        let blocked = (0..8).map(|_| File::open(&pipe, OpenMode::ReadOnly));
+        let others = async {
+            let file = write_pattern(&healthy.join("file"), 8192).await;
+            file.set_len(4096).await.unwrap();
+            crate::sync_dir(&healthy).await.unwrap();
+            assert!(crate::exists(&dir).await.unwrap());
+            crate::offload(|| ()).await;
+        };
+        let others = crate::timeout(Duration::from_secs(20), Box::pin(others));
+        let first = crate::race(crate::join_all(blocked.collect()), others).await;
+        let _writer = std::fs::File::options().read(true).write(true).open(&pipe);
+        assert!(matches!(first, crate::Either::Right(Ok(()))));
+        assert!(crate::exists(&pipe).await.unwrap(), "the threads recover");
     });
 }

@@ -278,7 +278,7 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
         }
         // Wait until every slow reader has filled its read-ahead and no read is in flight.
         let (memory, in_flight) =
-            context::with(|context| (context.cold.memory.clone(), context.cold.in_flight.clone()));
+            context::with(|context| (context.cold.memory.clone(), context.cold.of(None).in_flight));
         let ahead =
             6 * u64::try_from(send_file::READS_AHEAD_MAX).unwrap() * send_file::COLD_READ_SIZE;
         let is_stuck = || {
@@ -306,7 +306,7 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
 fn a_cold_read_waits_for_a_permit() {
     on_shard("cold_turn", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
-        let permits = context::with(|context| context.cold.in_flight.clone());
+        let permits = context::with(|context| context.cold.of(None).in_flight);
         let all = permits.try_acquire(permits.capacity()).unwrap();
         let reader = file.reader();
         let mut sent = pin!(sends_the_range(&reader, 777, 300_000));

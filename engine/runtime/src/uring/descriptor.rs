@@ -1,0 +1,55 @@
+//! An open file that knows the helper threads of its directory.
+
+use std::fs;
+use std::ops::Deref;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
+use super::file_threads::Pool;
+
+/// A file descriptor whose drop never waits for the disk.
+///
+/// Closing can free blocks if the descriptor is writable or its file is deleted, so it is then left
+/// to a helper thread.
+pub(super) struct Descriptor {
+    /// `None` only during the drop.
+    file: Option<fs::File>,
+    pool: Arc<Pool>,
+    is_writable: bool,
+}
+
+impl Descriptor {
+    pub(super) fn new(file: fs::File, pool: Arc<Pool>, is_writable: bool) -> Self {
+        let file = Some(file);
+        Self {
+            file,
+            pool,
+            is_writable,
+        }
+    }
+
+    pub(super) fn pool(&self) -> &Arc<Pool> {
+        &self.pool
+    }
+}
+
+impl Deref for Descriptor {
+    type Target = fs::File;
+
+    fn deref(&self) -> &fs::File {
+        self.file.as_ref().expect("the file is open until the drop")
+    }
+}
+
+impl Drop for Descriptor {
+    fn drop(&mut self) {
+        let is_deleted = |file: &fs::File| file.metadata().is_ok_and(|it| it.nlink() == 0);
+        if let Some(file) = self
+            .file
+            .take()
+            .filter(|file| self.is_writable || is_deleted(file))
+        {
+            self.pool.run_detached(move || drop(file));
+        }
+    }
+}

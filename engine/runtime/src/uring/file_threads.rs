@@ -1,0 +1,258 @@
+//! The helper threads for blocking file operations.
+//!
+//! A thread that is blocked on a hung disk cannot be interrupted, so each data directory has its
+//! own threads and queue. One more pool serves all other paths. Threads start on demand and end
+//! when they are idle.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use super::sys;
+use crate::oneshot::{Sender, oneshot};
+
+/// The threads of one pool. With two, one slow job such as a directory sync does not block the
+/// rest.
+const THREADS_MAX: usize = 2;
+
+/// A thread ends after this long without a job.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The threads that one shard has for one directory.
+pub(super) struct Pool {
+    /// `None` for the pool that serves all other paths.
+    directory: Option<PathBuf>,
+    state: Mutex<PoolState>,
+    has_job: Condvar,
+}
+
+#[derive(Default)]
+struct PoolState {
+    /// The queued jobs, each with its caller's number if it has a caller.
+    jobs: VecDeque<(Option<Caller>, Job)>,
+    threads: usize,
+    idle: usize,
+}
+
+/// Identifies a waiting future by the address of its shard's [`Finished`] and its number there.
+type Caller = (usize, u64);
+
+/// A shard's pools, and its tasks that are waiting for a job.
+pub(super) struct FileThreads {
+    directories: RefCell<Vec<Arc<Pool>>>,
+    others: Arc<Pool>,
+    waiting: RefCell<BTreeMap<u64, Sender<()>>>,
+    next_number: Cell<u64>,
+    finished: Arc<Finished>,
+}
+
+/// The jobs that have finished since the shard last collected them.
+struct Finished {
+    numbers: Mutex<Vec<u64>>,
+    /// Lets the pump skip the lock.
+    has_any: AtomicBool,
+    eventfd: OwnedFd,
+}
+
+impl FileThreads {
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self {
+            directories: RefCell::default(),
+            others: Pool::new(None),
+            waiting: RefCell::default(),
+            next_number: Cell::new(0),
+            finished: Arc::new(Finished {
+                numbers: Mutex::default(),
+                has_any: AtomicBool::new(false),
+                eventfd: sys::event_fd(0, libc::EFD_NONBLOCK)?,
+            }),
+        })
+    }
+
+    /// Returns the eventfd to register with epoll, which signals that a job has finished.
+    pub(super) fn eventfd(&self) -> BorrowedFd<'_> {
+        self.finished.eventfd.as_fd()
+    }
+
+    /// Gives a directory its own pool, unless it has one.
+    pub(super) fn add_directory(&self, path: &Path) {
+        let mut directories = self.directories.borrow_mut();
+        if directories.iter().all(|it| it.directory() != Some(path)) {
+            directories.push(Pool::new(Some(path.to_owned())));
+        }
+    }
+
+    pub(super) fn directory_count(&self) -> usize {
+        self.directories.borrow().len()
+    }
+
+    /// Returns the pool of the innermost directory that contains `path`.
+    pub(super) fn pool_of(&self, path: &Path) -> Arc<Pool> {
+        let directories = self.directories.borrow();
+        let contains = |pool: &&Arc<Pool>| pool.directory().is_some_and(|it| path.starts_with(it));
+        let candidates = directories.iter().filter(contains);
+        let innermost = candidates.max_by_key(|pool| pool.directory());
+        Arc::clone(innermost.unwrap_or(&self.others))
+    }
+
+    /// Runs `work` on a pool, which may be another shard's, and returns its result.
+    ///
+    /// Dropping the future cancels a job that has not started, so requests that give up on a hung
+    /// disk leave nothing in its queue.
+    pub(super) async fn run<T: Send + 'static>(
+        self: Rc<Self>,
+        pool: &Arc<Pool>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let number = self.next_number.replace(self.next_number.get() + 1);
+        let (done, is_done) = oneshot();
+        self.waiting.borrow_mut().insert(number, done);
+        let result = Arc::new(Mutex::new(None));
+        let (slot, finished) = (Arc::clone(&result), Arc::clone(&self.finished));
+        let job = move || {
+            // A panic would leave the caller waiting forever, so it is resumed there.
+            let outcome = catch_unwind(AssertUnwindSafe(work));
+            *lock(&slot) = Some(outcome);
+            drop(slot);
+            finished.add(number);
+        };
+        let caller = (Arc::as_ptr(&self.finished).addr(), number);
+        let _cancel = CancelOnDrop {
+            threads: &self,
+            pool,
+            caller,
+        };
+        pool.submit(Some(caller), Box::new(job));
+        is_done.await.expect("only this future removes its sender");
+        let outcome = lock(&result).take().expect("the job has finished");
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    /// Wakes the tasks whose jobs have finished, and returns their number.
+    pub(super) fn collect(&self) -> usize {
+        let has_any = &self.finished.has_any;
+        if !has_any.load(Ordering::Acquire) {
+            return 0;
+        }
+        let numbers = {
+            let mut numbers = lock(&self.finished.numbers);
+            has_any.store(false, Ordering::Release);
+            std::mem::take(&mut *numbers)
+        };
+        for number in &numbers {
+            let done = self.waiting.borrow_mut().remove(number);
+            // The caller may have stopped waiting.
+            done.map(|done| done.send(()).ok());
+        }
+        numbers.len()
+    }
+}
+
+impl Finished {
+    fn add(&self, number: u64) {
+        {
+            let mut numbers = lock(&self.numbers);
+            numbers.push(number);
+            self.has_any.store(true, Ordering::Release);
+        }
+        sys::event_add(self.eventfd.as_fd(), 1).expect("the counter does not overflow");
+    }
+}
+
+struct CancelOnDrop<'a> {
+    threads: &'a FileThreads,
+    pool: &'a Pool,
+    caller: Caller,
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        let waiting = self.threads.waiting.borrow_mut().remove(&self.caller.1);
+        if waiting.is_none() {
+            return;
+        }
+        let mut state = lock(&self.pool.state);
+        let index = state.jobs.iter().position(|it| it.0 == Some(self.caller));
+        let job = index.and_then(|index| state.jobs.remove(index));
+        // Dropping the job may close a file, which submits another.
+        drop(state);
+        drop(job);
+    }
+}
+
+impl Pool {
+    fn new(directory: Option<PathBuf>) -> Arc<Self> {
+        Arc::new(Self {
+            directory,
+            state: Mutex::default(),
+            has_job: Condvar::new(),
+        })
+    }
+
+    pub(super) fn directory(&self) -> Option<&Path> {
+        self.directory.as_deref()
+    }
+
+    /// Runs `work` without waiting for it. Any thread may call this.
+    pub(super) fn run_detached(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
+        self.submit(None, Box::new(work));
+    }
+
+    /// Queues a job. If the pool has no thread and cannot start one, the caller runs it.
+    fn submit(self: &Arc<Self>, caller: Option<Caller>, job: Job) {
+        let mut state = lock(&self.state);
+        if state.jobs.len() >= state.idle && state.threads < THREADS_MAX {
+            let pool = Arc::clone(self);
+            let builder = thread::Builder::new().name("files".to_owned());
+            match builder.spawn(move || pool.work()) {
+                Ok(_) => state.threads += 1,
+                Err(_) if state.threads > 0 => {}
+                Err(error) => {
+                    drop(state);
+                    tracing::debug!(%error, "no thread can be started for a file operation");
+                    return job();
+                }
+            }
+        }
+        state.jobs.push_back((caller, job));
+        drop(state);
+        self.has_job.notify_one();
+    }
+
+    /// The body of a thread.
+    fn work(&self) {
+        // The thread has inherited the affinity of its shard, with which it must not compete.
+        if let Err(error) = sys::unpin() {
+            tracing::debug!(%error, "a helper thread stays on the core of its shard");
+        }
+        loop {
+            let mut state = lock(&self.state);
+            state.idle += 1;
+            let waited = self
+                .has_job
+                .wait_timeout_while(state, IDLE_MAX, |state| state.jobs.is_empty());
+            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            state.idle -= 1;
+            let Some((_, job)) = state.jobs.pop_front() else {
+                state.threads -= 1;
+                return;
+            };
+            drop(state);
+            job();
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
