@@ -56,5 +56,14 @@ types::mutants! {
         SlowLeaderStays,
         /// A leader whose disk is slow hands over even if its followers are just as slow.
         FollowerDisksIgnored,
+
+        /// A Produce request keeps its frame until its response.
+        FrameKeptUntilResponse,
+        /// A fetch waits for the memory that slow readers hold, instead of sending from the file.
+        FetchWaitsForMemory,
+        /// The appends from other shards have one queue for all data directories.
+        DirectoriesShareAppendQueue,
+        /// An append waits for a hung directory without a limit.
+        AppendWaitsWithoutLimit,
     }
 }

@@ -12,6 +12,7 @@ use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
 use crate::options::ServerOptions;
 use crate::report::Reports;
+use crate::reservation::ResponseBudget;
 use crate::service::Reply;
 use crate::session::Session;
 use crate::unauthenticated::{Ticket, Unauthenticated};
@@ -32,6 +33,7 @@ pub(crate) struct Shared<S> {
 pub(crate) struct Connection<S> {
     pub(crate) shared: Rc<Shared<S>>,
     pub(crate) session: Rc<Session>,
+    pub(crate) budget: ResponseBudget,
     pub(crate) window: Window<Pending>,
     pub(crate) liveness: Liveness,
     pub(crate) traffic: Traffic,
@@ -48,7 +50,7 @@ pub(crate) struct Pending {
     pub(crate) header_size: usize,
     pub(crate) received: Monotonic,
     pub(crate) reply: Reply,
-    /// The memory of the request frame. It is released when the reply resolves.
+    /// The memory that the request still holds. It is released when the reply resolves.
     pub(crate) charge: Charge,
     /// The memory of a large response that is ready but still queued. Charging it stops a client
     /// that does not read from piling up responses. It is released when the response is written.

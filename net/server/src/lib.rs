@@ -11,7 +11,7 @@
 //!                reading half ── one task                     writing half ── one task
 //!                  wait for a window slot     window.rs         await the oldest reply
 //!                  read the frame's length                      coalesce headers and small chunks
-//!                  reserve memory             memory.rs         pass large chunks and file ranges on
+//!                  reserve memory             receiving.rs      pass large chunks and file ranges on
 //!                  read the frame and header                    flush when nothing more is ready
 //!                  Service::call              service.rs
 //!                  └─ Reply ──► [ window ] ───────────────────► the client
@@ -19,7 +19,7 @@
 //!
 //! The reading half handles every frame that has already arrived before the writing half runs, so
 //! requests that arrive together get their responses in one write. The server itself needs no task,
-//! timer or allocation per request.
+//! timer or allocation for a request that arrives in one piece.
 //!
 //! A service can move a connection to the shard that does its work ([`Session::move_to`]). The
 //! server stops reading and completes the requests it has read. It then hands over the socket, the
@@ -46,6 +46,7 @@
 //! 8. On a SASL listener, the service sees only ApiVersions before the client has authenticated,
 //!    and nothing after its session has expired (`login.rs`).
 
+mod account;
 mod admission;
 mod authenticator;
 mod connection;
@@ -61,6 +62,7 @@ mod metrics;
 mod options;
 pub mod quota;
 mod reading;
+mod receiving;
 mod rejected_batches;
 mod report;
 mod reservation;

@@ -20,11 +20,12 @@ use wire::header::{HeaderError, RequestHeader};
 use wire::messages::{api_versions, sasl_authenticate, sasl_handshake};
 use wire::{Call, Message};
 
+use crate::account::Account;
 use crate::authenticator::{Authenticator, LoginPolicy};
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, LoginError, Refusal, RequestSummary};
 use crate::liveness::Reading;
-use crate::memory::{Account, Charge};
+use crate::memory::Charge;
 use crate::reservation::ResponseBudget;
 use crate::service::{Outcome, Reply, Request, Response, Service};
 use crate::session::Login;
@@ -449,7 +450,7 @@ async fn queue<S>(connection: &Connection<S>, frame: &Frame, reply: Reply) {
         header_size: frame.header_size,
         received: frame.received,
         reply,
-        charge: connection.shared.budget.open(Account::Responses),
+        charge: connection.shared.budget.open(Account::ControlResponses),
         queued_charge: None,
     });
 }

@@ -1,20 +1,8 @@
 //! The memory budget for one shard's connections. A request waits while its account is exhausted.
 //!
-//! Each kind of use has its own account and wait queue, so that one cannot starve another:
-//!
-//! | account | holds | share of the budget |
-//! |---|---|---|
-//! | small frames | requests up to [`SMALL_FRAME_MAX`] | 1/2 |
-//! | large frames | larger requests | 1/4 |
-//! | fetch and lookup frames | small Fetch and ListOffsets requests for many partitions | 1/16 each |
-//! | light and heavy work | decoded requests | 1/32 and 1/8 |
-//! | produce work | decoded Produce requests | 1/16 |
-//! | responses | responses being built or written | 1/2 |
-//! | queued responses | responses queued behind others on their connection | |
-//!
-//! The shares add up to more than the budget, so an account can only grow while the total also has
-//! space. Once the total is exhausted and responses hold more than a quarter of it, no new frame is
-//! read.
+//! The limits of the [accounts](crate::account) add up to more than the budget, so an account can
+//! only grow beyond its reserved share while the total also has space. Once the total is exhausted
+//! and responses hold more than a quarter of it, only reserved shares admit new frames.
 //!
 //! This cannot deadlock. A request acquires memory in the order frame, work, response, and never
 //! waits for an earlier kind while it holds a later one. A response needs no further memory: it is
@@ -22,7 +10,8 @@
 //! needs memory, so they only block new frames.
 //!
 //! Invariants:
-//! 1. A frame or work account exceeds its limit only while it holds a single charge.
+//! 1. A frame or work account exceeds its limit only while it holds a single charge. Tiny frames
+//!    are limited per connection instead.
 //! 2. Within an account, charges are granted in FIFO order.
 //! 3. Every charge is released exactly once, when it is dropped. Dropping a waiting future removes
 //!    it from the queue.
@@ -34,23 +23,17 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use types::ByteCount;
-use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use wire::api::ApiKey;
 
+use crate::account::Account;
 use crate::window::store_waker;
-
-/// The size limit for small frames. It is large enough for a Produce request with one full batch.
-pub(crate) const SMALL_FRAME_MAX: ByteCount = ByteCount::mib(2);
-
-/// Fetch and ListOffsets requests up to this size do not queue behind those for many partitions.
-const FEW_PARTITIONS_FRAME_MAX: ByteCount = ByteCount::kib(2);
-
-const _: () = assert!(BATCH_SIZE_MAX_DEFAULT.0 < SMALL_FRAME_MAX.0);
 
 /// The memory budget of one shard.
 pub(crate) struct Budget {
     ledgers: [Ledger; Account::ALL.len()],
     total_max: u64,
+    /// The bytes that count against the total: the sum of [`Ledger::counted`].
+    counted: Cell<u64>,
     /// The number of waiters across all accounts.
     waiting: Cell<usize>,
     /// Whether any waiter needs frame or work memory.
@@ -72,6 +55,10 @@ pub(crate) enum Pressure {
 struct Ledger {
     held: Cell<u64>,
     held_max: u64,
+    reserved: u64,
+    /// The most that counts against the total. Frame and work accounts count only up to their
+    /// limit, so one oversized request does not block all others.
+    counted_max: u64,
     queue: RefCell<VecDeque<Rc<QueueEntry>>>,
 }
 
@@ -81,76 +68,22 @@ struct QueueEntry {
     waker: RefCell<Option<Waker>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Account {
-    SmallFrames,
-    LargeFrames,
-    FetchFrames,
-    LookupFrames,
-    LightWork,
-    HeavyWork,
-    ProduceWork,
-    Responses,
-    QueuedResponses,
-}
-
-impl Account {
-    /// All accounts in declaration order, which `Budget::ledger` relies on.
-    const ALL: [Self; 9] = [
-        Self::SmallFrames,
-        Self::LargeFrames,
-        Self::FetchFrames,
-        Self::LookupFrames,
-        Self::LightWork,
-        Self::HeavyWork,
-        Self::ProduceWork,
-        Self::Responses,
-        Self::QueuedResponses,
-    ];
-
-    /// Chooses the account for a frame. `key` is `None` if the API key is unknown or has not
-    /// arrived yet.
-    fn of_frame(length: ByteCount, key: Option<ApiKey>) -> Self {
-        match key {
-            _ if length > SMALL_FRAME_MAX => Self::LargeFrames,
-            _ if length <= FEW_PARTITIONS_FRAME_MAX => Self::SmallFrames,
-            Some(ApiKey::Fetch) => Self::FetchFrames,
-            Some(ApiKey::ListOffsets) => Self::LookupFrames,
-            _ => Self::SmallFrames,
-        }
-    }
-
-    fn held_max(self, total: u64) -> u64 {
-        match self {
-            Self::SmallFrames | Self::Responses | Self::QueuedResponses => total / 2,
-            Self::LargeFrames => total / 4,
-            Self::HeavyWork => total / 8,
-            Self::FetchFrames | Self::LookupFrames | Self::ProduceWork => total / 16,
-            Self::LightWork => total / 32,
-        }
-    }
-
-    fn holds_frames(self) -> bool {
-        matches!(
-            self,
-            Self::SmallFrames | Self::LargeFrames | Self::FetchFrames | Self::LookupFrames
-        )
-    }
-
-    fn holds_responses(self) -> bool {
-        matches!(self, Self::Responses | Self::QueuedResponses)
-    }
-}
-
 impl Budget {
     pub(crate) fn new(total: ByteCount) -> Rc<Self> {
         Rc::new(Self {
             ledgers: Account::ALL.map(|account| Ledger {
                 held: Cell::new(0),
                 held_max: account.held_max(total.0),
+                reserved: account.reserved(total.0),
+                counted_max: if account.holds_responses() {
+                    u64::MAX
+                } else {
+                    account.held_max(total.0)
+                },
                 queue: RefCell::default(),
             }),
             total_max: total.0,
+            counted: Cell::new(Account::ALL.iter().map(|it| it.reserved(total.0)).sum()),
             waiting: Cell::new(0),
             is_contended: Rc::default(),
         })
@@ -167,12 +100,10 @@ impl Budget {
 
     /// Charges `size` to `account`, waiting until it fits. Allocates only if it has to wait.
     pub(crate) async fn charge(self: &Rc<Self>, account: Account, size: ByteCount) -> Charge {
-        let ledger = self.ledger(account);
-        if ledger.queue.borrow().is_empty() && self.admits(account, size.0) {
-            ledger.held.update(|held| held + size.0);
-        } else {
-            Waiter::join(self, account, size.0).granted().await;
+        if let Some(charge) = self.try_charge(account, size) {
+            return charge;
         }
+        Waiter::join(self, account, size.0).granted().await;
         Charge {
             budget: Rc::clone(self),
             account,
@@ -180,7 +111,38 @@ impl Budget {
         }
     }
 
-    /// Creates an empty charge on a response account.
+    /// Charges `size` to `account` if that needs no wait.
+    pub(crate) fn try_charge(self: &Rc<Self>, account: Account, size: ByteCount) -> Option<Charge> {
+        let is_admitted = !self.has_waiters(account) && self.admits(account, size.0);
+        is_admitted.then(|| self.force(account, size))
+    }
+
+    /// Charges memory that replaces a larger charge, if it is within the limit of `account`. The
+    /// total does not matter, because it is about to shrink.
+    pub(crate) fn try_charge_part(
+        self: &Rc<Self>,
+        account: Account,
+        size: ByteCount,
+    ) -> Option<Charge> {
+        let ledger = self.ledger(account);
+        let fits = !self.has_waiters(account) && ledger.held.get() + size.0 <= ledger.held_max;
+        fits.then(|| self.force(account, size))
+    }
+
+    fn force(self: &Rc<Self>, account: Account, size: ByteCount) -> Charge {
+        self.update(account, |held| held + size.0);
+        Charge {
+            budget: Rc::clone(self),
+            account,
+            bytes: size.0,
+        }
+    }
+
+    pub(crate) fn has_waiters(&self, account: Account) -> bool {
+        !self.ledger(account).queue.borrow().is_empty()
+    }
+
+    /// Creates an empty charge for [`Charge::add`].
     pub(crate) fn open(self: &Rc<Self>, account: Account) -> Charge {
         Charge {
             budget: Rc::clone(self),
@@ -197,12 +159,17 @@ impl Budget {
     /// Returns how much memory a response may use beyond its required minimum.
     ///
     /// Clients may read responses slowly. To keep a few of them from starving the rest, each
-    /// response gets a third of what is left, and the last quarter of the account is reserved for
-    /// the required minimums.
+    /// response gets a third of what is left.
     pub(crate) fn response_share(&self) -> ByteCount {
-        let shared = self.ledger(Account::Responses).held_max / 4 * 3;
-        let left = shared.saturating_sub(self.responses_held());
-        ByteCount(left.min(self.total_max.saturating_sub(self.counted())) / 3)
+        ByteCount(self.records_left().0 / 3)
+    }
+
+    /// Returns the memory that is left for records in Fetch responses. The last quarter of their
+    /// account is kept for the rest of such responses, which cannot be sent from a file.
+    pub(crate) fn records_left(&self) -> ByteCount {
+        let ledger = self.ledger(Account::FetchResponses);
+        let left = (ledger.held_max / 4 * 3).saturating_sub(ledger.held.get());
+        ByteCount(left.min(self.total_max.saturating_sub(self.counted.get())))
     }
 
     /// Returns whether responses hold more than their guaranteed quarter.
@@ -237,40 +204,40 @@ impl Budget {
     }
 
     fn responses_held(&self) -> u64 {
-        self.ledger(Account::Responses).held.get()
-            + self.ledger(Account::QueuedResponses).held.get()
+        let held = |account| self.ledger(account).held.get();
+        held(Account::ControlResponses)
+            + held(Account::FetchResponses)
+            + held(Account::QueuedResponses)
     }
 
-    /// Returns the bytes that count against the total. Frame and work accounts count only up to
-    /// their limit, so one oversized request does not block all others.
-    fn counted(&self) -> u64 {
-        let counted = |(account, ledger): (&Account, &Ledger)| {
-            let held = ledger.held.get();
-            if account.holds_responses() {
-                held
-            } else {
-                held.min(ledger.held_max)
-            }
-        };
-        Account::ALL.iter().zip(&self.ledgers).map(counted).sum()
+    fn update(&self, account: Account, change: impl FnOnce(u64) -> u64) {
+        let ledger = self.ledger(account);
+        let before = ledger.held.replace(change(ledger.held.get()));
+        let after = ledger.counted(ledger.held.get());
+        self.counted
+            .update(|counted| counted + after - ledger.counted(before));
     }
 
     fn admits(&self, account: Account, bytes: u64) -> bool {
         let ledger = self.ledger(account);
         let held = ledger.held.get();
-        let fits_total = self.counted() + bytes.min(ledger.held_max) <= self.total_max;
-        if account.holds_responses() {
-            // With slow clients the account may never be empty, so an oversized batch only waits
-            // until it is half empty.
-            return held <= ledger.held_max / 2 || (fits_total && ledger.fits(bytes));
+        let growth = ledger.counted(held + bytes.min(ledger.held_max)) - ledger.counted(held);
+        let fits_total = growth == 0 || self.counted.get() + growth <= self.total_max;
+        if ledger.fits(bytes) && fits_total {
+            return true;
         }
-        let may_exceed = held == 0 && !(account.holds_frames() && self.has_many_responses());
-        ledger.fits(bytes) && (fits_total || may_exceed)
+        // With slow clients a response account may never be empty, so an oversized response only
+        // waits until it is partly empty.
+        match account {
+            Account::FetchResponses => held <= ledger.held_max / 2,
+            Account::ControlResponses => held <= ledger.reserved,
+            Account::ControlFrames => held == 0,
+            _ => held == 0 && !(account.holds_frames() && self.has_many_responses()),
+        }
     }
 
     fn release(&self, account: Account, bytes: u64) {
-        let held = &self.ledger(account).held;
-        held.update(|held| held - bytes); // Invariant 3 rules out underflow.
+        self.update(account, |held| held - bytes); // Invariant 3 rules out underflow.
         if self.waiting.get() > 0 {
             self.grant_waiters();
         }
@@ -286,7 +253,7 @@ impl Budget {
                     break;
                 };
                 ledger.queue.borrow_mut().pop_front();
-                ledger.held.update(|held| held + head.bytes);
+                self.update(account, |held| held + head.bytes);
                 head.granted.set(true);
                 let waker = head.waker.borrow_mut().take();
                 waker.inspect(Waker::wake_by_ref);
@@ -299,12 +266,23 @@ impl Budget {
         let length = |ledger: &Ledger| ledger.queue.borrow().len();
         let waiting = self.ledgers.iter().map(length).sum();
         self.waiting.set(waiting);
-        self.is_contended
-            .set(waiting > length(self.ledger(Account::Responses)));
+        // Slow senders wait only for each other.
+        let apart = [
+            Account::SlowFrames,
+            Account::ControlResponses,
+            Account::FetchResponses,
+        ];
+        let apart: usize = apart.map(|it| length(self.ledger(it))).iter().sum();
+        self.is_contended.set(waiting > apart);
     }
 }
 
 impl Ledger {
+    /// Returns how much of the total the account takes if it holds `held` bytes.
+    fn counted(&self, held: u64) -> u64 {
+        held.min(self.counted_max).max(self.reserved)
+    }
+
     /// Returns whether a charge fits within the account's limit (invariant 1).
     fn fits(&self, bytes: u64) -> bool {
         self.held.get() == 0 || self.held.get() + bytes <= self.held_max
@@ -315,7 +293,7 @@ impl Ledger {
 /// was granted but not yet taken.
 struct Waiter<'a> {
     budget: &'a Budget,
-    ledger: &'a Ledger,
+    account: Account,
     waiting: Rc<QueueEntry>,
     taken: bool,
 }
@@ -332,7 +310,7 @@ impl<'a> Waiter<'a> {
         budget.count_waiting();
         Self {
             budget,
-            ledger,
+            account,
             waiting,
             taken: false,
         }
@@ -357,9 +335,10 @@ impl Drop for Waiter<'_> {
             return;
         }
         if self.waiting.granted.get() {
-            self.ledger.held.update(|held| held - self.waiting.bytes);
+            let bytes = self.waiting.bytes;
+            self.budget.update(self.account, |held| held - bytes);
         } else {
-            let mut queue = self.ledger.queue.borrow_mut();
+            let mut queue = self.budget.ledger(self.account).queue.borrow_mut();
             queue.retain(|waiting| !Rc::ptr_eq(waiting, &self.waiting));
         }
         // The next waiter may fit now.
@@ -379,21 +358,36 @@ impl Charge {
         ByteCount(self.bytes)
     }
 
-    /// Adds to a response charge without waiting, even past the limit, because the memory is
-    /// already in use.
+    pub(crate) fn account(&self) -> Account {
+        self.account
+    }
+
+    /// Returns whether more than a quarter of the charge's account is in use.
+    pub(crate) fn is_scarce(&self) -> bool {
+        let ledger = self.budget.ledger(self.account);
+        self.account != Account::TinyFrames && ledger.held.get() > ledger.held_max / 4
+    }
+
+    /// Adds to the charge of a response or a tiny frame without waiting, even past the limit,
+    /// because the memory is already in use.
     pub(crate) fn add(&mut self, more: ByteCount) {
-        debug_assert!(self.account.holds_responses()); // Invariant 1.
+        // Invariant 1.
+        debug_assert!(self.account.holds_responses() || self.account == Account::TinyFrames);
         self.bytes += more.0;
-        self.budget
-            .ledger(self.account)
-            .held
-            .update(|held| held + more.0);
+        self.budget.update(self.account, |held| held + more.0);
+    }
+
+    /// Releases all but `size` bytes. Panics if the charge is smaller.
+    pub(crate) fn shrink_to(&mut self, size: ByteCount) {
+        let released = std::mem::replace(&mut self.bytes, size.0) - size.0;
+        if released > 0 {
+            self.budget.release(self.account, released);
+        }
     }
 
     /// Releases the whole charge.
     pub(crate) fn clear(&mut self) {
-        let bytes = std::mem::take(&mut self.bytes);
-        self.budget.release(self.account, bytes);
+        self.shrink_to(ByteCount::ZERO);
     }
 }
 
@@ -411,8 +405,9 @@ mod tests {
     use super::*;
 
     const KIB: u64 = 1024;
+    const PRODUCE: Option<ApiKey> = Some(ApiKey::Produce);
 
-    /// Returns a budget with 8 KiB for small frames, 4 KiB for large frames, and 4 KiB guaranteed
+    /// Returns a budget with 8 KiB for Produce frames, 4 KiB for large frames, and 4 KiB guaranteed
     /// to responses.
     fn budget() -> Rc<Budget> {
         Budget::new(ByteCount::kib(16))
@@ -423,7 +418,7 @@ mod tests {
     }
 
     fn charge(budget: &Rc<Budget>, length: u64) -> Charge {
-        match poll(pin!(budget.charge_frame(ByteCount(length), None))) {
+        match poll(pin!(budget.charge_frame(ByteCount(length), PRODUCE))) {
             Poll::Ready(charge) => charge,
             Poll::Pending => panic!("{length} B should fit"),
         }
@@ -433,7 +428,7 @@ mod tests {
     fn a_frame_waits_until_another_is_released() {
         let budget = budget();
         let first = charge(&budget, 6 * KIB);
-        let mut second = pin!(budget.charge_frame(ByteCount::kib(4), None));
+        let mut second = pin!(budget.charge_frame(ByteCount::kib(4), PRODUCE));
         assert!(poll(second.as_mut()).is_pending());
         assert_eq!(budget.pressure(), Pressure::Frames);
         drop(first);
@@ -450,8 +445,8 @@ mod tests {
     fn a_short_frame_does_not_overtake_a_longer_one() {
         let budget = budget();
         let first = charge(&budget, 6 * KIB);
-        let mut long = pin!(budget.charge_frame(ByteCount::kib(7), None));
-        let mut short = pin!(budget.charge_frame(ByteCount::kib(1), None));
+        let mut long = pin!(budget.charge_frame(ByteCount::kib(7), PRODUCE));
+        let mut short = pin!(budget.charge_frame(ByteCount::kib(1), PRODUCE));
         assert!(poll(long.as_mut()).is_pending());
         assert!(poll(short.as_mut()).is_pending());
         drop(first);
@@ -462,7 +457,7 @@ mod tests {
     fn a_frame_larger_than_its_account_is_admitted_alone() {
         let budget = budget();
         let huge = charge(&budget, 100 * 1024 * KIB);
-        let mut next = pin!(budget.charge_frame(ByteCount::mib(3), None));
+        let mut next = pin!(budget.charge_frame(ByteCount::mib(3), PRODUCE));
         assert!(poll(next.as_mut()).is_pending());
         drop(charge(&budget, KIB)); // Small frames are not blocked.
         drop(huge);
@@ -472,13 +467,13 @@ mod tests {
     #[test]
     fn responses_that_exhaust_the_budget_block_small_and_large_frames() {
         let budget = budget();
-        let mut responses = budget.open(Account::Responses);
+        let mut responses = budget.open(Account::FetchResponses);
         responses.add(ByteCount::kib(10));
         // Responses exceed their share, but the total still has space for a frame.
         drop(charge(&budget, KIB));
         responses.add(ByteCount::kib(6));
-        let mut small = pin!(budget.charge_frame(ByteCount(1), None));
-        let mut large = pin!(budget.charge_frame(ByteCount::mib(3), None));
+        let mut small = pin!(budget.charge_frame(ByteCount(1), PRODUCE));
+        let mut large = pin!(budget.charge_frame(ByteCount::mib(3), PRODUCE));
         assert!(poll(small.as_mut()).is_pending());
         assert!(poll(large.as_mut()).is_pending());
         assert_eq!(budget.pressure(), Pressure::Responses);
@@ -491,7 +486,7 @@ mod tests {
     #[test]
     fn each_response_gets_a_share_of_the_remaining_memory() {
         let budget = budget();
-        let mut responses = budget.open(Account::Responses);
+        let mut responses = budget.open(Account::FetchResponses);
         let mut shares = Vec::new();
         for _ in 0..15 {
             shares.push(budget.response_share().0);
@@ -508,12 +503,12 @@ mod tests {
         let budget = budget();
         let first = charge(&budget, 8 * KIB);
         {
-            let mut ungranted = pin!(budget.charge_frame(ByteCount::kib(8), None));
+            let mut ungranted = pin!(budget.charge_frame(ByteCount::kib(8), PRODUCE));
             assert!(poll(ungranted.as_mut()).is_pending());
         }
         assert_eq!(budget.pressure(), Pressure::None);
         {
-            let mut granted = pin!(budget.charge_frame(ByteCount::kib(8), None));
+            let mut granted = pin!(budget.charge_frame(ByteCount::kib(8), PRODUCE));
             assert!(poll(granted.as_mut()).is_pending());
             drop(first);
             assert_eq!(budget.held(), ByteCount::kib(8), "granted, not yet taken");
@@ -525,8 +520,8 @@ mod tests {
     fn cancelling_a_waiter_admits_the_next() {
         let budget = budget();
         let _first = charge(&budget, 6 * KIB);
-        let mut long = Box::pin(budget.charge_frame(ByteCount::kib(7), None));
-        let mut short = pin!(budget.charge_frame(ByteCount::kib(1), None));
+        let mut long = Box::pin(budget.charge_frame(ByteCount::kib(7), PRODUCE));
+        let mut short = pin!(budget.charge_frame(ByteCount::kib(1), PRODUCE));
         assert!(poll(long.as_mut()).is_pending());
         assert!(poll(short.as_mut()).is_pending());
         drop(long);
@@ -542,16 +537,51 @@ mod tests {
         assert!(poll(second.as_mut()).is_pending());
         assert!(budget.contention().get());
         assert!(poll(frame(1024, ApiKey::Produce).as_mut()).is_ready());
-        assert!(poll(frame(1, ApiKey::Fetch).as_mut()).is_ready());
+        assert!(poll(frame(1, ApiKey::Heartbeat).as_mut()).is_ready());
         assert!(poll(frame(160, ApiKey::ListOffsets).as_mut()).is_ready());
         drop(second);
         assert!(!budget.contention().get());
     }
 
     #[test]
+    fn control_requests_are_admitted_while_data_exhausts_the_budget() {
+        let budget = Budget::new(ByteCount::mib(32));
+        let _frames = [(); 8].map(|()| charge(&budget, 2048 * KIB));
+        let mut responses = budget.open(Account::FetchResponses);
+        responses.add(ByteCount::mib(16));
+        let mut produce = pin!(budget.charge_frame(ByteCount::kib(4), PRODUCE));
+        assert!(poll(produce.as_mut()).is_pending());
+        for account in [
+            Account::of_frame(ByteCount::kib(256), Some(ApiKey::Metadata)),
+            Account::LightWork,
+            Account::of_response(ApiKey::Metadata),
+        ] {
+            let charges = [(); 4].map(|()| budget.try_charge(account, ByteCount::kib(256)));
+            assert!(charges.iter().all(Option::is_some), "{account:?}");
+        }
+    }
+
+    #[test]
+    fn data_cannot_use_the_reserved_shares() {
+        let budget = Budget::new(ByteCount::mib(32));
+        let accounts = [
+            Account::ProduceFrames,
+            Account::LargeFrames,
+            Account::SlowFrames,
+        ];
+        let mut charges = Vec::new();
+        for account in accounts {
+            charges.extend(std::iter::from_fn(|| {
+                budget.try_charge(account, ByteCount::mib(1))
+            }));
+        }
+        assert_eq!(budget.held(), ByteCount::mib(28));
+    }
+
+    #[test]
     fn a_response_waits_for_those_being_written_but_not_for_queued_ones() {
         let budget = budget();
-        let response = || Box::pin(budget.charge(Account::Responses, ByteCount::kib(6)));
+        let response = || Box::pin(budget.charge(Account::FetchResponses, ByteCount::kib(6)));
         let mut queued = budget.open(Account::QueuedResponses);
         queued.add(ByteCount::kib(100));
         let first = poll(response().as_mut());

@@ -15,12 +15,13 @@ use wire::api::{Api, ApiKey};
 use wire::header::{HeaderError, RequestHeader};
 use wire::primitive::{Reader, Text};
 
+use crate::account::Account;
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, LoginError, RequestSummary};
 use crate::liveness::Reading;
 use crate::login::{self, LoginEnd};
-use crate::memory::{Account, Charge};
-use crate::reservation::ResponseBudget;
+use crate::memory::Charge;
+use crate::receiving::receive;
 use crate::service::{Outcome, Reply, Request, Service};
 use crate::session::Session;
 
@@ -121,23 +122,7 @@ async fn next_frame<S>(
     // Check the mute only now, because a response may have muted the connection during the wait for
     // the length.
     runtime::race(unmuted(&connection.session), liveness.draining()).await;
-    let key = reader
-        .peek()
-        .map(i16::from_be_bytes)
-        .and_then(ApiKey::from_wire);
-    let charge = connection.shared.budget.charge_frame(length, key).await;
-    if !reader.has_frame() {
-        liveness.reading.set(Reading::Frame {
-            since: runtime::coarse_now(),
-            length,
-        });
-    }
-    let frame = reader
-        .frame(options.frame_max)
-        .await
-        .map_err(Error::of_frame)?;
-    liveness.reading.set(Reading::Serving);
-    Ok(frame.map(|frame| (frame, charge)))
+    receive(connection, reader, length).await
 }
 
 /// Waits until the connection is not muted. This is one comparison if it has never been muted.
@@ -183,9 +168,12 @@ async fn dispatch<S: Service>(
         body,
         received,
         is_only_in_flight: connection.window.in_flight() == 0,
-        budget: ResponseBudget(Rc::clone(&shared.budget)),
+        budget: connection.budget.clone(),
     };
+    connection.budget.replace_frame(Some(charge));
     let reply = shared.service.call(session, request).await;
+    let charge = connection.budget.replace_frame(None);
+    let charge = charge.expect("the service only shrinks the charge");
     let mut queued_charge = None;
     let next = match &reply {
         Reply::None => {

@@ -23,6 +23,7 @@ use crate::metrics::Metrics;
 use crate::options::ServerOptions;
 use crate::reading::{ReadEnd, read_requests};
 use crate::report::Reports;
+use crate::reservation::ResponseBudget;
 use crate::service::Service;
 use crate::session::Session;
 use crate::unauthenticated::{Ticket, Unauthenticated};
@@ -208,6 +209,7 @@ impl<S: Service> Server<S> {
             shared: Rc::clone(&self.shared),
             liveness: Liveness::new(runtime::now()),
             session: Rc::new(session),
+            budget: ResponseBudget::new(Rc::clone(&self.shared.budget)),
             window: Window::new(self.shared.options.requests_max),
             ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
         });
@@ -350,6 +352,8 @@ async fn serve_connection<S: Service>(
             Either::Right(read) => read,
         }
     };
+    // An aborted call leaves its frame charged.
+    connection.budget.replace_frame(None);
     if !matches!(read, Ok(ReadEnd::Moves(_))) {
         connection.liveness.reading.set(Reading::Ended {
             since: runtime::now(),

@@ -18,8 +18,9 @@
 //!    response at a time. If the SASL session has ended by then, it is dropped, except for Produce.
 //! 3. Both futures can be dropped at any `.await` if the connection is aborted. Work that must
 //!    complete belongs in its own task.
-//! 4. A request's memory is released when its reply resolves. Code that keeps a slice of
-//!    [`Request::body`] for longer must account for it separately.
+//! 4. A request's memory is released when its reply resolves, or earlier with
+//!    [`ResponseBudget::release_frame`]. Code that keeps a slice of [`Request::body`] for longer
+//!    must account for it separately.
 
 use std::pin::Pin;
 use std::rc::Rc;

@@ -18,10 +18,11 @@ use wire::api::ApiKey;
 use wire::frame::LENGTH_SIZE;
 use wire::header::ResponseHeader;
 
+use crate::account::Account;
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, Refusal, RequestSummary};
 use crate::liveness::Writing;
-use crate::memory::{Account, Charge};
+use crate::memory::Charge;
 use crate::service::{DeferredReply, Outcome, Reply, Response};
 
 /// Responses are written in pieces of at most this size, so that other connections can run in
@@ -40,12 +41,13 @@ pub(crate) async fn write_responses<S>(
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
 ) -> Option<ChunkWriter> {
-    let responses = connection.shared.budget.open(Account::Responses);
+    let budget = &connection.shared.budget;
     let half = WritingHalf {
         connection: Rc::clone(&connection),
         writer,
         small: BytesMut::new(),
-        responses,
+        fetch_responses: budget.open(Account::FetchResponses),
+        control_responses: budget.open(Account::ControlResponses),
     };
     let running = pin!(half.run());
     match runtime::race(connection.liveness.writing_aborted(), running).await {
@@ -63,7 +65,8 @@ struct WritingHalf<S> {
     writer: ChunkWriter,
     /// Coalesced bytes that have not been passed to `writer` yet.
     small: BytesMut,
-    responses: Charge,
+    fetch_responses: Charge,
+    control_responses: Charge,
 }
 
 impl<S> WritingHalf<S> {
@@ -92,9 +95,12 @@ impl<S> WritingHalf<S> {
                 .borrow_mut()
                 .completed(key, size, outcome, took);
             if let DeferredReply::Response(response) = &reply {
-                self.responses.add(response.memory());
+                match Account::of_response(key) {
+                    Account::FetchResponses => self.fetch_responses.add(response.memory()),
+                    _ => self.control_responses.add(response.memory()),
+                }
             }
-            drop(queued_charge); // The response was just charged to `responses` instead.
+            drop(queued_charge); // The response was just charged to another account.
             match reply {
                 DeferredReply::Response(response) => self.send(&head, response).await?,
                 DeferredReply::None => {}
@@ -130,6 +136,7 @@ impl<S> WritingHalf<S> {
             correlation_id: pending.correlation_id,
             flexible: ResponseHeader::is_flexible(pending.api, pending.version),
         };
+        let account = Account::of_response(pending.api.key);
         let reply = match pending.reply {
             Reply::Now(response) => DeferredReply::Response(response),
             Reply::None => DeferredReply::None,
@@ -144,7 +151,7 @@ impl<S> WritingHalf<S> {
             Reply::Later(mut later) => {
                 match poll_fn(|context| Poll::Ready(later.as_mut().poll(context))).await {
                     Poll::Ready(reply) => reply,
-                    Poll::Pending => self.flush_during(later).await?,
+                    Poll::Pending => self.flush_during(later, account).await?,
                 }
             }
         };
@@ -157,8 +164,9 @@ impl<S> WritingHalf<S> {
     async fn flush_during(
         &mut self,
         mut later: Pin<Box<dyn Future<Output = DeferredReply>>>,
+        account: Account,
     ) -> Result<DeferredReply, Error> {
-        let mut held = self.connection.shared.budget.open(Account::Responses);
+        let mut held = self.connection.shared.budget.open(account);
         let mut flush = pin!(self.flush());
         match runtime::race(&mut flush, &mut later).await {
             Either::Left(flushed) => {
@@ -218,7 +226,8 @@ impl<S> WritingHalf<S> {
         if self.queued() > 0 {
             self.flush_piece().await?;
         }
-        self.responses.clear();
+        self.fetch_responses.clear();
+        self.control_responses.clear();
         Ok(())
     }
 
@@ -233,7 +242,7 @@ impl<S> WritingHalf<S> {
         let mut encrypted = None;
         let size = self.writer.encryption_memory();
         if size > ByteCount::ZERO {
-            let charge = self.connection.shared.budget.open(Account::Responses);
+            let charge = self.connection.shared.budget.open(Account::FetchResponses);
             encrypted.insert(charge).add(size);
         }
         self.writer.flush().await?;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::Watch;
 use types::{ByteCount, LeaderEpoch, Offset};
@@ -60,6 +61,12 @@ impl Log {
     /// never have been read.
     pub fn check_online(&self) -> Result<(), Offline> {
         self.core.check_online()
+    }
+
+    /// Returns how long the writes in the log's data directory have made no progress.
+    pub fn write_stall(&self) -> Duration {
+        let since = self.shared.waiting_since();
+        since.map_or(Duration::ZERO, |since| runtime::coarse_now().since(since))
     }
 
     /// Checks that this process may use the log's files, and takes the log offline if not.

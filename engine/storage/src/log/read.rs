@@ -1,5 +1,8 @@
 //! Reads a log: the tail from memory, and the rest from the segments.
 
+use std::cell::Ref;
+use std::time::Duration;
+
 use runtime::Chunk;
 use types::{ByteCount, Offset};
 
@@ -8,6 +11,9 @@ use crate::error::ReadError;
 use crate::health;
 use crate::segment::{FirstBatch, RangeLimits, RangeRead, read_range};
 use crate::tail::TailBatch;
+
+/// The longest that a read waits for the tail to reach its segment.
+const WRITE_OUT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The limits of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +76,7 @@ impl Log {
     /// Returns whether a read at `from` starts in memory. This is also true if there is nothing to
     /// read.
     pub fn is_in_memory(&self, from: Offset) -> bool {
-        let content = self.core.state.borrow().content();
-        self.is_in_tail(from) || self.shared.recent.borrow().from(content, from).is_some()
+        self.is_in_tail(from) || self.recent(from).is_some()
     }
 
     fn is_in_tail(&self, from: Offset) -> bool {
@@ -95,12 +100,20 @@ impl Log {
     /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
     /// memory. A first batch that does not fit is returned as a file range, if the file can be kept
     /// open.
+    ///
+    /// With a `memory_max` of zero, the first batch is returned as a file range even if it is in
+    /// memory, so that a slow client does not keep it there. The tail is written out if necessary.
     pub async fn read_within(
         &self,
         from: Offset,
         limits: ReadLimits,
         memory_max: ByteCount,
     ) -> Result<ReadResult, ReadError> {
+        if memory_max == ByteCount::ZERO && from < limits.until && self.is_in_tail(from) {
+            // After the timeout, the batches are returned from memory.
+            let written = runtime::timeout(WRITE_OUT_WAIT_MAX, self.write_out_batch(from));
+            let _timed_out = Box::pin(written).await;
+        }
         self.read_with(from, limits, Some(memory_max.0)).await
     }
 
@@ -128,8 +141,7 @@ impl Log {
                 result.share(self.core.state.borrow().tail.from(next), limits);
                 return Ok(result);
             }
-            let content = self.core.state.borrow().content();
-            if let Some(run) = self.shared.recent.borrow().from(content, next) {
+            if let Some(run) = self.recent(next).filter(|_| memory_max != Some(0)) {
                 let Some(end) = result.share(run.iter(), limits) else {
                     return Ok(result);
                 };
@@ -161,7 +173,6 @@ impl Log {
                 Ok(RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end)) => {
                     assert!(end > next);
                     health::clear_read_fault(&self.core);
-
                     result.push(chunk, end, is_checked);
                     next = end;
                 }
@@ -186,6 +197,24 @@ impl Log {
                 }
             }
         }
+    }
+
+    /// Waits until the batch at `from` has left the tail, or the log is offline.
+    async fn write_out_batch(&self, from: Offset) {
+        if self.durable_to(from.advance(1)).await.is_err() {
+            return;
+        }
+        while self.is_in_tail(from) && self.core.check_online().is_ok() {
+            let released = self.shared.unblocked.changed();
+            self.shared.enqueue_write_out(&self.core);
+            released.await;
+        }
+    }
+
+    /// Returns the cached run of directly written batches that starts at `from`.
+    fn recent(&self, from: Offset) -> Option<Ref<'_, [TailBatch]>> {
+        let content = self.core.state.borrow().content();
+        Ref::filter_map(self.shared.recent.borrow(), |it| it.from(content, from)).ok()
     }
 
     fn truncations(&self) -> u32 {

@@ -31,9 +31,7 @@ pub(crate) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2
     let reserved = request.budget.for_work(ByteCount::from(work)).await;
     // The Metadata handler never yields, so only its response coexists with other requests.
     let response = (work + metadata_size(shard, request)) / ENCODING_GAIN;
-    let response = request
-        .budget
-        .for_response(ByteCount::from(response), ByteCount::ZERO);
+    let response = request.budget.for_response(ByteCount::from(response));
     [reserved, response.await]
 }
 

@@ -51,13 +51,14 @@ impl NodeConfig {
 }
 
 impl NodeConfig {
-    /// Returns one shard's share of the compaction limits. Each shard compacts one log at a time.
+    /// Returns one store's share of the compaction limits. Each store compacts one log at a time, so
+    /// that a hung directory stops no other.
     pub(crate) fn compaction_limits(&self, shards: u16) -> CompactionLimits {
-        let shards = u64::from(shards.max(1));
+        let stores = u64::from(shards.max(1)) * ByteCount::from(self.data_dirs.len()).0;
         let per_second = self.compaction_bytes_per_second;
         CompactionLimits {
-            keys_size_max: ByteCount(self.compaction_keys_max.0 / shards),
-            bytes_per_second: per_second.map(|rate| ByteCount::from(rate).0 / shards),
+            keys_size_max: ByteCount(self.compaction_keys_max.0 / stores),
+            bytes_per_second: per_second.map(|rate| ByteCount::from(rate).0 / stores),
         }
     }
 }

@@ -126,7 +126,7 @@ pub(crate) fn fetch(
         };
         let in_session = manager.sessions.borrow().partition_count(view.session_id());
         let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
-        let _work = budget.for_work(work).await;
+        let _work = budget.for_fetch_work(work).await;
         let plan = match plan(&manager, &view, &session) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),

@@ -5,11 +5,12 @@
 //! partitions at a time, so that their latencies overlap.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::time::Duration;
 
 use controller::Image;
-use runtime::{Queue, Responder};
+use runtime::{Either, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
@@ -19,11 +20,17 @@ use crate::api::{
     ByOwner, Group, RequestContext, check_epoch, check_leader, on, op, partition_error_code,
     resolve,
 };
+use crate::mutants::{self, Mutant};
 use crate::partition::{Isolation, PartitionData, PartitionError};
-use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart};
+use crate::shard::{
+    READ_TIME_MAX, ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart,
+};
 
 /// The memory that a partition needs in a response, excluding its records.
 const PARTITION_HEAD_SIZE: usize = 48;
+
+/// The extra time allowed for an owning shard, which limits its reads itself.
+const OWNER_GRACE: Duration = Duration::from_secs(1);
 
 /// The replicas from which a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,8 +145,8 @@ impl ReadPlan {
             .collect()
     }
 
-    /// Reads as much as fits in the available memory. Waits for more memory only if the first batch
-    /// does not fit.
+    /// Reads as much as fits in the available memory. If not even the first batch fits, it is sent
+    /// from its file. Waits for more memory only if that fails too.
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
@@ -148,18 +155,23 @@ impl ReadPlan {
         let heads = ByteCount::from(self.errors.len() * PARTITION_HEAD_SIZE).0;
         let owners = ByteCount::from(self.by_owner.groups().len().max(1)).0;
         let mut first_batch = ByteCount::ZERO;
+        let mut may_use_files = !mutants::is_on(Mutant::FetchWaitsForMemory);
         loop {
-            let needed = ByteCount(heads + first_batch.0);
+            let uses_files = first_batch > ByteCount::ZERO
+                && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
+                && std::mem::take(&mut may_use_files);
+            let needed = ByteCount(heads + if uses_files { 0 } else { first_batch.0 });
             let memory = response_budget
-                .for_response(needed, self.requested_size.min(self.size_max))
+                .for_fetch_response(needed, self.requested_size.min(self.size_max))
                 .await;
             let records = ByteCount(memory.size().0 - heads);
+            let checked_max = (records.0 / owners).max(first_batch.0).max(1);
             // Batches in the tail are already in memory, so they are charged only once it is known
             // which of them will be sent.
             let budget = ReadBudget {
                 size_max: self.size_max,
                 shared_max: records.max(response_budget.share()),
-                checked_max: ByteCount(records.0 / owners).max(first_batch),
+                checked_max: ByteCount(if uses_files { 0 } else { checked_max }),
             };
             let gathered = self.gather(shard, budget).await;
             match gathered.within(records.max(response_budget.share())) {
@@ -171,6 +183,7 @@ impl ReadPlan {
 
     /// Reads on all owning shards concurrently.
     async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> ReadResults {
+        let deadline = runtime::coarse_now().after(READ_TIME_MAX + OWNER_GRACE);
         let mut replies = Vec::new();
         for Group {
             owner,
@@ -199,10 +212,12 @@ impl ReadPlan {
             }
         }
         for (slots, reply) in replies {
-            match reply.await {
-                Ok(ShardResponse::Read(results)) => fill_slots(&mut outcomes, slots, results),
-                // The owning shard is stopping.
-                Ok(_) | Err(_) => {
+            match race(reply, runtime::sleep_until(deadline)).await {
+                Either::Left(Ok(ShardResponse::Read(results))) => {
+                    fill_slots(&mut outcomes, slots, results);
+                }
+                // The owning shard is stopping or hung.
+                _ => {
                     for &slot in slots {
                         outcomes[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
                     }
@@ -356,6 +371,9 @@ struct Reads<'a> {
     checked_left: ByteCount,
     /// Whether the memory budget is exhausted.
     is_exhausted: bool,
+    /// Whether batches are sent from their files. That may cost a write-out, so it is done for
+    /// only one partition.
+    uses_files: bool,
     in_flight: Vec<(usize, Reserved, Read<'a>)>,
 }
 
@@ -382,12 +400,15 @@ async fn read_each(
     budget: ReadBudget,
 ) -> Vec<Result<PartitionData, PartitionError>> {
     shard.ready().await;
+    let deadline = runtime::coarse_now().after(READ_TIME_MAX);
+    let uses_files = budget.checked_max == ByteCount::ZERO;
     let mut reads = Reads {
         outcomes: parts.iter().map(|_| None).collect(),
         left: budget.size_max,
         shared_left: budget.shared_max,
         checked_left: budget.checked_max,
         is_exhausted: false,
+        uses_files,
         in_flight: Vec::new(),
     };
     for (slot, part) in parts.iter().enumerate() {
@@ -405,24 +426,28 @@ async fn read_each(
             continue;
         };
         let size_max = part.size_max.min(reads.left);
+        let from = (part.from, part.isolation);
         if reads.left == ByteCount::ZERO || reads.is_exhausted {
             reads.put(slot, partition.empty_read());
-        } else if partition.is_in_memory(part.from) {
+        } else if !uses_files && partition.is_in_memory(part.from) {
             let size_max = size_max.min(reads.shared_left);
+            let read = pin!(partition.read(from, size_max, reads.checked_left.max(ByteCount(1))));
+            // Even this read may have to load the log's transactions.
+            let data = partition.within(shard.wait_limit(deadline), read).await;
             reads.put(
                 slot,
-                partition
-                    .read((part.from, part.isolation), size_max, reads.checked_left)
-                    .await,
+                data.unwrap_or_else(|why| Err(partition.read_error(why))),
             );
+        } else if runtime::coarse_now() >= deadline {
+            reads.put(slot, partition.empty_read());
         } else {
             reads.left.0 -= size_max.0;
             let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
             reads.checked_left.0 -= memory_max.0;
             let read = Box::pin(async move {
-                partition
-                    .read((part.from, part.isolation), size_max, memory_max)
-                    .await
+                let owned = Rc::clone(&partition);
+                let read = Box::pin(async move { owned.read(from, size_max, memory_max).await });
+                shard.read_from_disk(&partition, deadline, read).await
             });
             reads.in_flight.push((slot, (size_max, memory_max), read));
         }
@@ -442,6 +467,7 @@ impl Reads<'_> {
             self.left.0 = self.left.0.saturating_sub(data.size.0);
             self.shared_left.0 = self.shared_left.0.saturating_sub(data.memory().0);
             let is_exhausted = self.shared_left == ByteCount::ZERO
+                || (self.uses_files && data.size > ByteCount::ZERO)
                 || data.needs_memory > ByteCount::ZERO
                 || (data.checked > ByteCount::ZERO && data.checked >= self.checked_left);
             self.checked_left.0 = self.checked_left.0.saturating_sub(data.checked.0);

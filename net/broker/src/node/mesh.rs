@@ -18,17 +18,13 @@ use crate::shard::{ShardRequest, ShardResponse, spawn_job};
 pub(super) async fn serve(node: Rc<Worker>) {
     let (shard, services) = (&node.shard, &node.services);
     let (coordinators, waits) = (&services.coordinators, &services.fetches.waits);
-    let appends = AppendQueue::start(shard);
+    let appends = AppendQueue::new(shard);
     while let Some((from, request, responder)) = shard.mesh.incoming().await {
         if from != shard.id() {
             node.mesh_requests.update(|count| count + 1);
         }
         match request {
-            ShardRequest::Append { parts, ack } => {
-                if !appends.push(parts, ack, responder).await {
-                    break;
-                }
-            }
+            ShardRequest::Append { parts, ack } => appends.push(parts, ack, responder),
             ShardRequest::Read { parts, budget } => serve_read(shard, parts, budget, responder),
             ShardRequest::AwaitData { wait, parts } => {
                 waits.serve(shard, from, wait, parts, responder);

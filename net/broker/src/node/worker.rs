@@ -93,13 +93,13 @@ impl Worker {
         let _result = reply.await;
     }
 
-    /// Periodically enforces the retention limits. Never returns.
-    pub(super) async fn run_retention(self: Rc<Self>) {
-        self.shard.ready().await;
+    /// Periodically enforces the retention limits in a store. Never returns.
+    async fn run_retention(self: Rc<Self>, store: ShardStore) {
         loop {
             let interval = runtime::sleep(self.shard.config.retention_interval);
             runtime::race(interval, until_full(&self.shard)).await;
-            let partitions = self.shard.partitions();
+            let mut partitions = self.shard.partitions();
+            partitions.retain(|it| store.log(it.log().id().incarnation).is_some());
             for partition in partitions.iter().filter(|it| it.enforces_retention()) {
                 let now = runtime::wall_clock();
                 if let Err(error) = partition.apply_retention(now).await {
@@ -113,37 +113,33 @@ impl Worker {
         }
     }
 
-    /// Compacts the partitions of compacted topics. Never returns.
-    async fn run_compaction(self: Rc<Self>) {
-        self.shard.ready().await;
+    /// Compacts a store's partitions of compacted topics. Never returns.
+    async fn run_compaction(self: Rc<Self>, store: ShardStore) {
         let config = &self.shard.config;
-        let limits = config.compaction_limits(self.shard.mesh.shards());
-        let stores = self.shard.stores().expect("a ready shard has open stores");
-        let compactors: Vec<Compactor> = stores
-            .each()
-            .map(|store| Compactor::new(store.clone(), limits))
-            .collect();
+        let compactor = Compactor::new(store, config.compaction_limits(self.shard.mesh.shards()));
         loop {
-            let mut is_idle = true;
-            for compactor in &compactors {
-                // A store that is offline has nothing to compact.
-                let compacted = compactor.run_next(runtime::wall_clock()).await;
-                is_idle &= !matches!(compacted, Ok(Some(_)));
-            }
-            if is_idle {
+            // A store that is offline has nothing to compact.
+            let compacted = compactor.run_next(runtime::wall_clock()).await;
+            if !matches!(compacted, Ok(Some(_))) {
                 runtime::sleep(config.compaction_interval).await;
             }
         }
     }
 
-    /// Starts the tasks that monitor each store. They announce offline partitions to all shards,
-    /// and report faults to shard 0 for logging.
+    /// Starts the tasks that maintain and monitor each store. They announce offline partitions to
+    /// all shards, and report faults to shard 0 for logging. No task serves two stores, because
+    /// one of them may hang.
     async fn watch_stores(self: Rc<Self>) {
         self.shard.ready().await;
         let stores = self.shard.stores().expect("a ready shard has open stores");
         let known = Rc::new(RefCell::new(KnownFaults::default()));
         for store in stores.each() {
             let tasks = &self.shard.tasks;
+            let retaining = Rc::clone(&self).run_retention(store.clone());
+            tasks.spawn(Queue::Background, retaining);
+            let compacting = Rc::clone(&self).run_compaction(store.clone());
+            tasks.spawn(Queue::Background, compacting);
+            tasks.spawn(Queue::Background, check_access(logs(&self.shard, store)));
             let repairing = repair_logs(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, repairing);
             let inspecting = run_inspection(Rc::clone(&self.shard), store.clone());
@@ -169,11 +165,6 @@ impl Worker {
                     changed.await;
                 }
             });
-        }
-        for partition in self.shard.partitions() {
-            // A denied access is recorded as a fault, which the tasks above report.
-            let _result = partition.log().check_access().await;
-            runtime::yield_if_due().await;
         }
     }
 
@@ -225,14 +216,12 @@ impl Worker {
     /// Starts the shard's background tasks.
     pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
-        tasks.spawn(Queue::Background, Rc::clone(self).run_retention());
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
         tasks.spawn(Queue::Latency, Rc::clone(self).watch_standing());
         let shard = Rc::clone(&self.shard);
         tasks.spawn(Queue::Background, async move {
             shard.faults.run().await;
         });
-        tasks.spawn(Queue::Background, Rc::clone(self).run_compaction());
     }
 
     /// Closes the connections, then flushes and closes the logs. Returns the result for each data
@@ -384,11 +373,20 @@ async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
     }
 }
 
-/// Pauses briefly and then waits until a disk is full, so that a lowered retention limit frees
-/// space promptly.
+/// Checks that the files of the logs are accessible. A denied access is recorded as a fault.
+async fn check_access(logs: Vec<Rc<Log>>) {
+    for log in logs {
+        let _result = log.check_access().await;
+        runtime::yield_if_due().await;
+    }
+}
+
+/// Pauses briefly and then waits until a disk is full, so that a lowered retention limit
+/// frees space promptly.
 async fn until_full(shard: &Shard) {
     loop {
         runtime::sleep(ROUND_PAUSE).await;
+        // Directories may share a file system, so any full one is a reason.
         let stores = shard.stores();
         if stores.is_some_and(|stores| stores.each().any(ShardStore::is_full)) {
             return;

@@ -7,6 +7,7 @@ mod role;
 mod tests;
 mod transactional;
 mod validator;
+mod waits;
 
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
@@ -14,3 +15,4 @@ pub use read::PartitionData;
 pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;
+pub(crate) use waits::{GaveUp, WaitLimit};

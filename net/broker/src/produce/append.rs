@@ -1,74 +1,194 @@
 //! Executes the appends of one request on the shard that owns the partitions.
 
+use std::cell::{Cell, OnceCell};
+use std::pin::pin;
 use std::rc::Rc;
 
-use runtime::{LocalQueue, Queue, Responder};
-use types::TopicPartition;
+use runtime::{LocalQueue, Queue, Receiver, Responder, Sender, oneshot};
+use types::{ByteCount, Monotonic, TopicPartition};
 
-use crate::partition::{Acks, AppendRejection, AppendedBatch};
+use crate::mutants::{self, Mutant};
+use crate::partition::{Acks, AppendRejection, AppendedBatch, GaveUp, Partition};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 
-/// The capacity of the queue of appends from other shards.
-const APPENDS_MAX: usize = 1_024;
+/// The memory of a queued batch besides its records.
+const PART_SIZE: u64 = 256;
+
+pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
 
 struct QueuedAppend {
     parts: Vec<AppendPart>,
-    ack: AppendAck,
-    responder: Responder<ShardResponse>,
+    done: Done,
+}
+
+/// The recipient of the results of a queued append.
+enum Done {
+    Request(AppendAck, Responder<ShardResponse>),
+    /// The append is one directory's share of a request.
+    Share(Sender<Results>),
 }
 
 /// Appends that other shards have sent to this one.
 ///
-/// They have their own queue, so an append that waits for memory delays later appends but no other
-/// request.
-pub(crate) struct AppendQueue(Rc<LocalQueue<QueuedAppend>>);
+/// Each data directory has its own queue, so an append that waits for its disk delays only later
+/// appends to that directory. Adding to a queue never waits, because that would stop the mesh.
+pub(crate) struct AppendQueue {
+    shard: Rc<Shard>,
+    /// One for each store, once they are open.
+    lanes: OnceCell<Vec<Rc<Lane>>>,
+}
+
+/// The queue of one data directory.
+struct Lane {
+    appends: LocalQueue<QueuedAppend>,
+    size: Cell<u64>,
+}
 
 impl AppendQueue {
-    /// Spawns the task that executes the appends in order.
-    pub(crate) fn start(shard: &Rc<Shard>) -> Self {
-        let queue = Rc::new(LocalQueue::new(APPENDS_MAX));
-        let appending = append_in_order(Rc::clone(shard), Rc::clone(&queue));
-        shard.tasks.spawn(Queue::Latency, appending);
-        Self(queue)
+    pub(crate) fn new(shard: &Rc<Shard>) -> Self {
+        Self {
+            shard: Rc::clone(shard),
+            lanes: OnceCell::new(),
+        }
     }
 
-    /// Queues an append, waiting while the queue is full. Returns false if the queue is closed.
-    pub(crate) async fn push(
+    /// Queues the batches of a request. Those of one partition are appended in the order of calls.
+    pub(crate) fn push(
         &self,
         parts: Vec<AppendPart>,
         ack: AppendAck,
         responder: Responder<ShardResponse>,
-    ) -> bool {
-        let queued = QueuedAppend {
-            parts,
-            ack,
-            responder,
+    ) {
+        // No shard serves clients before all have opened their stores. Dropping the responder fails
+        // the request.
+        let Some(stores) = self.shard.stores() else {
+            return;
         };
-        self.0.push(queued).await.is_ok()
+        let start = || stores.each().map(|_| self.start_lane()).collect();
+        let lanes = self.lanes.get_or_init(start);
+        if lanes.len() == 1 || mutants::is_on(Mutant::DirectoriesShareAppendQueue) {
+            let done = Done::Request(ack, responder);
+            return self.enqueue(&lanes[0], QueuedAppend { parts, done });
+        }
+        let lane_of = |part: &AppendPart| {
+            let partition = self.shard.partition(part.partition)?;
+            stores.index_of(partition.log())
+        };
+        let first = parts.first().and_then(lane_of);
+        match first.filter(|_| parts.iter().skip(1).all(|it| lane_of(it) == first)) {
+            Some(index) => {
+                let done = Done::Request(ack, responder);
+                self.enqueue(&lanes[index], QueuedAppend { parts, done });
+            }
+            None => self.split(lanes, parts, lane_of, Done::Request(ack, responder)),
+        }
+    }
+
+    /// Queues each directory's share of a request, and combines their results.
+    fn split(
+        &self,
+        lanes: &[Rc<Lane>],
+        parts: Vec<AppendPart>,
+        lane_of: impl Fn(&AppendPart) -> Option<usize>,
+        done: Done,
+    ) {
+        let targets = Targets::of(&parts);
+        let mut shares: Vec<(Vec<usize>, Vec<AppendPart>)> = Vec::new();
+        shares.resize_with(lanes.len(), Default::default);
+        let mut results: Results = Vec::with_capacity(parts.len());
+        for (slot, part) in parts.into_iter().enumerate() {
+            // A partition that is missing now must not be appended to later, out of order.
+            results.push(Err(missing(&self.shard, part.partition)));
+            if let Some(index) = lane_of(&part) {
+                shares[index].0.push(slot);
+                shares[index].1.push(part);
+            }
+        }
+        let mut waiting: Vec<(Vec<usize>, Receiver<Results>)> = Vec::new();
+        for (lane, (slots, parts)) in lanes.iter().zip(shares) {
+            if !parts.is_empty() {
+                let (sender, receiver) = oneshot();
+                let done = Done::Share(sender);
+                self.enqueue(lane, QueuedAppend { parts, done });
+                waiting.push((slots, receiver));
+            }
+        }
+        let shard = Rc::clone(&self.shard);
+        self.shard.tasks.spawn(Queue::Latency, async move {
+            for (slots, receiver) in waiting {
+                let Ok(share) = receiver.await else { return };
+                for (slot, result) in slots.into_iter().zip(share) {
+                    results[slot] = result;
+                }
+            }
+            done.finish(&shard, targets, results);
+        });
+    }
+
+    fn start_lane(&self) -> Rc<Lane> {
+        let lane = Rc::new(Lane {
+            // `enqueue` limits the size.
+            appends: LocalQueue::new(usize::MAX),
+            size: Cell::new(0),
+        });
+        let appending = append_in_order(Rc::clone(&self.shard), Rc::clone(&lane));
+        self.shard.tasks.spawn(Queue::Latency, appending);
+        lane
+    }
+
+    /// Queues an append, unless the queue holds more than the senders' budgets allow. Only requests
+    /// that their senders have given up on can cause that.
+    fn enqueue(&self, lane: &Lane, queued: QueuedAppend) {
+        let senders = u64::from(self.shard.mesh.shards() - 1);
+        let size_max = self
+            .shard
+            .config
+            .request_memory_max
+            .0
+            .saturating_mul(senders);
+        if lane.size.get() > size_max {
+            let results = queued.parts.iter().map(|_| Err(AppendRejection::TimedOut));
+            let targets = Targets::of(&queued.parts);
+            return queued.done.finish(&self.shard, targets, results.collect());
+        }
+        lane.size.update(|size| size + size_of_parts(&queued.parts));
+        // A closed queue drops the responder, which fails the request.
+        let _closed = lane.appends.try_push(queued);
     }
 
     pub(crate) fn close(&self) {
-        self.0.close();
+        for lane in self.lanes.get().into_iter().flatten() {
+            lane.appends.close();
+        }
     }
 }
 
 /// Executes queued appends one at a time, so that offsets are assigned in the order of sending.
-async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>) {
-    while let Some(QueuedAppend {
-        parts,
-        ack,
-        responder,
-    }) = appends.pop().await
-    {
+async fn append_in_order(shard: Rc<Shard>, lane: Rc<Lane>) {
+    while let Some(QueuedAppend { parts, done }) = lane.appends.pop().await {
         let appended = append_each(&shard, &parts).await;
-        match ack {
-            AppendAck::Appended => responder.respond(ShardResponse::Appended(appended)),
-            AppendAck::Acknowledged(acks) => {
-                let partitions: Vec<TopicPartition> =
-                    parts.iter().map(|part| part.partition).collect();
-                let waiting = Rc::clone(&shard);
+        lane.size.update(|size| size - size_of_parts(&parts));
+        done.finish(&shard, Targets::of(&parts), appended);
+    }
+}
+
+/// Returns an upper bound on the memory of queued batches that their senders account for.
+fn size_of_parts(parts: &[AppendPart]) -> u64 {
+    let size = |part: &AppendPart| ByteCount::of(&part.records).0.max(PART_SIZE);
+    parts.iter().map(size).sum()
+}
+
+impl Done {
+    fn finish(self, shard: &Rc<Shard>, targets: Targets, appended: Results) {
+        match self {
+            Self::Share(sender) => drop(sender.send(appended)),
+            Self::Request(AppendAck::Appended, responder) => {
+                responder.respond(ShardResponse::Appended(appended));
+            }
+            Self::Request(AppendAck::Acknowledged(acks), responder) => {
+                let waiting = Rc::clone(shard);
                 shard.tasks.spawn(Queue::Latency, async move {
-                    let outcomes = acknowledge_each(&waiting, &partitions, appended, acks).await;
+                    let outcomes = acknowledge_each(&waiting, &targets, appended, acks).await;
                     responder.respond(ShardResponse::Appended(outcomes));
                 });
             }
@@ -76,44 +196,91 @@ async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>
     }
 }
 
+/// What remains of a request's batches once they are appended.
+pub(super) struct Targets {
+    partitions: Vec<TopicPartition>,
+    deadline: Monotonic,
+}
+
+impl Targets {
+    pub(super) fn of(parts: &[AppendPart]) -> Self {
+        Self {
+            partitions: parts.iter().map(|part| part.partition).collect(),
+            deadline: parts.first().map_or(Monotonic::ZERO, |part| part.deadline),
+        }
+    }
+}
+
 /// Appends each batch, in order.
-pub(super) async fn append_each(
-    shard: &Shard,
-    parts: &[AppendPart],
-) -> Vec<Result<AppendedBatch, AppendRejection>> {
+pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results {
     shard.ready().await;
     let now = runtime::wall_clock();
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
         outcomes.push(match shard.partition(part.partition) {
             Some(partition) => {
-                partition
-                    .append(&part.records, now, part.first_sequence)
-                    .await
+                let append = pin!(partition.append(&part.records, now, part.first_sequence));
+                append_in_time(shard, &partition, part.deadline, append).await
             }
-            None if shard.is_on_other_nodes(part.partition) => Err(AppendRejection::NotLeader),
-            None => Err(AppendRejection::Gone),
+            None => Err(missing(shard, part.partition)),
         });
         runtime::yield_if_due().await;
     }
     outcomes
 }
 
+/// Runs an append, unless its directory is hung or it has to wait beyond `deadline`. The batch is
+/// not in the log in either case.
+pub(super) async fn append_in_time(
+    shard: &Shard,
+    partition: &Partition,
+    deadline: Monotonic,
+    append: impl Future<Output = Result<AppendedBatch, AppendRejection>> + Unpin,
+) -> Result<AppendedBatch, AppendRejection> {
+    if mutants::is_on(Mutant::AppendWaitsWithoutLimit) {
+        return append.await;
+    }
+    let limit = shard.wait_limit(deadline);
+    if partition.is_hung(limit) {
+        return Err(partition.write_error(GaveUp::DirectoryHung));
+    }
+    let appended = partition.within(limit, append).await;
+    appended.map_err(|why| partition.write_error(why))?
+}
+
 /// Waits until each appended batch can be acknowledged.
 pub(super) async fn acknowledge_each(
     shard: &Shard,
-    partitions: &[TopicPartition],
-    appended: Vec<Result<AppendedBatch, AppendRejection>>,
+    targets: &Targets,
+    appended: Results,
     acks: Acks,
-) -> Vec<Result<AppendedBatch, AppendRejection>> {
+) -> Results {
+    let limit = shard.acknowledgement_limit(targets.deadline);
     let mut outcomes = Vec::with_capacity(appended.len());
-    for (partition, appended) in partitions.iter().zip(appended) {
-        outcomes.push(match (appended, shard.partition(*partition)) {
-            (Ok(appended), Some(partition)) => partition.acknowledged(appended, acks).await,
-            (Ok(_), None) if shard.is_on_other_nodes(*partition) => Err(AppendRejection::NotLeader),
-            (Ok(_), None) => Err(AppendRejection::Gone),
+    for (&id, appended) in targets.partitions.iter().zip(appended) {
+        outcomes.push(match (appended, shard.partition(id)) {
+            (Ok(appended), Some(partition)) => {
+                let acknowledged = pin!(partition.acknowledged(appended, acks));
+                if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
+                    // This wait has its own timeout, and a leader with a hung disk resigns.
+                    acknowledged.await
+                } else {
+                    let acknowledged = partition.within(limit, acknowledged).await;
+                    acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
+                }
+            }
+            (Ok(_), None) => Err(missing(shard, id)),
             (Err(error), _) => Err(error),
         });
     }
     outcomes
+}
+
+/// Returns the error for a partition that this shard does not have.
+fn missing(shard: &Shard, partition: TopicPartition) -> AppendRejection {
+    if shard.is_on_other_nodes(partition) {
+        AppendRejection::NotLeader
+    } else {
+        AppendRejection::Gone
+    }
 }

@@ -2,6 +2,10 @@
 //!
 //! There are two stages. `produce` returns once every batch has been appended, queued on its owning
 //! shard, or rejected. The [`Reply`] then resolves when all batches can be acknowledged.
+//!
+//! That may take as long as the request's timeout, so the frame is released between the stages. If
+//! another shard appends the batches, this costs a round trip to it, and is only done while the
+//! memory for frames is scarce.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -9,26 +13,27 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::Topic;
-use runtime::{Either, race};
 use server::{
     DeferredReply, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
 };
 use types::limits::CLUSTER_PARTITIONS_MAX;
-use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartition};
+use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, TopicPartition};
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
 use wire::messages::topic::TopicRef;
 
-use super::append::{acknowledge_each, append_each};
+use super::append::Results;
 use super::error::{append_code, record_errors};
-use super::{sequences, transactional};
+use super::pending::{self, Dispatch};
+use super::sequences;
 use crate::api::{
-    Access, Budget, ByOwner, Group, HandlerResult, LeaderHints, RequestContext, affinity,
-    check_leader, error_text, on, op, outcome, throttle_ms,
+    Access, Budget, ByOwner, HandlerResult, LeaderHints, RequestContext, affinity, check_leader,
+    error_text, on, op, outcome, throttle_ms,
 };
 use crate::config::is_internal;
-use crate::partition::{Acks, AppendRejection, AppendedBatch};
-use crate::shard::{AppendAck, AppendPart, Pending, Shard, ShardRequest, ShardResponse};
+use crate::mutants::{self, Mutant};
+use crate::partition::{Acks, AppendRejection};
+use crate::shard::{AppendAck, AppendPart, Shard};
 
 /// The first version that allows zstd.
 const ZSTD_VERSION: i16 = 7;
@@ -37,22 +42,18 @@ const ZSTD_VERSION: i16 = 7;
 /// reservation.
 const FEW_PARTITIONS: usize = 16;
 
-/// The extra time allowed for the owning shard, which enforces the request's timeout itself. A
-/// shard that has not replied by then is still waiting to append.
-const OWNER_GRACE: Duration = Duration::from_secs(1);
+/// The least time that a request waits for this node's disk. Kafka appends regardless of the
+/// timeout, so clients may send a very short one.
+const DISK_WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// Replaces [`DISK_WAIT_MIN`] for `acks=0`. It is the clients' default timeout.
+const UNACKNOWLEDGED_WAIT_MIN: Duration = Duration::from_secs(30);
+
+/// A smaller frame is only released early if memory is scarce, because that costs an allocation.
+const RELEASED_SIZE_MIN: ByteCount = ByteCount::kib(32);
 
 /// The memory for one partition of a request until its response is built.
 const PARTITION_WORK_SIZE: usize = 256;
-
-/// The batches for one shard, either appended locally or sent to their owner.
-enum PendingAppend {
-    Local {
-        group: Vec<TopicPartition>,
-        appended: Vec<Result<AppendedBatch, AppendRejection>>,
-    },
-    Remote(runtime::Reply<ShardResponse>),
-    Transactional(Pending<transactional::Results>),
-}
 
 /// Handles a Produce request.
 pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> HandlerResult {
@@ -63,7 +64,7 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
         ..
     } = *context;
     let size = ByteCount::of(&request.body);
-    let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
+    let mut view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
     let work = reserve_work(&view, size, &request.budget).await;
     let (mut outcomes, by_owner) = plan(context, &view, request.received)?;
     affinity::record_request(
@@ -71,29 +72,23 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
         session,
         by_owner.groups().iter().map(|group| group.owner),
     );
-    let ack = match view.acks() {
-        0 => AppendAck::Appended,
-        1 => AppendAck::Acknowledged(Acks::Leader),
-        _ => AppendAck::Acknowledged(acks_all(shard, &view, request.received)),
-    };
-    let mut appends = Vec::with_capacity(by_owner.groups().len());
-    for Group {
-        owner,
-        slots,
-        parts,
-    } in by_owner.into_groups()
+    let is_scarce = request.budget.is_frame_memory_scarce();
+    let dispatch = dispatch(shard, &view, request.received, is_scarce);
+    let ack = dispatch.ack;
+    let records = record_size(&by_owner);
+    let appends = pending::start_all(shard, by_owner, dispatch).await;
+    // A request that is mostly something other than records is not worth copying.
+    if (is_scarce || size >= RELEASED_SIZE_MIN)
+        && records >= size.0 / 2
+        && appends.iter().all(|(_, pending)| pending.is_appended())
+        && !mutants::is_on(Mutant::FrameKeptUntilResponse)
     {
-        let pending = match view.transactional_id().and_then(|id| id.parse().ok()) {
-            None => start_append(shard, owner, parts, ack).await,
-            Some(id) => {
-                // A commit must never follow a batch that can still be lost.
-                let acks = acks_all(shard, &view, request.received);
-                let id = (id, view.version());
-                let started = Box::pin(transactional::start(shard, owner, id, parts, acks));
-                PendingAppend::Transactional(started.await)
-            }
-        };
-        appends.push((slots, pending));
+        view = view.without_records();
+        let results = if work.is_some() { 0 } else { outcomes.len() };
+        let results = ByteCount::from(results * PARTITION_WORK_SIZE);
+        request
+            .budget
+            .release_frame(ByteCount(view.size().0 + results.0));
     }
     // Charge the quota now rather than with the response, so that throttling applies before the
     // next request is read.
@@ -103,7 +98,7 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
         let _work = work;
         let mut texts = Budget::for_error_messages();
         for (slots, pending) in appends {
-            let results = finish(&shard, pending, ack).await;
+            let results = pending.finish(&shard, ack).await;
             fill_results(&mut outcomes, &slots, results, &mut texts);
         }
         match ack {
@@ -123,6 +118,27 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     }))
 }
 
+fn dispatch(shard: &Shard, view: &RequestView, received: Monotonic, is_scarce: bool) -> Dispatch {
+    let transaction = view.transactional_id().and_then(|id| id.parse().ok());
+    let acks_all = acks_all(shard, view, received);
+    Dispatch {
+        ack: match view.acks() {
+            0 => AppendAck::Appended,
+            1 => AppendAck::Acknowledged(Acks::Leader),
+            _ => AppendAck::Acknowledged(acks_all),
+        },
+        // A commit must never follow a batch that can still be lost.
+        transaction: transaction.map(|id| (id, view.version(), acks_all)),
+        deadline: disk_deadline(view, received),
+        awaits_appends: is_scarce,
+    }
+}
+
+fn record_size(by_owner: &ByOwner<AppendPart>) -> u64 {
+    let parts = by_owner.groups().iter().flat_map(|group| &group.parts);
+    parts.map(|part| ByteCount::of(&part.records).0).sum()
+}
+
 /// Reserves working memory if the request needs more than its frame of `size` bytes, which is
 /// already charged.
 async fn reserve_work(
@@ -138,14 +154,27 @@ async fn reserve_work(
     Some(budget.for_produce(work).await)
 }
 
-/// Returns the wait condition for `acks=all`. The request's timeout applies only in a cluster. A
-/// single node waits for its disk without a limit.
+/// Returns the wait condition for `acks=all`. A single node waits only for its disk, which
+/// [`disk_deadline`] limits.
 fn acks_all(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
     if !shard.is_clustered() {
         return Acks::InSync;
     }
-    let timeout = u64::try_from(view.timeout_ms()).unwrap_or(0);
-    Acks::InSyncBy(received.after(Duration::from_millis(timeout)))
+    Acks::InSyncBy(received.after(timeout(view)))
+}
+
+/// Returns the time until which a request waits for this node's disk.
+fn disk_deadline(view: &RequestView, received: Monotonic) -> Monotonic {
+    let timeout = match view.acks() {
+        // The client would not learn that its batch was dropped, and often sends no timeout.
+        0 => timeout(view).max(UNACKNOWLEDGED_WAIT_MIN),
+        _ => timeout(view).max(DISK_WAIT_MIN),
+    };
+    received.after(timeout)
+}
+
+fn timeout(view: &RequestView) -> Duration {
+    Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0))
 }
 
 /// Groups the request's partitions by owning shard, and sets the error codes of invalid ones.
@@ -212,6 +241,7 @@ fn plan(
                         partition,
                         records,
                         first_sequence,
+                        deadline: disk_deadline(view, received),
                     };
                     by_owner.push(shard.router.owner(partition), slot, part);
                 }
@@ -316,67 +346,11 @@ fn has_min_isr(shard: &Shard, id: TopicPartition) -> bool {
     })
 }
 
-/// Appends the batches for one shard, or sends them there if it is another shard.
-async fn start_append(
-    shard: &Shard,
-    owner: ShardId,
-    parts: Vec<AppendPart>,
-    ack: AppendAck,
-) -> PendingAppend {
-    if owner == shard.id() {
-        let appended = append_each(shard, &parts).await;
-        return PendingAppend::Local {
-            group: parts.iter().map(|part| part.partition).collect(),
-            appended,
-        };
-    }
-    PendingAppend::Remote(
-        shard
-            .mesh
-            .call(owner, ShardRequest::Append { parts, ack })
-            .await,
-    )
-}
-
-/// Waits for the acknowledgement that `ack` requires. Fails with one code for all batches if their
-/// shard has stopped or is stuck.
-async fn finish(
-    shard: &Shard,
-    pending: PendingAppend,
-    ack: AppendAck,
-) -> Result<Vec<Result<AppendedBatch, AppendRejection>>, ErrorCode> {
-    match pending {
-        PendingAppend::Local { group, appended } => Ok(match ack {
-            AppendAck::Appended => appended,
-            AppendAck::Acknowledged(acks) => acknowledge_each(shard, &group, appended, acks).await,
-        }),
-        PendingAppend::Transactional(results) => {
-            results.await.map_err(|_| ErrorCode::NotLeaderOrFollower)
-        }
-        PendingAppend::Remote(reply) => {
-            let reply = match ack {
-                AppendAck::Acknowledged(Acks::InSyncBy(deadline)) => {
-                    match race(reply, runtime::sleep_until(deadline.after(OWNER_GRACE))).await {
-                        Either::Left(reply) => reply,
-                        Either::Right(()) => return Err(ErrorCode::RequestTimedOut),
-                    }
-                }
-                _ => reply.await,
-            };
-            match reply {
-                Ok(ShardResponse::Appended(results)) => Ok(results),
-                // The owning shard is stopping.
-                Ok(_) | Err(_) => Err(ErrorCode::NotLeaderOrFollower),
-            }
-        }
-    }
-}
-
 /// Writes one shard's results into their slots in the response.
 fn fill_results(
     outcomes: &mut [PartitionResponse],
     slots: &[usize],
-    results: Result<Vec<Result<AppendedBatch, AppendRejection>>, ErrorCode>,
+    results: Result<Results, ErrorCode>,
     texts: &mut Budget,
 ) {
     let results = match results {

@@ -4,15 +4,16 @@
 //! requests of the same transactional ID wait behind them.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 
 use record::BatchHeader;
 use runtime::Queue;
 use storage::FirstSequence;
 use transaction::{Claim, FirstBatch, Producer, Protocol, TransactionError, TransactionalId};
-use types::{Sequence, ShardId, TimestampMs, TopicPartition};
+use types::{Sequence, ShardId, TimestampMs};
 
-use super::append::{acknowledge_each, append_each};
+use super::append::{Results, Targets, acknowledge_each, append_each, append_in_time};
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
 use crate::shard::{AppendPart, Pending, Shard};
 use crate::transactions::{Transactions, confirm};
@@ -23,16 +24,16 @@ const ADDING_VERSION: i16 = 12;
 /// A transactional batch's producer and first sequence number, and its partition.
 type Target = ((Producer, Sequence), Rc<Partition>);
 
-pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
-
 /// Sends batches to the shard that owns their partitions. On return, they are ordered after this
-/// connection's earlier ones.
+/// connection's earlier ones. The results come once they are appended, or also acknowledged if
+/// `awaits_acks`.
 pub(super) async fn start(
     shard: &Shard,
     owner: ShardId,
     (id, version): (TransactionalId, i16),
     parts: Vec<AppendPart>,
     acks: Acks,
+    awaits_acks: bool,
 ) -> Pending<Results> {
     let protocol = if version >= ADDING_VERSION {
         Protocol::V2
@@ -52,8 +53,12 @@ pub(super) async fn start(
             }
             let appended = append(&shard, &id, protocol, &parts).await;
             drop(turn);
-            let partitions: Vec<TopicPartition> = parts.iter().map(|it| it.partition).collect();
-            acknowledge_each(&shard, &partitions, appended, acks).await
+            if !awaits_acks {
+                return appended;
+            }
+            let targets = Targets::of(&parts);
+            drop(parts);
+            acknowledge_each(&shard, &targets, appended, acks).await
         }
     };
     shard.run_on(owner, Queue::Latency, work).await
@@ -77,7 +82,10 @@ async fn append(
         if let Some((batch, partition)) = &target {
             let result = match refusals.remove(&slot) {
                 Some(refusal) => Err(refusal),
-                None => append_in_order(partition, part, *batch, protocol, now).await,
+                None => {
+                    let append = pin!(append_in_order(partition, part, *batch, protocol, now));
+                    append_in_time(shard, partition, part.deadline, append).await
+                }
             };
             partition.record_result(*batch, &result);
             results.push(result);

@@ -15,7 +15,7 @@ use coordinator::GroupError;
 use runtime::Mesh;
 use server::IncomingConnection;
 use storage::FirstSequence;
-use types::{ByteCount, NodeId, Offset, PartitionIndex, TopicPartition};
+use types::{ByteCount, Monotonic, NodeId, Offset, PartitionIndex, TopicPartition};
 
 use crate::metrics::ShardReport;
 use crate::partition::{
@@ -101,6 +101,8 @@ pub struct AppendPart {
     /// frame.
     pub(crate) records: Bytes,
     pub(crate) first_sequence: FirstSequence,
+    /// The time until which the request waits for this node's disk.
+    pub(crate) deadline: Monotonic,
 }
 
 /// The limits on one shard's reads for one fetch. Once a limit is reached, the remaining partitions
@@ -112,7 +114,8 @@ pub struct ReadBudget {
     pub(crate) size_max: ByteCount,
     /// The memory that the batches keep alive, most of which is shared with the tails.
     pub(crate) shared_max: ByteCount,
-    /// The bytes that are read from disk into memory.
+    /// The bytes that are read from disk into memory. With zero, the first batches that are found
+    /// are returned as file ranges, even if they are in memory.
     pub(crate) checked_max: ByteCount,
 }
 

@@ -1,6 +1,7 @@
 //! The state of one core, and the messages between cores. This module does not depend on any
 //! feature; `node` registers features as services.
 
+mod disk_waits;
 mod faults;
 mod messages;
 mod metrics;
@@ -11,6 +12,7 @@ mod state;
 mod stores;
 mod vitals;
 
+pub(crate) use disk_waits::READ_TIME_MAX;
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub use messages::{
     AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,

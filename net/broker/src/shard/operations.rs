@@ -1,14 +1,19 @@
 //! Executes operations other than append and read on a shard's partitions.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::pin::pin;
 use std::rc::Rc;
 
 use runtime::Queue;
 use types::{Offset, ShardId, TimestampMs, TopicPartition};
 
+use super::disk_waits::READ_TIME_MAX;
 use super::run_on::Pending;
 use super::state::Shard;
-use crate::partition::{PartitionError, PartitionOffset, PartitionOp, PartitionOpResult};
+use crate::partition::{
+    GaveUp, Partition, PartitionError, PartitionOffset, PartitionOp, PartitionOpResult,
+};
 
 /// Executes operations on this shard's partitions, in order.
 pub(crate) async fn execute_each(
@@ -17,15 +22,60 @@ pub(crate) async fn execute_each(
 ) -> Vec<Result<PartitionOpResult, PartitionError>> {
     shard.ready().await;
     let mut op_results = Vec::with_capacity(ops.len());
+    let mut hung = Vec::new();
     for &(partition, op) in ops {
         op_results.push(match shard.partition(partition) {
-            Some(partition) => partition.execute(op).await,
+            Some(partition) => execute(shard, partition, op, &mut hung).await,
             None if shard.is_on_other_nodes(partition) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::Gone),
         });
         runtime::yield_if_due().await;
     }
     op_results
+}
+
+/// Executes one operation within [`READ_TIME_MAX`]. `hung` lists the directories for which the
+/// request has already waited that long, so that it does not wait again for each partition.
+async fn execute(
+    shard: &Shard,
+    partition: Rc<Partition>,
+    op: PartitionOp,
+    hung: &mut Vec<PathBuf>,
+) -> Result<PartitionOpResult, PartitionError> {
+    let (now, directory) = (runtime::coarse_now(), partition.log().directory());
+    let is_hung = hung.iter().any(|it| it == directory);
+    let deadline = if is_hung {
+        now
+    } else {
+        now.after(READ_TIME_MAX)
+    };
+    let result = match op {
+        // It waits only for other nodes, and has its own deadline.
+        PartitionOp::AwaitLowWatermark { .. } => return partition.execute(op).await,
+        // These need the disk only if the log is not loaded yet.
+        PartitionOp::Start
+        | PartitionOp::End(_)
+        | PartitionOp::EpochEnd(_)
+        | PartitionOp::Producers
+        | PartitionOp::Size
+        | PartitionOp::Fault => {
+            let executing = pin!(partition.execute(op));
+            let result = partition
+                .within(shard.wait_limit(deadline), executing)
+                .await;
+            result.unwrap_or_else(|why| Err(partition.read_error(why)))
+        }
+        _ if is_hung => Err(partition.read_error(GaveUp::DirectoryHung)),
+        _ => {
+            let owned = Rc::clone(&partition);
+            let executing = Box::pin(async move { owned.execute(op).await });
+            shard.read_from_disk(&partition, deadline, executing).await
+        }
+    };
+    if !is_hung && result.is_err() && runtime::coarse_now() >= deadline {
+        hung.push(directory.to_owned());
+    }
+    result
 }
 
 /// Sends operations to the shard that owns their partitions, for [`execute_each`].
@@ -72,7 +122,10 @@ async fn timestamps_of_each(
             continue;
         };
         let offsets: Vec<Offset> = run.iter().map(|&(_, from)| from).collect();
-        if let Ok(found) = partition.timestamps(&offsets).await {
+        let owned = Rc::clone(&partition);
+        let finding = Box::pin(async move { owned.timestamps(&offsets).await });
+        let deadline = runtime::coarse_now().after(READ_TIME_MAX);
+        if let Ok(found) = shard.read_from_disk(&partition, deadline, finding).await {
             let id = partition.id();
             all.extend(found.into_iter().map(|(from, time)| ((id, from), time)));
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::Topic;
 use peer::Identity;
-use runtime::{BlockingWork, Queue, Semaphore, TaskGroup, Watch};
+use runtime::{BlockingWork, Queue, TaskGroup, Watch};
 use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::cluster::calls::NodeFault;
@@ -35,9 +35,6 @@ use crate::rpc::{ClusterSettings, Dialer};
 
 /// The time that a stopping node waits for appended records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(200);
-
-/// The maximum number of logs that a shard deletes concurrently.
-const REMOVALS_MAX: u64 = 16;
 
 /// The parameters with which a shard opens its logs.
 #[derive(Clone, Debug)]
@@ -65,8 +62,8 @@ pub struct Shard {
     /// Tasks that serve other shards.
     pub(crate) tasks: TaskGroup,
     pub(crate) blocking_work: BlockingWork,
-    /// Limits how many logs are deleted at a time.
-    removals: Semaphore,
+    /// The logs with a read that its request has abandoned and that has not completed yet.
+    pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
     directory_id: Cell<Option<[u8; 16]>>,
@@ -97,7 +94,7 @@ impl Shard {
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
-            removals: Semaphore::new(REMOVALS_MAX),
+            abandoned_reads: Rc::default(),
             controller_node: Cell::new(None),
             image: Rc::new(RefCell::new(Image::empty())),
             cluster_id: OnceCell::new(),
@@ -419,9 +416,7 @@ impl Shard {
     /// Deletes the files of a log in the background.
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
         let stores = stores.clone();
-        let permit = self.removals.acquire(1);
         self.tasks.spawn(Queue::Background, async move {
-            let _permit = permit.await;
             if let Err(error) = stores.remove_log(id.incarnation).await {
                 let reason = with_causes(&error);
                 tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");

@@ -13,8 +13,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use runtime::BlockingWork;
+use runtime::{BlockingWork, Semaphore};
 use storage::{
     Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed, ShardStore,
     StoreMetrics, StoreOptions,
@@ -23,6 +24,12 @@ use types::{Incarnation, ShardId};
 
 use super::faults::{MISSING_DIRECTORY, OfflineDirectory};
 use crate::causes::with_causes;
+
+/// The maximum number of logs that a shard deletes concurrently in one directory.
+const REMOVALS_MAX: u64 = 16;
+
+/// New logs avoid a directory whose writes have been stalled for this long.
+const PLACEMENT_STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The node's data directories after journal replay. Each shard gets its own clone.
 #[derive(Clone, Debug)]
@@ -97,10 +104,16 @@ struct LogPlacement {
 
 /// One shard's stores. Cheap to clone.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the other fields describe the stores"
+)]
 pub(crate) struct Stores {
     shard: ShardId,
     /// The stores in directory order, followed by one for lost logs if there are any.
     stores: Vec<ShardStore>,
+    /// For each store, limits how many logs are deleted at a time.
+    removals: Vec<Semaphore>,
 }
 
 impl Stores {
@@ -143,7 +156,15 @@ impl Stores {
             let store = ShardStore::new_offline(path, shard, options, lost, reason);
             stores.push(store);
         }
-        Ok(Self { shard, stores })
+        let removals = stores
+            .iter()
+            .map(|_| Semaphore::new(REMOVALS_MAX))
+            .collect();
+        Ok(Self {
+            shard,
+            stores,
+            removals,
+        })
     }
 
     /// Returns one of the shard's logs.
@@ -151,13 +172,34 @@ impl Stores {
         self.stores.iter().find_map(|store| store.log(incarnation))
     }
 
-    /// Creates an empty log in the online directory that has the fewest of this shard's logs.
+    /// Returns the position of a log's store in [`Self::each`].
+    pub(crate) fn index_of(&self, log: &Log) -> Option<usize> {
+        self.position(log.id().incarnation)
+    }
+
+    fn position(&self, incarnation: Incarnation) -> Option<usize> {
+        let has_it = |store: &ShardStore| store.log(incarnation).is_some();
+        self.stores.iter().position(has_it)
+    }
+
+    /// Creates an empty log in the online directory that has the fewest of this shard's logs. A hung
+    /// directory is the last choice.
     ///
     /// Panics if the incarnation was used before.
     pub(crate) fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
         let online = self.stores.iter().enumerate();
         let online = online.filter(|(_, store)| store.offline().is_none());
-        let counts = online.map(|(index, store)| (index, store.log_count()));
+        let counts = online.map(|(index, store)| {
+            let is_hung = store.pending_write_age() > PLACEMENT_STALL_MAX;
+            (
+                index,
+                if is_hung {
+                    usize::MAX
+                } else {
+                    store.log_count()
+                },
+            )
+        });
         // If no directory is online, the new log is offline like all the others.
         let index = least_loaded(self.shard, self.stores.len(), counts).unwrap_or(0);
         let log = self.stores[index].create_log(id, config);
@@ -171,19 +213,17 @@ impl Stores {
     ///
     /// After an error, any remaining files are removed at the next start.
     pub(super) async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
-        for store in &self.stores {
-            store.remove_log(incarnation).await?;
-        }
-        Ok(())
+        let Some(index) = self.position(incarnation) else {
+            return Ok(());
+        };
+        let _permit = self.removals[index].acquire(1).await;
+        self.stores[index].remove_log(incarnation).await
     }
 
-    /// Flushes and closes the stores. The results are in directory order.
+    /// Flushes and closes the stores concurrently, so that a hung one leaves no other unflushed. The
+    /// results are in directory order.
     pub(crate) async fn close(&self) -> Vec<Result<(), Error>> {
-        let mut outcomes = Vec::with_capacity(self.stores.len());
-        for store in &self.stores {
-            outcomes.push(store.close().await);
-        }
-        outcomes
+        runtime::join_all(self.stores.iter().map(ShardStore::close).collect()).await
     }
 
     pub(crate) fn each(&self) -> impl Iterator<Item = &ShardStore> {

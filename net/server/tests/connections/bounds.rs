@@ -7,7 +7,7 @@ use runtime::yield_if_due;
 use server::{AcceptorMetrics, ConnectionBounds, ServerOptions};
 use types::ByteCount;
 
-use crate::support::{Client, Host, LIMIT, request, within};
+use crate::support::{Client, Host, LIMIT, framed, header, request, within};
 
 /// Long enough for the server to finish all the work that it can do without further input.
 const SETTLED: Duration = Duration::from_millis(50);
@@ -36,17 +36,22 @@ runtime::both_backends!(
     }
 );
 
+/// Returns a Produce request of `size` bytes for the fake service.
+fn produce(correlation: i32, command: &[u8], size: usize) -> Bytes {
+    let mut body = command.to_vec();
+    body.resize(size, 0);
+    framed(&header(0, 3, correlation), &body)
+}
+
 /// Returns a 16 KiB request whose response is sent when gate 1 opens.
 fn held_request(correlation: i32) -> Bytes {
-    let mut body = b"l\x01".to_vec();
-    body.resize(16 * 1024, 0);
-    request(correlation, &body)
+    produce(correlation, b"l\x01", 16 * 1024)
 }
 
 runtime::both_backends!(
     reading_stops_while_the_memory_budget_is_exhausted,
     |_dir| async move {
-        // Small frames get 256 KiB across all connections, which fits 15 of these requests.
+        // Produce frames get 256 KiB across all connections, which fits 15 of these requests.
         let memory_max = ByteCount::kib(512);
         let host = Host::start(ServerOptions {
             memory_max,
@@ -63,6 +68,10 @@ runtime::both_backends!(
         runtime::sleep(SETTLED).await;
         assert_eq!(host.service.calls.get(), 15);
         assert!(host.server.metrics().memory_held <= memory_max);
+        host.assert_serves_others().await;
+        let mut other = host.client().await;
+        other.send(&[request(1, &[b'n'; 8 * 1024])]).await;
+        assert_eq!(other.response().await.0, 1, "Metadata does not wait");
         host.service.open(1);
         for client in &mut clients {
             for correlation in 0..10 {
@@ -93,6 +102,62 @@ runtime::both_backends!(
         runtime::sleep(SETTLED).await;
         assert_eq!(host.server.metrics().memory_held, ByteCount::mib(90));
         host.assert_serves_others().await;
+    }
+);
+
+runtime::both_backends!(
+    slow_senders_delay_no_other_and_are_served_in_the_end,
+    |_dir| async move {
+        // Produce frames get 2 MiB, which fits 8 of these requests.
+        const SIZE: usize = 250 * 1024;
+        let memory_max = ByteCount::mib(4);
+        let host = Host::start(ServerOptions {
+            memory_max,
+            pressure_timeout: Duration::from_mins(1),
+            ..ServerOptions::default()
+        });
+        let whole = produce(1, b"l\x01", SIZE);
+        let mut slow = Vec::new();
+        for _ in 0..20 {
+            let mut client = host.client().await;
+            client.send(&[whole.slice(..1000)]).await;
+            slow.push(client);
+        }
+        let mut fast = host.client().await;
+        fast.send(&[produce(2, b"n", SIZE)]).await;
+        assert_eq!(fast.response().await.0, 2);
+        assert!(host.server.metrics().memory_held <= memory_max);
+        host.service.open(1);
+        let finish = slow.iter_mut().map(async |client| {
+            client.send(&[whole.slice(1000..)]).await;
+            assert_eq!(client.response().await.0, 1);
+        });
+        runtime::join_all(finish.collect()).await;
+        host.assert_memory_released().await;
+    }
+);
+
+runtime::both_backends!(
+    a_stalled_frame_that_cannot_be_set_aside_is_closed_for_others,
+    |_dir| async move {
+        const SIZE: usize = 250 * 1024;
+        let host = Host::start(ServerOptions {
+            memory_max: ByteCount::mib(1),
+            pressure_timeout: Duration::from_mins(1),
+            ..ServerOptions::default()
+        });
+        // One is set aside, and the others fill the account with more than can be parked.
+        let mut stalled = Vec::new();
+        for _ in 0..3 {
+            let mut client = host.client().await;
+            client
+                .send(&[produce(1, b"n", SIZE).slice(..SIZE / 2)])
+                .await;
+            stalled.push(client);
+        }
+        let mut fast = host.client().await;
+        fast.send(&[produce(2, b"n", SIZE)]).await;
+        assert_eq!(fast.response().await.0, 2);
     }
 );
 
@@ -228,8 +293,8 @@ runtime::both_backends!(
             .await;
         within(host.service.calls.wait_until(|&calls| calls >= 1)).await;
         let mut other = host.client().await;
-        other.send(&[request(5, b"nstill")]).await;
-        assert_eq!(other.response().await, (5, Bytes::from("still")));
+        other.send(&[produce(5, b"n", 4096)]).await;
+        assert_eq!(other.response().await.0, 5);
         assert_eq!(host.ends(1).await, [Err("slow_reader")]);
         assert_eq!(
             host.service.calls.get(),

@@ -103,9 +103,15 @@ fn check_produce(body: &Bytes, version: i16) {
         owned.is_ok(),
         "v{version}: {view:?} {owned:?}"
     );
-    if let (Ok(view), Ok(owned)) = (view, owned) {
+    if let (Ok(view), Ok(mut owned)) = (view, owned) {
         assert_eq!(produce_request(&view), owned, "v{version}");
         assert_eq!(view.topics().len(), owned.topic_data.len());
+        for topic in &mut owned.topic_data {
+            for partition in &mut topic.partition_data {
+                partition.records = None;
+            }
+        }
+        assert_eq!(produce_request(&view.without_records()), owned);
     }
 }
 

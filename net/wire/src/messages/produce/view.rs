@@ -49,6 +49,11 @@ impl RequestView {
         self.layout.version
     }
 
+    /// Returns the size of the request's body.
+    pub fn size(&self) -> ByteCount {
+        ByteCount::of(&self.body)
+    }
+
     pub fn transactional_id(&self) -> Option<&str> {
         self.transactional_id.as_deref()
     }
@@ -66,6 +71,37 @@ impl RequestView {
     /// Iterates over the topics in request order.
     pub fn topics(&self) -> Topics<'_, Partition> {
         self.topics.topics(&self.body, self.layout)
+    }
+
+    /// Returns a copy of the request that has no records and shares no memory with the frame.
+    #[must_use]
+    pub fn without_records(&self) -> Self {
+        let body = self.encode_without_records();
+        let body = body.expect("what was decoded can be encoded").into_bytes();
+        Self::parse(body, self.version()).expect("the body was just encoded")
+    }
+
+    fn encode_without_records(&self) -> Result<Writer, Unencodable> {
+        let (layout, flexible) = (self.layout, self.layout.flexible);
+        let mut writer = Writer::with_capacity(64);
+        writer.nullable_string(self.transactional_id(), flexible)?;
+        writer.int16(self.acks);
+        writer.int32(self.timeout_ms);
+        let topics = self.topics();
+        writer.nullable_count(Some(topics.len()), flexible)?;
+        for topic in topics {
+            topic.topic.encode(&mut writer, layout)?;
+            writer.nullable_count(Some(topic.partitions.len()), flexible)?;
+            for partition in topic.partitions {
+                writer.int32(partition.index);
+                // Null bytes have the same encoding as a null array.
+                writer.nullable_count(None, flexible)?;
+                writer.no_tagged_fields(flexible);
+            }
+            writer.no_tagged_fields(flexible);
+        }
+        writer.no_tagged_fields(flexible);
+        Ok(writer)
     }
 
     /// Encodes the response body into a single buffer, identifying topics the same way as the

@@ -1,0 +1,75 @@
+//! Decides how long requests wait for a disk.
+//!
+//! Responses are sent in order, so a request that waits for a hung directory also delays the
+//! client's requests for healthy ones. A node with several data directories therefore fails such
+//! requests before their timeout. With one directory there is nothing to protect, and a stall that
+//! ends in time causes no error.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::Queue;
+use types::Monotonic;
+
+use super::state::Shard;
+use crate::partition::{GaveUp, Partition, PartitionError, WaitLimit};
+
+/// A directory gets no new work while its writes have been stalled for this long.
+const NEW_WORK_STALL_MAX: Duration = Duration::from_secs(2);
+
+/// Appended batches fail later, because a producer that is not idempotent writes them again.
+const ACKNOWLEDGEMENT_STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The longest that a request waits for reads. It is well below the clients' default timeouts.
+pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(10);
+
+type DiskRead<T> = Pin<Box<dyn Future<Output = Result<T, PartitionError>>>>;
+
+impl Shard {
+    /// Returns the limit for an append or a read.
+    pub(crate) fn wait_limit(&self, deadline: Monotonic) -> WaitLimit {
+        self.limit(deadline, NEW_WORK_STALL_MAX)
+    }
+
+    /// Returns the limit for the acknowledgement of an appended batch.
+    pub(crate) fn acknowledgement_limit(&self, deadline: Monotonic) -> WaitLimit {
+        self.limit(deadline, ACKNOWLEDGEMENT_STALL_MAX)
+    }
+
+    fn limit(&self, deadline: Monotonic, stall_max: Duration) -> WaitLimit {
+        let stall_max = (self.config.data_dirs.len() > 1).then_some(stall_max);
+        WaitLimit {
+            deadline,
+            stall_max,
+        }
+    }
+
+    /// Runs a read that needs the disk, and fails it at `deadline`.
+    ///
+    /// The kernel cannot cancel a read, so an abandoned one keeps its reserved buffers until it
+    /// completes. Until then, further reads of the log fail at once.
+    pub(crate) async fn read_from_disk<T: 'static>(
+        &self,
+        partition: &Partition,
+        deadline: Monotonic,
+        mut read: DiskRead<T>,
+    ) -> Result<T, PartitionError> {
+        let (limit, log) = (self.wait_limit(deadline), partition.log().id().incarnation);
+        let abandoned = &self.abandoned_reads;
+        if partition.is_hung(limit) || abandoned.borrow().contains(&log) {
+            return Err(partition.read_error(GaveUp::DirectoryHung));
+        }
+        let why = match partition.within(limit, &mut read).await {
+            Ok(result) => return result,
+            Err(why) => why,
+        };
+        abandoned.borrow_mut().insert(log);
+        let abandoned = Rc::clone(abandoned);
+        self.tasks.spawn(Queue::Latency, async move {
+            let _unused = read.await;
+            abandoned.borrow_mut().remove(&log);
+        });
+        Err(partition.read_error(why))
+    }
+}
