@@ -37,6 +37,22 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         "stale-frame-accepted",
         Mutant::Storage(Storage::StaleFrameAccepted),
     ),
+    (
+        "frame-kept-until-response",
+        Mutant::Broker(Broker::FrameKeptUntilResponse),
+    ),
+    (
+        "fetch-waits-for-memory",
+        Mutant::Broker(Broker::FetchWaitsForMemory),
+    ),
+    (
+        "directories-share-append-queue",
+        Mutant::Broker(Broker::DirectoriesShareAppendQueue),
+    ),
+    (
+        "append-waits-without-limit",
+        Mutant::Broker(Broker::AppendWaitsWithoutLimit),
+    ),
     ("padded-redo", Mutant::Storage(Storage::PaddedRedo)),
     (
         "stale-sync-moves-durable",

@@ -298,5 +298,7 @@ pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     config.group_initial_delay = Duration::from_millis(rng.pick(&[0, 5, 20]));
     config.cluster_encrypts_records = Some(rng.pick(&[false, false, false, true]));
     config.disk_reserve = ByteCount::kib(256);
+    // This draws from a copy, so that the seeds in `seeds.txt` keep their other choices.
+    config.request_memory_max = ByteCount::kib(rng.clone().pick(&[256, 4096, 131_072]));
     config
 }

@@ -11,7 +11,7 @@ use super::audit::{audit, check_directories};
 use super::broker::{Broker, LifecycleError, PORT};
 use super::context::ClientContext;
 use super::script::{self, Directories, Ending, Epoch, InjectedFault};
-use super::tenant;
+use super::{isolation, tenant};
 use crate::history::{Event, Fault};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -20,6 +20,9 @@ use crate::rng::Rng;
 const FINISH_TIMEOUT: Duration = Duration::from_mins(2);
 
 const AUDIT_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// One in this many node runs is followed by an isolation run.
+const ISOLATION_PERIOD: u64 = 8;
 
 /// The reason why a run could not be completed.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,16 @@ struct Driver<'a> {
 
 /// Executes a node run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut outcome = run_epochs(seed, verbosity);
+    if seed.is_multiple_of(ISOLATION_PERIOD) {
+        let isolated = isolation::run(seed, verbosity);
+        outcome.violations.extend(isolated.violations);
+        outcome.hash ^= isolated.hash;
+    }
+    outcome
+}
+
+fn run_epochs(seed: u64, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let directories = Directories::draw(&mut rng);

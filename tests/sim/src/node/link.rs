@@ -206,6 +206,30 @@ impl Link {
         received.await.inspect_err(|error| report(context, error))
     }
 
+    /// Sends a request in pieces of `size` bytes, with a pause after each.
+    pub(super) async fn send_slowly<C: Call>(
+        &mut self,
+        request: &C,
+        size: usize,
+        pause: Duration,
+    ) -> Result<(), LinkError> {
+        let outgoing = self.protocol.request_at_most(request, self.version_max)?;
+        for piece in outgoing.pieces.concat().chunks(size) {
+            self.writer
+                .queue(Chunk::Memory(Bytes::copy_from_slice(piece)));
+            self.writer.flush().await?;
+            runtime::sleep(pause).await;
+        }
+        Ok(())
+    }
+
+    /// Reads whatever arrives, with a pause after each read, until the connection ends.
+    pub(super) async fn discard_slowly(mut self, pause: Duration) {
+        while let Ok(Some(_)) = self.reader.bytes().await {
+            runtime::sleep(pause).await;
+        }
+    }
+
     async fn write(&mut self, outgoing: Outgoing) -> Result<(), LinkError> {
         for piece in outgoing.pieces {
             self.writer.queue(Chunk::Memory(piece));

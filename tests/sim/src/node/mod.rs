@@ -26,6 +26,7 @@ mod context;
 mod disk_damage;
 mod driver;
 mod group;
+mod isolation;
 mod lasting;
 mod link;
 mod member;
