@@ -399,6 +399,8 @@ fn a_follower_that_diverges_in_a_corrupt_range_truncates_once_ineligible() {
     flip_bit(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
+    // On its own, it cannot know what is committed.
+    assert!(nodes.partition("t")["next_offset"].is_null());
 
     nodes.spawn(damaged, &[]);
     // The replica is still eligible for election, so it cannot truncate yet.

@@ -220,7 +220,7 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
+    let nodes = start("replicas-move", &[1], "cores=2");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
     nodes.run_ok(
@@ -240,6 +240,8 @@ fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
     // Moving 8 MB takes less than 8 s, because the first read and the in-memory end of the log are
     // not throttled.
     assert!(began.elapsed() > Duration::from_secs(4));
+    // One partition gets the rate of the node, and not only its shard's half.
+    assert!(began.elapsed() < Duration::from_secs(13));
     let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
 }

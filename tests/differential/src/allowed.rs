@@ -33,7 +33,8 @@ pub(crate) enum Rule {
     Instead(Value, Value),
     /// Record batches are compared after decompression.
     Decompressed,
-    /// Kafka may return a lower number. Any other mismatch is a difference.
+    /// Kafka may return a lower offset, if riverrun's is the end of the returned records. Any other
+    /// mismatch is a difference.
     Lower,
 }
 
@@ -165,10 +166,16 @@ allowed! {
 }
 
 /// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.
-pub(crate) fn is_allowed(key: ApiKey, path: &str, left: &Tree, right: &Tree) -> bool {
+/// `record_ends` has the offset after the records of each partition in the response.
+pub(crate) fn is_allowed(
+    key: ApiKey,
+    path: &str,
+    [left, right]: [&Tree; 2],
+    record_ends: &[i64],
+) -> bool {
     rules(key, path).any(|rule| match rule {
         Rule::Instead(one, other) => one.is(left) && other.is(right),
-        Rule::Lower => matches!((left, right), (Tree::Int(one), Tree::Int(other)) if one < other),
+        Rule::Lower => matches!((left, right), (Tree::Int(one), Tree::Int(other)) if one < other && record_ends.contains(other)),
         _ => false,
     })
 }
@@ -226,7 +233,9 @@ impl Rule {
             Self::Ours => "as a set, only items of the test",
             Self::Shared => "as a set, only items that both have",
             Self::Decompressed => "as they were before compression",
-            Self::Lower => "equal, or lower in Kafka",
+            Self::Lower => {
+                "equal, or lower in Kafka and the end of the returned records in riverrun"
+            }
             Self::Without(names) => return format!("without `{}`", names.join("`, `")),
             Self::Instead(kafka, riverrun) => {
                 return format!("equal, or {kafka} in Kafka and {riverrun} in riverrun");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use record::Batches;
 use wire::api::ApiKey;
 
 use crate::allowed::is_allowed;
@@ -98,9 +99,10 @@ pub(crate) fn compare(
             outcome_tree(step, right, for_right),
         ];
         comparison.compared += 1;
+        let ends = record_ends(right);
         let [left, right] = &sides;
         let mut fields = Vec::new();
-        diff(step.api.key, "", left, right, &mut fields);
+        diff(step.api.key, "", [left, right], &ends, &mut fields);
         if !fields.is_empty() {
             let whole = [left.to_string(), right.to_string()];
             comparison.differences.push(Difference {
@@ -127,6 +129,25 @@ fn outcome_tree(step: &Step, outcome: &Outcome, normalizer: &mut Normalizer) -> 
     }
 }
 
+/// Returns the offset after the records of each partition in a Fetch response.
+fn record_ends(outcome: &Outcome) -> Vec<i64> {
+    let Outcome::Response(response) = outcome else {
+        return Vec::new();
+    };
+    let end = |partition: &Tree| {
+        let Tree::Bytes(records) = partition.at("records")? else {
+            return None;
+        };
+        let last = Batches::new(records).map_while(Result::ok).last()?;
+        Some(record::check_stored(last).ok()?.end_offset().get())
+    };
+    let topics = response.list_at("responses").iter();
+    topics
+        .flat_map(|topic| topic.list_at("partitions"))
+        .filter_map(end)
+        .collect()
+}
+
 fn without_indexes(path: &str) -> String {
     let words = path.split('.');
     let words: Vec<&str> = words
@@ -136,7 +157,13 @@ fn without_indexes(path: &str) -> String {
 }
 
 /// Compares two trees recursively and appends the differing fields to `found`.
-fn diff(key: ApiKey, path: &str, left: &Tree, right: &Tree, found: &mut Vec<FieldDifference>) {
+fn diff(
+    key: ApiKey,
+    path: &str,
+    [left, right]: [&Tree; 2],
+    record_ends: &[i64],
+    found: &mut Vec<FieldDifference>,
+) {
     let below = |word: &str| {
         if path.is_empty() {
             word.to_owned()
@@ -147,17 +174,27 @@ fn diff(key: ApiKey, path: &str, left: &Tree, right: &Tree, found: &mut Vec<Fiel
     let sides = match (left, right) {
         (Tree::Fields(left), Tree::Fields(right)) if left.len() == right.len() => {
             for ((name, left), (_, right)) in left.iter().zip(right) {
-                diff(key, &below(name), left, right, found);
+                diff(key, &below(name), [left, right], record_ends, found);
             }
             return;
         }
         (Tree::List(left), Tree::List(right)) if left.len() == right.len() => {
             for (index, (left, right)) in left.iter().zip(right).enumerate() {
-                diff(key, &below(&index.to_string()), left, right, found);
+                diff(
+                    key,
+                    &below(&index.to_string()),
+                    [left, right],
+                    record_ends,
+                    found,
+                );
             }
             return;
         }
-        _ if left == right || is_allowed(key, &without_indexes(path), left, right) => return,
+        _ if left == right
+            || is_allowed(key, &without_indexes(path), [left, right], record_ends) =>
+        {
+            return;
+        }
         (Tree::List(left), Tree::List(right)) => {
             [left, right].map(|list| format!("{} elements", list.len()))
         }
@@ -204,6 +241,37 @@ mod tests {
 
     fn responded(error_code: i16) -> Outcome {
         Outcome::Response(body! { throttle_time_ms: error_code, error_code: error_code })
+    }
+
+    #[test]
+    fn a_higher_high_watermark_must_be_the_end_of_the_returned_records() {
+        let mut builder = record::BatchBuilder::new(record::Compression::None);
+        let record = record::NewRecord {
+            timestamp: types::TimestampMs(0),
+            key: None,
+            value: None,
+            headers: &[],
+        };
+        builder.push(&record).unwrap();
+        let records = builder.build().unwrap();
+        let fetched = |high_watermark: i64| {
+            let partition = body! { high_watermark: high_watermark, records: records.clone() };
+            body! { responses: vec![body! { partitions: vec![partition] }] }
+        };
+        let is_allowed = |kafka, riverrun| {
+            let ends = record_ends(&Outcome::Response(fetched(riverrun)));
+            let mut found = Vec::new();
+            diff(
+                ApiKey::Fetch,
+                "",
+                [&fetched(kafka), &fetched(riverrun)],
+                &ends,
+                &mut found,
+            );
+            found.is_empty()
+        };
+        assert!(is_allowed(0, 1));
+        assert!(!is_allowed(0, 2) && !is_allowed(1, 2) && !is_allowed(2, 1));
     }
 
     #[test]
