@@ -3,6 +3,8 @@
 The producer is librdkafka with acks=all. It sends a record every 5 ms, without waiting, to a partition with three
 replicas and min.insync.replicas=2. The outage is the longest gap between two acknowledgements after the fault.
 The next trial starts when all replicas are in sync and the preferred leaders are restored.
+
+The partial faults need root. For them, each node has its own network namespace and a disk in memory.
 """
 
 import argparse
@@ -10,23 +12,29 @@ import itertools
 import json
 import math
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from confluent_kafka import ElectionType, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from machine import NODES, Hosts
+from stopped_thread import stopped_thread
 
-NODES = (1, 2, 3)
 TOPIC = "outage"
 PERIOD_S = 0.005
 # One second of acknowledgements, awaited before the fault and after recovery.
 STEADY = 200
 REQUEST_TIMEOUT_S = 5
 WAIT_TIMEOUT_S = 180
+# The bounds on the duration of a partial fault. A broker may never recover from it.
+PARTIAL_S_MIN, PARTIAL_S_MAX = 6, 60
 
 # The signal, whether the victim is the controller, and whether it leads the producer's partition.
 CASES = {
@@ -38,11 +46,63 @@ CASES = {
 }
 
 
+@contextmanager
+def hung_disk(cluster: "Cluster", node: int) -> Iterator[None]:
+    cluster.hosts.stall(node, math.inf)
+    try:
+        yield
+    finally:
+        cluster.hosts.stall(node, 0)
+
+
+@contextmanager
+def hung_shard(cluster: "Cluster", node: int) -> Iterator[None]:
+    # The nodes of the partial faults have two shards. The first would take the whole node down with it.
+    with stopped_thread(cluster.processes[node].pid, "shard-1"):
+        yield
+
+
+@contextmanager
+def blocked_port(cluster: "Cluster", node: int) -> Iterator[None]:
+    """Blocks the connections that other nodes open. Kafka's followers use the port for clients."""
+    ports = [int((cluster.home / str(node) / name).read_text().split(":")[1]) for name in ("address", "peer")]
+    for port in ports:
+        cluster.hosts.block(node, port)
+    yield
+    for port in ports:
+        cluster.hosts.unblock(node, port)
+
+
+@contextmanager
+def isolated(cluster: "Cluster", node: int) -> Iterator[None]:
+    """Cuts a node off from the other nodes, but not from the producer."""
+    pairs = [pair for other in NODES if other != node for pair in ((node, other), (other, node))]
+    cluster.hosts.cut(pairs)
+    yield
+    cluster.hosts.join(pairs)
+
+
+# The faults of a leader that keeps running. It is not the controller.
+PARTIAL_CASES = {
+    "disk-hung": hung_disk,
+    "shard-hung": hung_shard,
+    "port-blocked": blocked_port,
+    "leader-isolated": isolated,
+}
+RIVERRUN_ONLY = ("shard-hung",)
+
+
+def prepare(kind: str, home: Path, *settings: str, environment: dict[str, str] | None = None) -> Path:
+    subprocess.run(["bench/nodes", kind, home, *settings], check=True, env=os.environ | (environment or {}))
+    return home
+
+
 class Cluster:
     """Three nodes, and a topic with one partition led by each."""
 
-    def __init__(self, kind, home):
-        subprocess.run(["bench/nodes", kind, home], check=True)
+    def __init__(self, home, hosts=None):
+        """Uses the nodes that `prepare` has created. With `hosts`, they run there instead of on loopback."""
+        self.hosts = hosts
         self.home = home
         self.addresses = {node: (home / str(node) / "address").read_text().strip() for node in NODES}
         self.bootstrap = ",".join(self.addresses.values())
@@ -68,7 +128,8 @@ class Cluster:
         self.wait_until_healthy()
 
     def start(self, node):
-        self.processes[node] = subprocess.Popen([self.home / str(node) / "run"])
+        inside = self.hosts.inside(node) if self.hosts else []
+        self.processes[node] = subprocess.Popen([*inside, self.home / str(node) / "run"])
 
     def end(self):
         for process in self.processes.values():
@@ -211,16 +272,58 @@ def trial(cluster, case):
     return victim, max(after - before for before, after in itertools.pairwise(times) if after > start)
 
 
-def measure(kind, cases, trials, scratch):
+def partial_trial(cluster: Cluster, case: str) -> tuple[int, float]:
+    """Like `trial`, for a partial fault. The outage is infinite if it lasts as long as the fault."""
+    victim = cluster.controller() % 3 + 1
+    load = Load(cluster.bootstrap, victim - 1)
+    load.run_steadily()
+    start = time.monotonic()
+    with PARTIAL_CASES[case](cluster, victim):
+        begun, count = time.monotonic(), len(load.acknowledged)
+        # The outage may begin only when the other nodes react to the fault.
+        ends = begun + PARTIAL_S_MIN
+
+        def has_recovered() -> bool:
+            return load.sent_last > ends and len(load.acknowledged) >= count + STEADY
+
+        load.run("the end of the fault", lambda: has_recovered() or time.monotonic() > begun + PARTIAL_S_MAX)
+        is_recovered = has_recovered()
+        load.close()
+    gaps = [after - before for before, after in itertools.pairwise(load.acknowledged) if after > start]
+    return victim, max(gaps) if is_recovered else math.inf
+
+
+def measure_partial(kind: str, cases: list[str], trials: int, scratch: Path) -> dict[str, list[float]]:
+    """Runs `measure` in namespaces, which the kernel cleans up however the process ends."""
+    settings = ["cores=2"] if kind == "riverrun" else []
+    addresses = " ".join(f"10.77.{node}.2" for node in NODES)
+    home = prepare(kind, scratch / f"{kind}-partial", *settings, environment={"NODES_HOSTS": addresses})
+    words = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
+    words += [sys.executable, "-B", __file__, "--inside", str(home), "--trials", str(trials), "--cases", *cases]
+    return json.loads(subprocess.run(words, check=True, stdout=subprocess.PIPE).stdout)
+
+
+def on_hosts(home: Path) -> Cluster:
+    """Moves the prepared nodes to their own hosts and disks."""
+    hosts = Hosts(home, may_stall=True)
+    for node in NODES:
+        data, moved = home / str(node) / "data", hosts.data(node) / "data"
+        # Only Kafka's directory has been formatted.
+        data.mkdir(exist_ok=True)
+        shutil.move(data, moved)
+        data.symlink_to(moved)
+    return Cluster(home, hosts)
+
+
+def measure(cluster, cases, trials):
     """Returns the outages of each case. Trials alternate between the cases."""
     outages = {case: [] for case in cases}
-    cluster = Cluster(kind, scratch / kind)
     try:
         cluster.begin()
         for number in range(1, trials + 1):
             for case in cases:
-                victim, outage = trial(cluster, case)
-                print(f"{kind} {number}/{trials} {case}: {outage:.3f} s", file=sys.stderr, flush=True)
+                victim, outage = (partial_trial if case in PARTIAL_CASES else trial)(cluster, case)
+                print(f"{cluster.home.name} {number}/{trials} {case}: {outage:.3f} s", file=sys.stderr, flush=True)
                 outages[case].append(outage)
                 cluster.repair(victim)
     finally:
@@ -228,9 +331,19 @@ def measure(kind, cases, trials, scratch):
     return outages
 
 
+def measure_all(kind: str, cases: list[str], trials: int, scratch: Path) -> dict[str, list[float]]:
+    outages = {}
+    if whole := [case for case in cases if case in CASES]:
+        outages |= measure(Cluster(prepare(kind, scratch / kind)), whole, trials)
+    applies = [case for case in cases if kind == "riverrun" or case not in RIVERRUN_ONLY]
+    if partial := [case for case in applies if case in PARTIAL_CASES]:
+        outages |= measure_partial(kind, partial, trials, scratch)
+    return outages
+
+
 def take_over(count, scratch):
     """Kills each node in turn and prints the time until all `count` partitions have a live leader."""
-    cluster = Cluster("riverrun", scratch / "many")
+    cluster = Cluster(prepare("riverrun", scratch / "many"))
     try:
         cluster.begin()
         topics = [NewTopic(f"many-{number}", num_partitions=count // 10, replication_factor=3) for number in range(10)]
@@ -276,7 +389,15 @@ def main():
         prog="bench/outage", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--trials", type=int, default=50, metavar="N", help="trials of each case (default: 50)")
-    parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES), help="default: all", metavar="CASE")
+    parser.add_argument(
+        "--cases",
+        nargs="+",
+        choices=[*CASES, *PARTIAL_CASES],
+        default=[*CASES, *(PARTIAL_CASES if os.geteuid() == 0 else ())],
+        help="default: all, or without root all but the partial faults",
+        metavar="CASE",
+    )
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka too, after riverrun; needs Java 17")
     parser.add_argument(
         "--partitions", type=int, metavar="N", help="measure instead how long N partitions are without a leader"
@@ -284,19 +405,23 @@ def main():
     options = parser.parse_args()
     # Exit through the finally blocks, so that no node is left running.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    if options.inside:
+        print(json.dumps(measure(on_hosts(options.inside), options.cases, options.trials)))
+        return
     target = os.environ.get("CARGO_TARGET_DIR", "target")
     with tempfile.TemporaryDirectory(prefix="outage.", dir=target) as scratch:
         if options.partitions:
             take_over(options.partitions, Path(scratch).resolve())
             return
         kinds = ["riverrun", "kafka"] if options.kafka else ["riverrun"]
-        outages = {kind: measure(kind, options.cases, options.trials, Path(scratch).resolve()) for kind in kinds}
+        outages = {kind: measure_all(kind, options.cases, options.trials, Path(scratch).resolve()) for kind in kinds}
     print("| fault | broker | p50 | p99 | longest |\n|---|---|---|---|---|")
     for case in options.cases:
-        for kind in kinds:
+        for kind in (kind for kind in kinds if case in outages[kind]):
             values = outages[kind][case]
             figures = (percentile(values, 50), percentile(values, 99), max(values))
-            print(f"| {case} | {kind} | " + " | ".join(f"{value:.2f} s" for value in figures) + " |")
+            texts = (f"{value:.2f} s" if value < math.inf else f"over {PARTIAL_S_MAX} s" for value in figures)
+            print(f"| {case} | {kind} | " + " | ".join(texts) + " |")
 
 
 main()

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from machine import NODES, Hosts, Loopback
+from machine import CONTROLLERS, NODES, Hosts, Loopback
 
 START_SECONDS, STOP_SECONDS_MAX = 1, 30
 
@@ -29,6 +29,7 @@ class Cluster:
     def __init__(self, binaries: list[Path], machine: Hosts | Loopback, scratch: Path, cores: int) -> None:
         """All nodes start with the first binary. `swap` switches a node to the other one."""
         self.machine, self.scratch, self.cores = machine, scratch, cores
+        self.controllers = [node for node in machine.nodes if node in CONTROLLERS]
         self.binaries = {node: binaries for node in machine.nodes}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.started: dict[int, float] = {}
@@ -41,14 +42,14 @@ class Cluster:
             machine.data(node).mkdir(exist_ok=True)
 
     def configure(self, node: int) -> None:
-        machine = self.machine
+        machine, voters = self.machine, self.controllers or NODES
         lines = {
             "node.id": node,
             "data.dir": self.data(node),
             "listen": machine.address(node, "clients"),
             "admin.listen": machine.address(node, "admin"),
             "cluster.listen": machine.address(node, "nodes"),
-            "quorum.voters": ",".join(f"{voter}@{machine.address(voter, 'nodes')}" for voter in NODES),
+            "quorum.voters": ",".join(f"{voter}@{machine.address(voter, 'nodes')}" for voter in voters),
             "cluster.secret.file": self.scratch / "secret",
             "cores": self.cores,
             # Small values, so that segments roll often and a full disk has an effect.
@@ -57,6 +58,9 @@ class Cluster:
             "offsets.topic.num.partitions": 3,
             "offsets.topic.replication.factor": 3,
         } | self.settings[node]
+        if node in self.controllers:
+            lines["process.roles"] = "controller"
+            del lines["listen"]
         self.file(node, "toml").write_text("".join(f'{key} = "{value}"\n' for key, value in lines.items()))
 
     def data(self, node: int) -> Path:
@@ -81,6 +85,11 @@ class Cluster:
     def swap(self, node: int) -> None:
         """Makes a stopped node use the other binary at its next start."""
         self.binaries[node] = self.binaries[node][::-1]
+
+    def restart_if_exited(self, node: int) -> None:
+        """Acts as a service manager for a node that was allowed to give up."""
+        if self.processes[node].poll() is not None:
+            self.start(node)
 
     def kill(self, node: int) -> None:
         self.check_exited(node)

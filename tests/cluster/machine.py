@@ -13,10 +13,13 @@ from collections import Counter
 from pathlib import Path
 
 from slow_link import SlowLink
+from stalling_disk import StallingDisk
 
 NODES = (1, 2, 3)
 # A non-voting broker, which runs only with --operations.
 SPARE = 4
+# The voters with --controllers, which are not brokers.
+CONTROLLERS = (5, 6, 7)
 USES = ("clients", "nodes", "admin")
 # The images are sparse files in memory. 500 faults write 1 GiB.
 DISK_BYTES = 2 << 30
@@ -65,13 +68,15 @@ class Loopback:
 class Hosts:
     """Each node has a network namespace behind a router, and an ext4 file system in memory."""
 
-    faults = frozenset({"process", "network", "disk"})
+    faults = frozenset({"process", "thread", "network", "disk"})
 
-    def __init__(self, scratch: Path, nodes: tuple[int, ...] = NODES) -> None:
+    def __init__(self, scratch: Path, nodes: tuple[int, ...] = NODES, may_stall: bool = False) -> None:
+        """Disks that may stall cost CPU time for each operation."""
         self.scratch, self.nodes = scratch, nodes
         self.ports = {(node, use): port for node in nodes for use, port in zip(USES, (9092, 9093, 9644), strict=True)}
         self.slow: dict[int, SlowLink] = {}
         self.cuts: Counter[tuple[int, int]] = Counter()
+        self.stalling: dict[int, StallingDisk] = {}
         self._network()
         images = scratch / "images"
         images.mkdir()
@@ -81,6 +86,8 @@ class Hosts:
             with open(image, "wb") as file:
                 file.truncate(DISK_BYTES)
             command("mkfs.ext4", "-q", "-m", 0, "-E", "lazy_itable_init=0,lazy_journal_init=0", image)
+            if may_stall:
+                self.stalling[node] = StallingDisk(image, images / f"{node}.stalling")
             self.data(node).mkdir()
             self._mount(node)
 
@@ -140,6 +147,18 @@ class Hosts:
     def _cut(self, change: str, sender: int, receiver: int) -> None:
         self._rule(change, "pref", CUT, "iif", f"to{sender}", "to", f"10.77.{receiver}.0/24", "blackhole")
 
+    def block(self, node: int, port: int) -> None:
+        """Silently drops the packets that other nodes send to one port of a node."""
+        self._block("add", node, port)
+
+    def unblock(self, node: int, port: int) -> None:
+        self._block("del", node, port)
+
+    def _block(self, change: str, node: int, port: int) -> None:
+        to = ["to", f"10.77.{node}.0/24", "ipproto", "tcp", "dport", port]
+        for sender in self.nodes:
+            self._rule(change, "pref", CUT, "iif", f"to{sender}", *to, "blackhole")
+
     def slow_down(self, node: int, delay_seconds: float, loss: float, seed: int) -> None:
         """Routes all of a node's packets over a slow, lossy link."""
         link = self.slow[node] = SlowLink(f"slow{node}", delay_seconds, loss, seed)
@@ -167,10 +186,21 @@ class Hosts:
         """Unmounts the disks, so that the directories can be deleted. The namespaces clean up the rest."""
         for node in self.nodes:
             command("umount", self.data(node))
-        command("umount", self.scratch / "images")
+        for node, disk in self.stalling.items():
+            # The kernel detaches a loop device in the background.
+            command("umount", "--lazy", self._image(node))
+            disk.close()
+        command("umount", "--lazy", self.scratch / "images")
+
+    def _image(self, node: int) -> Path:
+        return self.scratch / "images" / (f"{node}.stalling" if node in self.stalling else f"{node}")
 
     def _mount(self, node: int) -> None:
-        command("mount", "-o", "loop", self.scratch / "images" / str(node), self.data(node))
+        command("mount", "-o", "loop", self._image(node), self.data(node))
+
+    def stall(self, node: int, sync_seconds: float) -> None:
+        """Makes each sync of a node's disk take this long. With infinity, the disk hangs."""
+        self.stalling[node].set_sync_time(sync_seconds)
 
     def lose_power(self, node: int) -> None:
         """Discards all unsynced data. The node's process must have exited."""

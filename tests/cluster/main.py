@@ -20,17 +20,21 @@ from confluent_kafka.admin import AdminClient
 import operations
 import replicas
 from cluster import Cluster, Unavailable, until
-from faults import KINDS, Fault, draw, roll
+from faults import KINDS, STALLING, Fault, draw, roll
 from history import check
-from machine import NODES, SPARE, Hosts, Loopback
+from machine import CONTROLLERS, NODES, SPARE, Hosts, Loopback
 from operations import OPERATIONS, Operation, Operator
 from traffic import CLIENT, PARTITIONS, TOPIC, Traffic
 
 ROOT = Path(__file__).resolve().parents[2]
-# After a fault is healed, produce and fetch must work again within this time.
+# Produce and fetch must work again within this time after a fault is healed, or after a lasting one has begun.
 SERVES_SECONDS_MAX = 10
 # A slower recovery is a failure, but the test continues if the cluster recovers within this time.
 TIMEOUT_SECONDS = 60
+# A lasting fault is checked this often in a row, because a request can succeed before the fault has any effect.
+LASTING_CHECKS = 3
+# The memory for requests and responses. It is small, so that slow clients can exhaust it.
+REQUEST_MEMORY = "16MiB"
 # TCP doubles its retransmission timeout, so after a cut of this length the next attempt is over 20 s away.
 LONG_CUT_SECONDS = 30
 
@@ -43,6 +47,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=5, help="maximum duration of a fault (5)")
     parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS | OPERATIONS)}")
     parser.add_argument("--roll-from", type=Path, help="instead of faults, upgrade from this binary and back")
+    parser.add_argument("--controllers", type=int, choices=(0, 1, 3), default=0, help="dedicated controllers (0)")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
     parser.add_argument("--in-flight", type=int, default=5, help="maximum in-flight requests per producer (5)")
     parser.add_argument("--loopback", action="store_true", help="no namespaces, and therefore only process faults")
@@ -50,8 +55,8 @@ def arguments() -> argparse.Namespace:
     options = parser.parse_args()
     if options.faults is None:
         options.faults = 0 if options.operations else 30
-    if options.operations and options.roll_from:
-        parser.error("--operations and --roll-from exclude each other")
+    if sum(map(bool, (options.operations, options.roll_from, options.controllers))) > 1:
+        parser.error("--operations, --roll-from and --controllers exclude each other")
     if unknown := set((options.only or "").split(",")) - {"", *KINDS, *OPERATIONS}:
         parser.error(f"--only: unknown kinds: {', '.join(sorted(unknown))}")
     return options
@@ -104,11 +109,26 @@ class Test:
         if fault.leader_of is not None:
             leader, _ = self.partitions().get(fault.leader_of, (None, 0))
             fault = fault.targeting(leader) if leader in NODES else fault
+        if fault.is_lasting and not until(self.in_sync, TIMEOUT_SECONDS):
+            raise Unavailable(f"not all replicas are in sync before {fault}")
         with ExitStack() as stack:
             for name, node in fault.parts:
                 stack.enter_context(KINDS[name].begin(self.cluster, node, rng))
-            time.sleep(fault.seconds / fault.rounds)
+            if fault.is_lasting:
+                self.check_progress(fault)
+            else:
+                time.sleep(fault.seconds / fault.rounds)
         return fault
+
+    def check_progress(self, fault: Fault) -> None:
+        """Checks that the cluster keeps serving while a fault lasts."""
+        ends, checks = time.monotonic() + fault.seconds, 0
+        while checks < LASTING_CHECKS or time.monotonic() < ends:
+            since, checks = time.monotonic(), checks + 1
+            if not until(lambda: not self.traffic.missing(since), SERVES_SECONDS_MAX):
+                missing = ", ".join(self.traffic.missing(since))
+                self.fail(f"during {fault}: not served for {SERVES_SECONDS_MAX} s: {missing}")
+                return
 
     def run(self, number: int, fault: Fault) -> None:
         began, rng = time.monotonic(), random.Random(fault.seed)
@@ -116,7 +136,7 @@ class Test:
             fault = self.inject(fault, rng)
             if left:
                 time.sleep(rng.random())
-        self.await_service(number, fault, began)
+        self.await_service(number, fault, began, [node for name, node in fault.parts if KINDS[name].may_exit])
 
     def operate(self, number: int, operation: Operation) -> None:
         assert self.operator
@@ -126,9 +146,9 @@ class Test:
             self.operator.run(operation)
         except Unavailable as error:
             raise Unavailable(f"operation {number}, {operation}: {error}") from None
-        self.await_service(number, operation, began)
+        self.await_service(number, operation, began, [])
 
-    def await_service(self, number: int, fault: Fault | Operation, began: float) -> None:
+    def await_service(self, number: int, fault: Fault | Operation, began: float, may_exit: list[int]) -> None:
         """Checks that the cluster serves again after a fault or an operation."""
         healed = time.monotonic()
         self.traffic.rewind()
@@ -143,6 +163,8 @@ class Test:
         if missing:
             what = f"not served after {SERVES_SECONDS_MAX} s: {', '.join(missing)}"
             self.fail(f"fault {number}, {fault}: {what}; recovered after {end - healed:.1f} s")
+        for node in may_exit:
+            self.cluster.restart_if_exited(node)
         for node in self.cluster.machine.nodes:
             if self.cluster.check_exited(node):
                 self.cluster.start(node)
@@ -199,14 +221,16 @@ class Test:
 def run(options: argparse.Namespace, scratch: Path) -> bool:
     """Returns whether the cluster kept every guarantee."""
     began = time.monotonic()
-    nodes = (*NODES, SPARE) if options.operations else NODES
-    machine = Loopback(scratch, nodes) if options.loopback else Hosts(scratch, nodes)
-    names = [name for name, kind in KINDS.items() if kind.needs in machine.faults]
+    controllers = CONTROLLERS[: options.controllers]
+    nodes = (*NODES, SPARE) if options.operations else (*NODES, *controllers)
+    names = [name for name, kind in KINDS.items() if kind.needs in (Loopback if options.loopback else Hosts).faults]
     actions = list(OPERATIONS)
     if options.only:
         names = [name for name in names if name in options.only.split(",")]
         actions = [name for name in actions if name in options.only.split(",")]
-    faults = roll() if options.roll_from else draw(options.seed, options.faults, names, options.seconds)
+    faults = roll() if options.roll_from else draw(options.seed, options.faults, names, options.seconds, controllers)
+    may_stall = any(fault.kind in STALLING for fault in faults)
+    machine = Loopback(scratch, nodes) if options.loopback else Hosts(scratch, nodes, may_stall)
     steps: list[Fault | Operation] = [*faults, *operations.draw(options.seed, options.operations, actions)]
     if faults and options.operations:
         random.Random(options.seed).shuffle(steps)
@@ -218,6 +242,9 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
     if options.roll_from:
         binaries.insert(0, Path(shutil.copy(options.roll_from, scratch / "riverrun-before")))
     test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight)
+    if any(fault.kind == "slow-clients" for fault in faults):
+        for settings in test.cluster.settings.values():
+            settings["request.memory.max.bytes"] = REQUEST_MEMORY
     try:
         test.begin()
         if "cut" in names and faults and not options.roll_from:

@@ -1,5 +1,6 @@
 """Tests that the network and disk faults take effect. `run` starts this in private namespaces."""
 
+import math
 import os
 import socket
 import subprocess
@@ -7,6 +8,7 @@ import sys
 import tempfile
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 from machine import Hosts
@@ -24,7 +26,7 @@ class Machine(unittest.TestCase):
     def setUp(self) -> None:
         scratch = tempfile.TemporaryDirectory()
         self.addCleanup(scratch.cleanup)
-        self.hosts = Hosts(Path(scratch.name))
+        self.hosts = Hosts(Path(scratch.name), may_stall=True)
         self.addCleanup(self.hosts.remove)
         server = subprocess.Popen([*self.hosts.inside(1), sys.executable, "-c", ECHO])
         self.addCleanup(server.wait)
@@ -80,6 +82,25 @@ class Machine(unittest.TestCase):
             file.write(bytes(8192))
         self.hosts.empty(1)
         (disk / "more").write_bytes(bytes(8192))
+
+        with open(disk / "stalled", "wb", buffering=0) as file, ThreadPoolExecutor() as pool:
+            for seconds in (0.3, math.inf):
+                file.write(b"data")
+                self.hosts.stall(1, seconds)
+                synced = pool.submit(os.fsync, file.fileno())
+                is_done = bool(wait([synced], 0.2).done)
+                self.hosts.stall(1, 0)
+                self.assertFalse(is_done, "a stalled disk delays a sync")
+                synced.result()
+
+        # A closed port refuses a connection, and a blocked one does not respond.
+        connect = "import socket; print(socket.create_connection(('10.77.1.2', 9093), 0.3))"
+        words = [*self.hosts.inside(2), sys.executable, "-c", connect]
+        self.hosts.block(1, 9093)
+        self.assertIn(b"TimeoutError", subprocess.run(words, check=False, capture_output=True).stderr)
+        self.assertEqual(2, len(self.round_trips(2, 1)), "other ports are unaffected")
+        self.hosts.unblock(1, 9093)
+        self.assertIn(b"ConnectionRefusedError", subprocess.run(words, check=False, capture_output=True).stderr)
 
 
 if __name__ == "__main__":
