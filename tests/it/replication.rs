@@ -127,6 +127,44 @@ fn a_record_is_committed_when_the_whole_isr_has_it() {
 }
 
 #[test]
+fn writes_that_wait_for_a_follower_hold_no_request_memory() {
+    let nodes = start("replicas-stalled", &[1, 2], "request.memory.max.bytes=4MiB");
+    create(&nodes, "healthy", &[1]);
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
+    nodes.signal(2, "-STOP");
+    let large = |topic| produce::Request {
+        acks: -1,
+        timeout_ms: 600_000,
+        ..produce_request(topic, &vec![7; 500_000])
+    };
+    let mut stalled = caller(&nodes, 1);
+    for _ in 0..12 {
+        stalled.send(&large("t"), 9);
+    }
+    assert_eq!(code(&caller(&nodes, 1).call(&large("healthy"), 9)), None);
+    assert!(!stalled.has_response());
+    nodes.signal(2, "-CONT");
+}
+
+#[test]
+fn a_waiting_fetch_ends_when_the_leader_changes() {
+    let often = "leader.imbalance.check.interval.ms=500";
+    let nodes = start("replicas-deposed", &[1, 2], often);
+    let mut request = fetch::Request {
+        min_bytes: 1,
+        max_wait_ms: 600_000,
+        ..fetch_request("t", 1_000)
+    };
+    request.topics[0].partitions[0].fetch_offset = 1;
+    let mut consumer = caller(&nodes, 1);
+    consumer.send(&request, 10);
+    reassign(&nodes, Some(&[2, 1]));
+    let response = consumer.receive::<fetch::Request>(10);
+    let code = response.responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+}
+
+#[test]
 fn the_error_shows_whether_the_isr_shrank_before_or_after_the_append() {
     let mut nodes = start(
         "replicas-minimum",

@@ -171,3 +171,18 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(
+    a_read_with_no_memory_at_all_writes_the_tail_out,
+    |dir| async move {
+        let node = with_large_indexes(&dir).await;
+        let log = node.log(0);
+        append_durably(&log, &batch(1, 100, 1)).await;
+        assert!(log.is_in_memory(offset(0)));
+        let read = log.read_within(offset(0), up_to(&log, 1 << 20), ByteCount::ZERO);
+        let read = read.await.unwrap();
+        assert!(matches!(read.chunks[..], [Chunk::File { .. }]));
+        assert_eq!(stored(&bytes_of(read.chunks).await).len(), 1);
+        node.close().await;
+    }
+);

@@ -247,7 +247,7 @@ async fn gather(
         claims_replica: view.replica().replica_id >= 0,
     };
     let plan = || ReadPlan::plan(context, &plan.requested, reader, view.rack_id(), size_max);
-    let mut read_plan = plan();
+    let (mut read_plan, mut revision) = (plan(), shard.image().revision());
     affinity::record_request(shard, context.session, read_plan.owners());
     loop {
         let (gathered, memory) = read_plan.gather_within(shard, budget).await;
@@ -263,8 +263,10 @@ async fn gather(
             let next = last_read.after(REREAD_INTERVAL);
             runtime::sleep_until(next.min(deadline.requested)).await;
         }
-        if !context.is_unrestricted() {
-            // The client chooses how long it waits, and may have lost its permission meanwhile.
+        let planned_at = std::mem::replace(&mut revision, shard.image().revision());
+        if revision != planned_at || !context.is_unrestricted() {
+            // The client chooses how long it waits. Meanwhile, the leader may have changed, or the
+            // client may have lost its permission.
             read_plan = plan();
         }
     }

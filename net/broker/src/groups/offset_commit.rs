@@ -67,7 +67,7 @@ pub(crate) async fn offset_commit(
     .await;
     affinity::record_group_request(context, request, requester(&body), pending.owner(shard));
     Ok(Reply::later(async move {
-        let result = match pending.response().await {
+        let result = match pending.committed().await {
             Ok(GroupResponse::OffsetCommit(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),
@@ -232,7 +232,7 @@ pub(crate) async fn offset_delete(
     )
     .await;
     Ok(Reply::later(async move {
-        let response = match pending.response().await {
+        let response = match pending.committed().await {
             Ok(GroupResponse::OffsetDelete(Ok(each))) => {
                 delete_response(body.topics, validations, each)
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
@@ -15,6 +16,10 @@ use crate::api::{Access, Allowed, Op, on};
 use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
+
+/// The longest that a change of offsets waits for the log, as with Kafka's default for
+/// `offsets.commit.timeout.ms`.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pending response to a request that was submitted to a coordinator.
 pub(super) enum PendingResponse {
@@ -36,6 +41,13 @@ impl PendingResponse {
             },
             Self::Rejected(error) => Err(error),
         }
+    }
+
+    /// Like [`Self::response`], for a change of offsets. After a timeout, it may still take effect.
+    /// The client's heartbeats would otherwise wait behind it for as long as a disk hangs.
+    pub(super) async fn committed(self) -> Result<Response, GroupError> {
+        let response = runtime::timeout(COMMIT_TIMEOUT, self.response()).await;
+        response.unwrap_or(Err(GroupError::NotAvailable))
     }
 
     /// Returns the shard that serves the request, unless it was refused.

@@ -299,6 +299,8 @@ impl Partition {
                 self.refused.take();
             }
             self.role.set(role);
+            // Waiting fetches check the role when they wake, which saves each a second registration.
+            self.log.progress().update(|_| ());
         }
     }
 

@@ -131,12 +131,15 @@ impl Partition {
         })
     }
 
-    /// Waits until there is data to read at `from`, or the log goes offline.
+    /// Waits until there is data to read at `from`, the role changes, or the log goes offline.
     pub(crate) async fn has_data(&self, from: Offset, isolation: Isolation) {
+        let role = self.role();
         self.log()
             .progress()
             .wait_until(|now| {
-                isolation.end(now.high_watermark, now.last_stable) > from || now.offline.is_some()
+                isolation.end(now.high_watermark, now.last_stable) > from
+                    || now.offline.is_some()
+                    || self.role() != role
             })
             .await;
     }
