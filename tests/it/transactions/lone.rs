@@ -363,3 +363,38 @@ fn an_operator_finds_a_transaction_and_can_only_abort_all_of_it() {
     assert_eq!(producer.settled(1), [""; 0]);
     assert_eq!(producer.commit(), Err(ErrorCode::ProducerFenced));
 }
+
+#[test]
+fn a_full_response_after_a_restart_has_every_last_stable_offset() {
+    const PARTITIONS: u8 = 16;
+    let (port, scratch) = (Port::reserve(), Scratch::new("txn-stable"));
+    let broker = Broker::start_at(&port, scratch.path(), SETTINGS);
+    let mut admin = Caller::new(port.address(), "admin");
+    create_topic(&mut admin, TOPIC, PARTITIONS.into());
+    let mut producer = Producer::start(&[port.address()], "writer", PROTOCOLS[0]);
+    for partition in 0..PARTITIONS {
+        producer.send(partition, "committed").unwrap();
+    }
+    producer.commit().unwrap();
+    for partition in 0..PARTITIONS {
+        eventually(|| (producer.ends(partition) == [2, 2]).then_some(()));
+    }
+    broker.kill();
+    let _restarted = Broker::start_at(&port, scratch.path(), SETTINGS);
+    // The first batch fills the response.
+    let mut request = fetch_request(TOPIC, 1);
+    request.isolation_level = 1;
+    let wanted = |partition: u8| m::fetch::Partition {
+        partition: partition.into(),
+        partition_max_bytes: 1,
+        ..Default::default()
+    };
+    request.topics[0].partitions = (0..PARTITIONS).map(wanted).collect();
+    let response = call(&[port.address()], &request, 11, |it| {
+        it.responses[0].partitions[0].error_code
+    });
+    let response = response.unwrap();
+    let partitions = response.responses[0].partitions.iter();
+    let stable: Vec<i64> = partitions.map(|it| it.last_stable_offset).collect();
+    assert_eq!(stable, [2; PARTITIONS as usize]);
+}

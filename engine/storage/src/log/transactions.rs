@@ -71,6 +71,11 @@ impl Log {
         state.transactions.first().map(|_| state.last_stable())
     }
 
+    /// Returns whether [`Log::load_transactions`] has to read from disk.
+    pub fn lacks_transactions(&self) -> bool {
+        self.core.state.borrow().lacks_transactions()
+    }
+
     /// Loads the log if its transactions are unknown. Until then, its last stable offset is the log
     /// start offset. This costs nothing for a log that has never had a transaction.
     pub async fn load_transactions(&self) -> Result<(), ReadError> {

@@ -13,7 +13,9 @@ use controller::Image;
 use runtime::{Either, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
-use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
+use types::{
+    ByteCount, ErrorCode, Monotonic, NodeId, Offset, PartitionIndex, ShardId, TopicPartition,
+};
 
 use super::session::{FetchParams, PartitionRef};
 use crate::api::{
@@ -21,7 +23,7 @@ use crate::api::{
     resolve,
 };
 use crate::mutants::{self, Mutant};
-use crate::partition::{Isolation, PartitionData, PartitionError};
+use crate::partition::{Isolation, Partition, PartitionData, PartitionError};
 use crate::shard::{
     READ_TIME_MAX, ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart,
 };
@@ -428,7 +430,7 @@ async fn read_each(
         let size_max = part.size_max.min(reads.left);
         let from = (part.from, part.isolation);
         if reads.left == ByteCount::ZERO || reads.is_exhausted {
-            reads.put(slot, partition.empty_read());
+            reads.put(slot, read_offsets(shard, &partition, deadline).await);
         } else if !uses_files && partition.is_in_memory(part.from) {
             let size_max = size_max.min(reads.shared_left);
             let read = pin!(partition.read(from, size_max, reads.checked_left.max(ByteCount(1))));
@@ -439,7 +441,7 @@ async fn read_each(
                 data.unwrap_or_else(|why| Err(partition.read_error(why))),
             );
         } else if runtime::coarse_now() >= deadline {
-            reads.put(slot, partition.empty_read());
+            reads.put(slot, read_offsets(shard, &partition, deadline).await);
         } else {
             reads.left.0 -= size_max.0;
             let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
@@ -458,6 +460,23 @@ async fn read_each(
     outcomes
         .map(|data| data.expect("every part has a result"))
         .collect()
+}
+
+/// Returns the offsets of a partition whose records are left for a later response.
+async fn read_offsets(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    deadline: Monotonic,
+) -> Result<PartitionData, PartitionError> {
+    if !partition.log().lacks_transactions() {
+        return partition.empty_read().await;
+    }
+    if runtime::coarse_now() >= deadline {
+        return Err(PartitionError::NotAvailable);
+    }
+    let owned = Rc::clone(partition);
+    let read = Box::pin(async move { owned.empty_read().await });
+    shard.read_from_disk(partition, deadline, read).await
 }
 
 impl Reads<'_> {

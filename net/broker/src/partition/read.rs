@@ -58,11 +58,13 @@ fn memory_of(chunk: &Chunk) -> u64 {
 }
 
 impl Partition {
-    /// Returns the partition's offsets without any records.
+    /// Returns the partition's offsets without any records. A log with transactions is loaded
+    /// first, because consumers take the last stable offset for the end of the partition.
     ///
     /// Fails if the log is offline, because it may never have been loaded and its offsets are
     /// unknown.
-    pub(crate) fn empty_read(&self) -> Result<PartitionData, PartitionError> {
+    pub(crate) async fn empty_read(&self) -> Result<PartitionData, PartitionError> {
+        self.log().load_transactions().await?;
         self.log().check_online()?;
         if self.is_cut_off() {
             return Err(PartitionError::NotLeader);
@@ -94,8 +96,7 @@ impl Partition {
         size_max: ByteCount,
         memory_max: ByteCount,
     ) -> Result<PartitionData, PartitionError> {
-        self.log().load_transactions().await?;
-        let empty = self.empty_read()?;
+        let empty = self.empty_read().await?;
         if self.role() == Role::Follower && from > empty.high_watermark {
             // Only the leader may report an offset as out of range, because that makes the consumer
             // reset its position.
