@@ -417,9 +417,9 @@ impl Follower {
             return inherited_state;
         };
         inherited_state.log_start = marks.log_start.min(self.high_watermark).max(log.start);
-        if log.end < marks.tombstones_removed_to {
-            inherited_state.tombstones_removed_to =
-                log.tombstones_removed_to.max(marks.tombstones_removed_to);
+        // A later value is not true of this log until it has been checked with the next records.
+        if let Some(removed_to) = self.copied_with.filter(|&it| log.end < it) {
+            inherited_state.tombstones_removed_to = log.tombstones_removed_to.max(removed_to);
         }
         if log.reached_epoch < Some(self.epoch) && log.end >= marks.epoch_start {
             inherited_state.epoch = Some(EpochStart {

@@ -597,7 +597,12 @@ impl Partition {
             until,
             first_batch: FirstBatch::Whole,
         };
+        let tombstones_removed = self.log.tombstones_removed();
         let read = self.log.read(from, limits).await?;
+        if self.log.tombstones_removed() != tombstones_removed {
+            // The batches may have values whose tombstones are gone now.
+            return Err(PartitionError::NotAvailable);
+        }
         let mut batches = Vec::with_capacity(read.size.as_usize());
         for chunk in read.chunks {
             let bytes = chunk.read().await.map_err(ReadError::Io)?;
@@ -606,7 +611,7 @@ impl Partition {
         Ok(FoundBatches {
             batches: batches.into(),
             next: read.end.unwrap_or(until),
-            tombstones_removed: self.log.tombstones_removed(),
+            tombstones_removed,
         })
     }
 

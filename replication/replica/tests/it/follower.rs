@@ -316,6 +316,8 @@ fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
         follower.matched(&first, &removed_to(101), at(1)),
         Some(restart(0))
     );
+    let inherited = follower.inherited_state().tombstones_removed_to;
+    assert_eq!(inherited, offset(0), "the log still has the deleted values");
     follower.step_completed(log(0, 0), at(2));
     let second = follower.poll(at(2)).unwrap();
     // The mark advances during the restart, but the copy proceeds and inherits the new mark.
