@@ -87,6 +87,8 @@ pub struct StoreOptions {
     pub index_cache_size_max: ByteCount,
     /// The memory for reading and checking segments.
     pub read_buffers_max: ByteCount,
+    /// The memory for lists of aborted transactions.
+    pub aborted_size_max: ByteCount,
     /// Disk space that is reserved so that accepted batches can be written out when the disk is
     /// full.
     pub reserve_size: ByteCount,
@@ -122,6 +124,7 @@ impl Default for StoreOptions {
             open_files_max: 1_024,
             index_cache_size_max: ByteCount::mib(8),
             read_buffers_max: ByteCount::mib(24),
+            aborted_size_max: ByteCount::mib(16),
             reserve_size: ByteCount::mib(16),
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,

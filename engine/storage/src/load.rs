@@ -23,7 +23,7 @@ use crate::segment::{
 };
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
-use crate::transactions::{Event, Transactions};
+use crate::transactions::{CompactedPrefix, Event, Transactions};
 
 /// The largest snapshot file that is read.
 const SNAPSHOT_SIZE_MAX: ByteCount = ByteCount::mib(32);
@@ -41,6 +41,7 @@ struct LoadResult {
     producers: Producers,
     /// `None` if the log has never had a transaction.
     transactions: Option<Transactions>,
+    prefix: CompactedPrefix,
     /// The log's end in the journal.
     end: LogEnd,
     /// The entries in the last segment's index file.
@@ -147,6 +148,7 @@ async fn read_state(
         epochs: Epochs::default(),
         producers: Producers::default(),
         transactions: end.has_transactions.then(Transactions::default),
+        prefix: CompactedPrefix::new(end.tombstones_removed),
         end: *end,
         index: entries
             .last()
@@ -182,6 +184,9 @@ async fn read_state(
         result.epochs.record(entry.epoch, entry.offset);
     }
     scan_last(shared, core, end, from, &entries, &mut result).await?;
+    if let Some(transactions) = &mut result.transactions {
+        result.prefix.finish(transactions);
+    }
     result.flushed = entries;
     Ok(result)
 }
@@ -456,6 +461,11 @@ impl LoadResult {
             return;
         }
         self.epochs.record(found.epoch, found.first);
+        if let Some(transactions) = &self.transactions {
+            let (offsets, newest) = (found.first..found.next, found.max_timestamp);
+            self.prefix
+                .record(transactions, found.event, offsets, newest);
+        }
         if let Some((transactions, event)) = self.transactions.as_mut().zip(found.event) {
             let high_watermark = self.end.high_watermark();
             transactions.record(event, found.first, found.max_timestamp, high_watermark);

@@ -70,6 +70,9 @@ pub(crate) struct Active {
     /// Whether the next batch must start a new segment. A batch after damage might not be found
     /// again, and only closed segments can be repaired.
     pub(crate) is_damaged: bool,
+    /// Whether the next batch must start a new segment, to free the memory of the aborted
+    /// transactions.
+    pub(crate) is_full: bool,
 }
 
 /// The time from which a segment's age is measured.
@@ -433,6 +436,7 @@ impl LogState {
                 at,
                 roll_base: None,
                 is_damaged: false,
+                is_full: false,
             },
             start: end.start,
             durable_start: end.start,
@@ -532,11 +536,18 @@ impl LogState {
         self.transactions = transactions;
     }
 
-    /// Returns whether the transaction state depends on damaged batches.
+    /// Returns whether the transaction state depends on batches that are damaged, or were until
+    /// now.
     pub(crate) fn has_doubts(&self) -> bool {
         let ends = self.transactions.doubts().iter().map(|doubt| doubt.until);
         let mut ends = ends.chain(self.summaries.damaged_until);
-        ends.any(|until| until > self.start)
+        ends.any(|until| until > self.start) || self.summaries.unscanned.is_some()
+    }
+
+    /// Returns the number of aborted transactions that are in no `.aborted` file yet.
+    pub(crate) fn pending_aborted(&self) -> usize {
+        let unwritten = self.summaries.unwritten().map(|it| it.aborted.len());
+        self.transactions.aborted().len() + unwritten.sum::<usize>()
     }
 
     /// Returns whether the unsynced batches may only be acknowledged after a sync. Transactions

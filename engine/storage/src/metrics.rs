@@ -45,6 +45,8 @@ pub struct StoreMetrics {
     pub index_cache_bytes: u64,
     /// The memory reserved by segment reads.
     pub read_buffer_bytes: u64,
+    /// The memory of the lists of aborted transactions.
+    pub aborted_bytes: u64,
     pub open_files: u64,
     /// Idempotent producers tracked across all logs.
     pub producers: u64,

@@ -56,5 +56,13 @@ types::mutants! {
         AbortedKeyMapped,
         /// With `durability=os`, transactional batches and markers are acknowledged before a sync.
         TransactionNotSynced,
+        /// A pass goes on after it has discarded the new file of a group of segments.
+        DiscardedGroupIsClean,
+        /// A repair that restores transactional batches keeps the lists of aborted transactions.
+        RepairKeepsAborted,
+        /// The last stable offset is reported without loading the log.
+        LastStableGuessed,
+        /// A batch whose marker was compacted away opens a transaction.
+        CompactedTransactionReopened,
     }
 }

@@ -87,13 +87,16 @@ pub(crate) enum SequenceCheck {
 /// therefore evicts the same producers as the running log did, regardless of record timestamps.
 ///
 /// Invariants:
-/// 1. Each producer appears once in `by_last_offset`, with the end of its last batch.
+/// 1. Each producer appears once with the end of its last batch: in `pinned_by_last_offset` if it
+///    is pinned, and otherwise in `by_last_offset`.
 /// 2. There are at most [`LOG_PRODUCERS_MAX`] producers, unless more than that are pinned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     states: BTreeMap<ProducerId, ProducerState>,
     /// The eviction order, least recently active first.
     by_last_offset: BTreeSet<(Offset, ProducerId)>,
+    /// Kept apart, so that an append never has to search past the open transactions.
+    pinned_by_last_offset: BTreeSet<(Offset, ProducerId)>,
     /// The producers with an open transaction, which are never evicted.
     pinned: BTreeSet<ProducerId>,
 }
@@ -147,9 +150,11 @@ impl Producers {
     /// it evicts a producer.
     pub(crate) fn record(&mut self, producer: &Producer, batch: ProducerBatch, seen: TimestampMs) {
         if let Some(state) = self.states.get_mut(&producer.id) {
-            self.by_last_offset.remove(&(state.end(), producer.id));
+            let before = state.end();
             state.record(producer.epoch, batch, seen);
-            self.by_last_offset.insert((state.end(), producer.id));
+            let order = self.order_of(producer.id);
+            order.remove(&(before, producer.id));
+            order.insert((batch.next, producer.id));
             return;
         }
         while self.count() >= LOG_PRODUCERS_MAX && self.evictable() > 0 {
@@ -188,9 +193,10 @@ impl Producers {
     /// Sets a producer's state, for example from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState) {
         self.remove(id);
-        self.by_last_offset.insert((state.end(), id));
+        self.order_of(id).insert((state.end(), id));
         self.states.insert(id, state);
-        assert_eq!(self.by_last_offset.len(), self.states.len()); // invariant 1
+        let ordered = self.by_last_offset.len() + self.pinned_by_last_offset.len();
+        assert_eq!(ordered, self.states.len()); // invariant 1
     }
 
     /// Evicts the least recently active producer that is not pinned.
@@ -202,27 +208,41 @@ impl Producers {
 
     /// Protects a producer from eviction, or ends the protection.
     pub(crate) fn set_pinned(&mut self, id: ProducerId, is_pinned: bool) {
-        if is_pinned && !mutants::is_on(Mutant::OpenProducerEvicted) {
-            self.pinned.insert(id);
+        let is_changed = if is_pinned && !mutants::is_on(Mutant::OpenProducerEvicted) {
+            self.pinned.insert(id)
         } else {
-            self.pinned.remove(&id);
+            self.pinned.remove(&id)
+        };
+        if is_changed && let Some(state) = self.states.get(&id) {
+            let entry = (state.end(), id);
+            self.by_last_offset.remove(&entry);
+            self.pinned_by_last_offset.remove(&entry);
+            self.order_of(id).insert(entry);
         }
     }
 
     /// Protects exactly these producers from eviction.
     pub(crate) fn pin_only(&mut self, ids: impl Iterator<Item = ProducerId>) {
         self.pinned.clear();
+        self.by_last_offset.append(&mut self.pinned_by_last_offset);
         ids.for_each(|id| self.set_pinned(id, true));
     }
 
-    /// Returns a lower bound for the number of producers that can be evicted.
+    /// Returns the number of producers that can be evicted.
     pub(crate) fn evictable(&self) -> usize {
-        self.count().saturating_sub(self.pinned.len())
+        self.by_last_offset.len()
     }
 
     fn oldest(&self) -> Option<ProducerId> {
-        let mut ids = self.by_last_offset.iter().map(|&(_, id)| id);
-        ids.find(|id| !self.pinned.contains(id))
+        self.by_last_offset.first().map(|&(_, id)| id)
+    }
+
+    fn order_of(&mut self, id: ProducerId) -> &mut BTreeSet<(Offset, ProducerId)> {
+        if self.pinned.contains(&id) {
+            &mut self.pinned_by_last_offset
+        } else {
+            &mut self.by_last_offset
+        }
     }
 
     /// Evicts producers that were last seen before `oldest`, in eviction order, and stops at the
@@ -238,9 +258,8 @@ impl Producers {
     /// A producer with no remaining batch is removed. The caller must restore the batches that the
     /// dropped ones had displaced.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        while let Some(&(last, id)) = self.by_last_offset.last()
-            && last > end
-        {
+        let beyond: Vec<ProducerId> = self.beyond(end).map(|(id, _)| id).collect();
+        for id in beyond {
             let state = self.remove(id);
             let mut state = state.expect("invariant 1: both collections have the same producers");
             state.batches.retain(|batch| batch.next <= end);
@@ -256,8 +275,8 @@ impl Producers {
 
     /// Iterates over the producers that have a batch extending beyond `end`.
     pub(crate) fn beyond(&self, end: Offset) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
-        let latest = self.by_last_offset.iter().rev();
-        let beyond = latest.take_while(move |&&(last, _)| last > end);
+        let orders = [&self.by_last_offset, &self.pinned_by_last_offset].into_iter();
+        let beyond = orders.flat_map(move |it| it.iter().rev().take_while(move |it| it.0 > end));
         beyond.filter_map(|&(_, id)| Some((id, self.states.get(&id)?)))
     }
 
@@ -272,7 +291,7 @@ impl Producers {
 
     /// Returns the offset of each producer's last record.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
-        let ends = self.by_last_offset.iter().map(|(end, _)| end.get());
+        let ends = self.states.values().map(|state| state.end().get());
         ends.filter_map(|end| Offset::new(end - 1))
     }
 
@@ -298,7 +317,7 @@ impl Producers {
 
     fn remove(&mut self, id: ProducerId) -> Option<ProducerState> {
         let state = self.states.remove(&id)?;
-        self.by_last_offset.remove(&(state.end(), id));
+        self.order_of(id).remove(&(state.end(), id));
         Some(state)
     }
 }
@@ -508,6 +527,25 @@ mod tests {
         assert_eq!(ids(&known), [1, 3, 4]);
         known.expire(TimestampMs(41));
         assert_eq!(ids(&known), [] as [i64; 0]);
+    }
+
+    /// An append looks only at the first entry of the eviction order.
+    #[test]
+    fn pinned_producers_are_not_in_the_eviction_order() {
+        let mut known = Producers::default();
+        for id in 0..1_001 {
+            append_one(&mut known, id, id, 0);
+            known.set_pinned(ProducerId(id), id < 1_000);
+        }
+        append_one(&mut known, 7, 1_001, 0);
+        assert_eq!((known.by_last_offset.len(), known.count()), (1, 1_001));
+        known.expire(TimestampMs(1));
+        assert_eq!((known.by_last_offset.len(), known.count()), (0, 1_000));
+        known.truncate(Offset::new(900).unwrap());
+        assert_eq!((known.by_last_offset.len(), known.count()), (0, 900));
+        known.pin_only([ProducerId(7)].into_iter());
+        known.expire(TimestampMs(1));
+        assert_eq!(ids(&known), [7]);
     }
 
     /// After any sequence of operations, the eviction order matches the producers' last offsets.

@@ -16,12 +16,13 @@ use crate::frame::Entry;
 use crate::index::IndexCache;
 use crate::layout::Layout;
 use crate::log_core::{Control, LogCore};
+use crate::log_counts::LogCounts;
 use crate::metrics::Counters;
 use crate::pace::{Backlog, LINGER_BYTES_MAX};
-use crate::producer_counts::ProducerCounts;
 use crate::read_buffers::ReadBuffers;
 use crate::space::Space;
 use crate::tail::{Content, Recent, TailBatch, TailSize};
+use crate::transactions::AbortedMemory;
 use crate::write_path::{Pass, WritePath};
 
 /// A log is written out once its tail reaches this size, because a large write costs little more
@@ -47,7 +48,8 @@ pub(crate) struct Shared {
     pub(crate) blocking_work: BlockingWork,
     pub(crate) reads: ReadBuffers,
     pub(crate) recent: RefCell<Recent>,
-    producer_counts: RefCell<ProducerCounts>,
+    producer_counts: RefCell<LogCounts>,
+    pub(crate) aborted: AbortedMemory,
     /// Limits concurrent loads of logs with idempotent producers.
     pub(crate) producer_loads: Semaphore,
     /// One permit for each producer in a pending snapshot.
@@ -121,6 +123,7 @@ impl Shared {
             reads: ReadBuffers::new(options.read_buffers_max),
             recent: RefCell::default(),
             producer_counts: RefCell::default(),
+            aborted: AbortedMemory::new(options.aborted_size_max),
             producer_loads: Semaphore::new(PRODUCER_LOADS_MAX),
             snapshot_budget: Semaphore::new(ByteCount::from(options.producers_max).0),
             pending: WorkQueue::new(),
@@ -158,7 +161,12 @@ impl Shared {
 
     pub(crate) fn remove_log(&self, incarnation: Incarnation) -> Option<Rc<LogCore>> {
         self.producer_counts.borrow_mut().set(incarnation, 0);
+        self.aborted.set_pending(incarnation, 0);
         self.logs.borrow_mut().remove(&incarnation)
+    }
+
+    pub(crate) fn log(&self, incarnation: Incarnation) -> Option<Rc<LogCore>> {
+        self.logs.borrow().get(&incarnation).cloned()
     }
 
     /// Returns the logs in incarnation order.
@@ -409,6 +417,16 @@ impl Shared {
         self.producer_counts.borrow().total()
     }
 
+    /// Updates the number of aborted transactions that a log has yet to write. An offline log
+    /// cannot write any, and must not keep the others from doing so.
+    pub(crate) fn recount_aborted(&self, core: &LogCore) {
+        let count = match core.check_online() {
+            Ok(()) => core.state.borrow().pending_aborted(),
+            Err(_) => 0,
+        };
+        self.aborted.set_pending(core.id.incarnation, count);
+    }
+
     /// Updates a log's producer count. While the store is over its limit, the log with the most
     /// producers evicts its least recently active one.
     ///
@@ -419,6 +437,8 @@ impl Shared {
         if !logs.contains_key(&core.id.incarnation) {
             return;
         }
+        // Whatever changes a log's aborted transactions also changes its producers.
+        self.recount_aborted(core);
         let counts = &mut *self.producer_counts.borrow_mut();
         let count = core.state.borrow().evictable_producers();
         counts.set(core.id.incarnation, count);

@@ -19,7 +19,7 @@ use crate::journal::{
 };
 use crate::layout::{Layout, journal_name};
 use crate::load::load;
-use crate::log::Log;
+use crate::log::{Log, limit_aborted};
 use crate::log_core::{EXCLUSIVE_PERMITS, LogCore};
 use crate::log_end::LogEnd;
 use crate::log_id::LogId;
@@ -290,6 +290,7 @@ impl ShardStore {
         metrics.tail_memory_bytes = shared.tail_memory();
         metrics.index_cache_bytes = shared.indexes.size();
         metrics.read_buffer_bytes = shared.reads.reserved();
+        metrics.aborted_bytes = shared.aborted.size().0;
         metrics.open_files = ByteCount::from(shared.files.count()).0;
         metrics.producers = ByteCount::from(shared.producer_count()).0;
         metrics.logs = ByteCount::from(shared.log_count()).0;
@@ -319,6 +320,8 @@ impl ShardStore {
             let Err(error) = run_growth(&growing, &ring).await;
             growing.fail("journal growth", &error);
         }));
+        let aborted = limit_aborted(Rc::clone(shared));
+        tasks.push(runtime::spawn(Queue::Throughput, aborted));
         let limited = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {
             let _never = limited.files.close_idle_on_exhaustion().await;

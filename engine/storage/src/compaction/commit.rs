@@ -19,9 +19,9 @@ use crate::frame::Entry;
 use crate::health::is_dispensable;
 use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::layout::{compacted_name, index_name};
-use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, SegmentPosition};
+use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState, SegmentPosition};
 use crate::mutants::{self, Mutant};
-use crate::segment::{flush_summaries, swap_in, write_index};
+use crate::segment::{flush_summaries, forget_transactions, swap_in, write_index};
 use crate::shared::Shared;
 use crate::transactions::Summary;
 
@@ -51,7 +51,12 @@ pub(super) enum Cause {
     /// records.
     Compaction { repairs: u64 },
     /// Valid only if no segment was replaced meanwhile.
-    Repair { revision: u64 },
+    Repair {
+        revision: u64,
+        /// Whether the file may have transactional batches that this log had compacted away or has
+        /// never had.
+        restores_transactions: bool,
+    },
 }
 
 /// Takes the log offline if the commit is abandoned between the journal entry and the rename.
@@ -78,13 +83,24 @@ impl Compacted {
         self.group.last().map_or(Offset::ZERO, |last| last.next)
     }
 
+    fn restores_transactions(&self) -> bool {
+        let restores = match self.cause {
+            Cause::Compaction { .. } => false,
+            Cause::Repair {
+                restores_transactions,
+                ..
+            } => restores_transactions,
+        };
+        restores && !mutants::is_on(Mutant::RepairKeepsAborted)
+    }
+
     /// Returns whether the segments are unchanged since they were read.
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
         let exists = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
         let is_unchanged = match self.cause {
             Cause::Compaction { repairs } => state.repairs == repairs,
-            Cause::Repair { revision } => state.revision == revision,
+            Cause::Repair { revision, .. } => state.revision == revision,
         };
         state.truncations == self.truncations
             && is_unchanged
@@ -114,7 +130,9 @@ impl Compacted {
             // compacted from its start again before any tombstone is removed.
             let remove = async || Mark::remove(&directory).await;
             shared.retry_while_full(core, "repair", remove).await?;
-            core.state.borrow_mut().repairs += 1;
+        }
+        if self.restores_transactions() {
+            forget_transactions(shared, core, self.first()..self.next()).await?;
         }
         let path = directory.join(compacted_name(self.first(), self.number));
         let file = match shared.files.open_new(&path).await {
@@ -177,10 +195,8 @@ impl Compacted {
         }
         state.closed.insert(first, self.length);
         state.summaries.retain(|base| base < first || next <= base);
-        let is_repair = matches!(self.cause, Cause::Repair { .. });
-        if is_repair && state.summaries.damaged_until.take().is_some() {
-            // Any of them may have been rebuilt without the restored batches.
-            state.summaries.retain(|_| false);
+        if matches!(self.cause, Cause::Repair { .. }) {
+            self.record_repair(state);
         }
         if let Some(summary) = &self.summary {
             state.summaries.add_unwritten(Rc::clone(summary));
@@ -200,6 +216,27 @@ impl Compacted {
         shared
             .indexes
             .insert(incarnation, first, self.index.clone());
+    }
+
+    /// Invalidates what was derived from the segment before its repair.
+    fn record_repair(&self, state: &mut LogState) {
+        let first = self.first();
+        // Counting any earlier would admit a pass that starts now and reads the old file.
+        if !mutants::is_on(Mutant::TombstoneRemovedPastDamage) {
+            state.repairs += 1;
+        }
+        if state.summaries.damaged_until.take().is_some() {
+            // Any of them may have been rebuilt without the restored batches.
+            state.summaries.retain(|_| false);
+        }
+        if self.restores_transactions() {
+            state.transactions.may_start_at(first);
+            state.summaries.retain(|base| base < first);
+        }
+        let doubts = state.transactions.doubts();
+        if doubts.iter().any(|doubt| doubt.segment == first) {
+            state.summaries.add_unscanned(first..self.next());
+        }
     }
 
     /// Writes the new index. The old one must already be removed.

@@ -15,14 +15,13 @@ use super::pass::{Outcome, Pass, Stopped};
 use super::plan::{Plan, Segment};
 use super::rules::Rules;
 use super::throttle::Throttle;
-use super::transactions::AbortedBatches;
 use crate::config::Compaction;
 use crate::error::{Error, Offline, ReadError};
 use crate::log::Log;
 use crate::log_core::LogCore;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
-use crate::segment::{edition, first_timestamp, index_at};
+use crate::segment::{first_timestamp, index_at};
 use crate::store::ShardStore;
 
 /// Resource limits for compaction on one shard.
@@ -201,9 +200,9 @@ impl Compactor {
     ) -> Result<Plan, Error> {
         log.close_old_segment(now).await?;
         let (shared, core) = (&log.shared, &log.core);
-        let clean = self.clean_end(log).await?;
+        let Mark { truncations, clean } = self.clean_end(log).await?;
+        log.rescan_transactions().await?;
         let closed = closed_segments(core);
-        let truncations = core.state.borrow().truncations;
         let lag_cutoff = now.0.saturating_sub(millis(rules.lag_min));
         let mut segments = Vec::new();
         for segment in closed {
@@ -230,8 +229,8 @@ impl Compactor {
         Ok(plan)
     }
 
-    /// Returns the end of the clean part of a log.
-    async fn clean_end(&self, log: &Log) -> Result<Offset, Error> {
+    /// Returns the end of the clean part of a log, with the truncation count that it is valid for.
+    async fn clean_end(&self, log: &Log) -> Result<Mark, Error> {
         let repairs = log.core.state.borrow().repairs;
         let known = self.with_progress(log, |progress| {
             if progress.repairs != repairs {
@@ -271,8 +270,8 @@ impl Compactor {
             // The next start could not determine that the mark survived the truncation.
             self.store_mark(log).await;
         }
-        let start = log.core.state.borrow().start;
-        Ok(mark.clean.max(start))
+        let clean = mark.clean.max(log.core.state.borrow().start);
+        Ok(Mark { clean, ..mark })
     }
 
     /// Returns the oldest of the dirty segments' first timestamps.
@@ -312,7 +311,6 @@ impl Compactor {
             truncations,
             repairs,
         };
-        let aborted = aborted_in(log, &plan.segments).await?;
         let horizon = TimestampMs(now.0.saturating_add(millis(rules.delete_retention)));
         let secret = [runtime::random_u64(), runtime::random_u64()];
         let for_followers = core.state.borrow().tombstones_kept_from;
@@ -324,7 +322,7 @@ impl Compactor {
             now,
             horizon,
             anchors: anchors(core),
-            aborted: Arc::new(aborted),
+            aborted: Arc::default(),
             unfinished: BTreeSet::new(),
         };
         let outcome = pass.run(&plan.segments, plan.clean, rules).await;
@@ -370,24 +368,6 @@ pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
     let doubts = doubts.filter(|doubt| doubt.until > state.start);
     let end = doubts.fold(state.last_stable(), |end, doubt| end.min(doubt.from));
     closed_below(core, end)
-}
-
-/// Returns the aborted transactions in `segments`. Fails if damage hides the outcome of one.
-async fn aborted_in(log: &Log, segments: &[Segment]) -> Result<AbortedBatches, Stopped> {
-    let ends = segments.first().zip(segments.last());
-    let Some((first, last)) = ends.filter(|_| log.has_transactions()) else {
-        return Ok(AbortedBatches::default());
-    };
-    let before = edition(&log.core);
-    let from = first.base.max(log.positions().start);
-    let found = log.overlapping(from, last.next).await?;
-    if edition(&log.core) != before {
-        return Err(Stopped::Changed);
-    }
-    match found.doubt {
-        Some(doubt) => Err(log.record_error(doubt.error()).into()),
-        None => Ok(AbortedBatches::new(&found.aborted)),
-    }
 }
 
 /// Lists the closed segments up to `end` whose roll is recorded in the journal.

@@ -18,6 +18,10 @@ const FILE_NAME: &str = "compacted";
 const MAGIC: [u8; 8] = *b"rrcomp\n\0";
 const VERSION: u32 = 1;
 
+/// Every segment below the mark was cleaned. Releases that do not set this flag could advance the
+/// mark past a group that they had failed to replace, so their marks are ignored.
+const FLAG_CHECKED: u32 = 1;
+
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct RawMark {
@@ -25,7 +29,7 @@ struct RawMark {
     version: U32,
     truncations: U32,
     clean: I64,
-    reserved: U32,
+    flags: U32,
     crc: U32,
 }
 
@@ -46,7 +50,7 @@ impl Mark {
             version: VERSION.into(),
             truncations: self.truncations.into(),
             clean: self.clean.get().into(),
-            reserved: 0.into(),
+            flags: FLAG_CHECKED.into(),
             crc: 0.into(),
         };
         raw.crc = raw.checksum().into();
@@ -56,7 +60,8 @@ impl Mark {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (raw, _) = RawMark::read_from_prefix(bytes).ok()?;
         let is_ours = raw.magic == MAGIC && raw.version.get() == VERSION;
-        (is_ours && raw.crc.get() == raw.checksum()).then_some(())?;
+        let is_checked = raw.flags.get() & FLAG_CHECKED != 0;
+        (is_ours && is_checked && raw.crc.get() == raw.checksum()).then_some(())?;
         Some(Self {
             truncations: raw.truncations.get(),
             clean: Offset::new(raw.clean.get())?,
@@ -126,7 +131,14 @@ mod tests {
 
     #[test]
     fn the_golden_mark_is_read() {
-        let golden_bytes = crate::golden::golden("compacted_v1.bin", mark().to_raw().as_bytes());
+        let golden_bytes =
+            crate::golden::golden("compacted_v1_checked.bin", mark().to_raw().as_bytes());
         assert_eq!(Mark::from_bytes(&golden_bytes), Some(mark()));
+    }
+
+    #[test]
+    fn a_mark_that_may_have_passed_dirty_segments_is_ignored() {
+        let golden_bytes = crate::golden::of_earlier_release("compacted_v1.bin");
+        assert_eq!(Mark::from_bytes(&golden_bytes), None);
     }
 }

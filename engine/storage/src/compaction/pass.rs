@@ -25,15 +25,17 @@ use super::output::Output;
 use super::plan::{Segment, group};
 use super::rules::Rules;
 use super::throttle::Throttle;
-use super::transactions::{AbortedBatches, merge};
+use super::transactions::AbortedBatches;
 use super::work::{Cleaner, Mapper, Step, Walk};
 use crate::error::{Offline, ReadError};
 use crate::files::SegmentFile;
 use crate::fs_util::remove_if_there;
 use crate::health;
 use crate::layout::compacted_name;
+use crate::log::Log;
 use crate::log_core::LogCore;
-use crate::segment::summary_at;
+use crate::mutants::{self, Mutant};
+use crate::segment::{edition, summary_at};
 use crate::shared::Shared;
 use crate::transactions::Summary;
 
@@ -47,7 +49,7 @@ pub(crate) enum Stopped {
     /// The log or the store is offline.
     #[error(transparent)]
     Offline(#[from] Offline),
-    /// The log was truncated, or segments were deleted before the pass read them.
+    /// The log was truncated or repaired, or segments were deleted before the pass replaced them.
     #[error("the log's segments have changed")]
     Changed,
     /// The new file would use disk space that appends may need.
@@ -96,7 +98,7 @@ enum Rewritten {
 
 impl Pass<'_> {
     /// Maps the keys of the dirty segments and cleans all segments. If the pass stops early, the
-    /// groups that it has committed stay compacted.
+    /// groups that it has committed stay compacted, but the mark must not advance.
     pub(super) async fn run(
         &self,
         segments: &[Segment],
@@ -107,7 +109,7 @@ impl Pass<'_> {
         let new = segments.iter().filter(|segment| segment.next > clean);
         for segment in new {
             rules.mapped = segment.next;
-            let aborted = Arc::clone(&rules.aborted);
+            let aborted = self.aborted_in(segment, rules.start).await?;
             let mapper = self.map(segment, clean, rules.keys, aborted).await?;
             rules.keys = mapper.keys;
             if mapper.is_damaged {
@@ -127,7 +129,11 @@ impl Pass<'_> {
             let next = group(&left, size_max).swap_remove(0);
             let count = next.len();
             let unfinished = rules.unfinished.clone();
-            let (returned, rewritten) = self.rewrite(next, rules).await?;
+            let first = next.first().map_or(Offset::ZERO, |first| first.base);
+            let is_skipped = |it: &&Segment| it.base < first && damaged.contains(&it.base);
+            let skipped = segments.iter().rfind(is_skipped);
+            let skipped_end = skipped.map_or(Offset::ZERO, |it| it.next);
+            let (returned, rewritten) = self.rewrite(next, rules, skipped_end).await?;
             rules = returned;
             match rewritten {
                 Rewritten::Damaged(base) => {
@@ -160,6 +166,29 @@ impl Pass<'_> {
             return Err(Stopped::Changed);
         }
         Ok(())
+    }
+
+    /// Returns the aborted transactions with a batch in `segment` from `start` on. Fails if damage
+    /// hides the outcome of one.
+    async fn aborted_in(
+        &self,
+        segment: &Segment,
+        start: Offset,
+    ) -> Result<Arc<AbortedBatches>, Stopped> {
+        let log = Log::new(Rc::clone(self.core), Rc::clone(self.shared));
+        if !log.has_transactions() {
+            return Ok(Arc::default());
+        }
+        let before = edition(self.core);
+        let found = log.overlapping(segment.base.max(start), segment.next).await;
+        if edition(self.core) != before {
+            return Err(Stopped::Changed);
+        }
+        let found = found?;
+        match found.doubt {
+            Some(doubt) => Err(log.record_error(doubt.error()).into()),
+            None => Ok(Arc::new(AbortedBatches::new(&found.aborted))),
+        }
     }
 
     async fn open(&self, segment: &Segment) -> Result<Pieces, Stopped> {
@@ -274,17 +303,19 @@ impl Pass<'_> {
         })
     }
 
-    /// Writes the retained records of a group of segments to a new file.
+    /// Writes the retained records of a group of segments to a new file. The pass has cleaned all
+    /// earlier segments from `skipped_end` on.
     async fn rewrite(
         &self,
         group: Vec<Segment>,
         rules: Rules,
+        skipped_end: Offset,
     ) -> Result<(Rules, Rewritten), Stopped> {
         let first = group.first().map_or(Offset::ZERO, |first| first.base);
         let number = self.shared.next_file_number();
         let directory = self.shared.layout.log(&self.core.id);
         let path = directory.join(compacted_name(first, number));
-        let summaries = self.summaries(&group).await?;
+        let summary = self.summary(&group, skipped_end).await?;
         let mut output = None;
         let cleaned = self.clean(&group, rules, &path, &mut output).await;
         let is_whole = matches!(cleaned, Ok((_, None)));
@@ -306,7 +337,6 @@ impl Pass<'_> {
             mut index,
             length,
             removed,
-            removed_markers,
             ..
         } = cleaner;
         let next = group.last().map_or(first, |last| last.next);
@@ -317,7 +347,7 @@ impl Pass<'_> {
             length,
             index: index.pending,
             tombstones: removed,
-            summary: merge(&summaries, &removed_markers).map(Rc::new),
+            summary: summary.map(Rc::new),
             has_gaps: true,
             truncations: self.truncations,
             cause: Cause::Compaction {
@@ -327,18 +357,28 @@ impl Pass<'_> {
         Ok((rules, Rewritten::New(Box::new(compacted))))
     }
 
-    /// Returns the summaries of a group of segments, or none if the log has no transactions.
-    async fn summaries(&self, group: &[Segment]) -> Result<Vec<Rc<Summary>>, Stopped> {
-        let mut summaries = Vec::new();
+    /// Returns the summary that a group has once it is cleaned, or `None` if the log has no
+    /// transactions. Only an aborted transaction that began below `skipped_end` still has records
+    /// then, so a summary does not grow when segments are merged.
+    async fn summary(
+        &self,
+        group: &[Segment],
+        skipped_end: Offset,
+    ) -> Result<Option<Summary>, Stopped> {
+        let mut merged = None;
         if !self.core.state.borrow().has_transactions() {
-            return Ok(summaries);
+            return Ok(merged);
         }
         for segment in group {
             let summary = summary_at(self.shared, self.core, segment.base).await?;
             let summary = summary.filter(|it| it.segment == segment.base && it.doubts.is_empty());
-            summaries.push(summary.ok_or(Stopped::Changed)?);
+            let summary = summary.ok_or(Stopped::Changed)?;
+            let merged = merged.get_or_insert_with(|| Summary::empty(segment.base, segment.next));
+            (merged.next, merged.open_from) = (summary.next, summary.open_from);
+            let kept = summary.aborted.iter().filter(|it| it.first < skipped_end);
+            merged.aborted.extend(kept);
         }
-        Ok(summaries)
+        Ok(merged)
     }
 
     /// Cleans a group of segments into `output`, and returns the damaged segment if there is one.
@@ -361,6 +401,7 @@ impl Pass<'_> {
         for (segment, number) in group.iter().zip(1..) {
             let mut pieces = self.open(segment).await?;
             cleaner.walk = walk(segment);
+            cleaner.rules.aborted = self.aborted_in(segment, cleaner.rules.start).await?;
             cleaner.is_last = number == group.len();
             while let Some(piece) = self.read(&pieces).await? {
                 let unchanged = cleaner.length;
@@ -422,7 +463,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Commits a new file, or removes it if the log's segments have changed meanwhile.
+    /// Commits a new file. If the log's segments have changed meanwhile, removes the file and stops
+    /// the pass, because the group still has records that later tombstones and markers refer to.
     async fn commit(&self, compacted: &Compacted) -> Result<(), Stopped> {
         let size: u64 = compacted.group.iter().map(|segment| segment.length).sum();
         if compacted.commit(self.shared, self.core).await? {
@@ -437,7 +479,11 @@ impl Pass<'_> {
         let path = self.shared.layout.log(&self.core.id).join(name);
         let removed = remove_if_there(&path).await;
         removed.map_err(|error| self.write_failed(&error))?;
-        self.check()
+        self.check()?;
+        if mutants::is_on(Mutant::DiscardedGroupIsClean) {
+            return Ok(());
+        }
+        Err(Stopped::Changed)
     }
 
     fn unreadable(&self, error: io::Error) -> Stopped {

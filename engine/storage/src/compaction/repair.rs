@@ -21,7 +21,7 @@ use crate::layout::compacted_name;
 use crate::log::Log;
 use crate::log_core::EXCLUSIVE_PERMITS;
 use crate::producers::Producers;
-use crate::segment::{Marker, put_placeholder};
+use crate::segment::{Marker, put_placeholder, version};
 
 /// The reason why a segment was not repaired.
 #[derive(Debug, Error)]
@@ -97,9 +97,20 @@ impl Log {
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
+        let repaired = self.repair_up_to(base, &find).await;
+        // Earlier segments may have been replaced even if the repair has failed.
+        let scanned = self.rescan_transactions().await;
+        repaired?;
+        Ok(scanned?)
+    }
+
+    async fn repair_up_to<F>(&self, base: Offset, find: &F) -> Result<(), RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
         let (mut next, mut scope) = (base, Scope::Damage);
         while next <= base {
-            match self.repair_segment(next, &find, scope).await {
+            match self.repair_segment(next, find, scope).await {
                 Err(RepairError::Compacted { .. }) if scope == Scope::Damage => {
                     next = self.core.state.borrow().first_segment;
                     scope = Scope::Whole { cleared: None };
@@ -122,19 +133,8 @@ impl Log {
     {
         let (shared, core) = (&self.shared, &self.core);
         self.close_segment(base).await?;
-        let (truncations, mut revision, until) = {
-            let state = core.state.borrow();
-            // The high watermark may be stuck before records that no follower can fetch.
-            let until = if state.loss_accepted.contains(&base) {
-                state.durable
-            } else {
-                state.high_watermark()
-            };
-            (state.truncations, state.revision, until)
-        };
-        let mut segments = closed_below(core, until).into_iter();
-        let segment = segments.find(|segment| segment.base == base);
-        let mut segment = segment.ok_or(RepairError::InUse)?;
+        let (mut revision, truncations) = version(core);
+        let mut segment = self.committed_segment(base).ok_or(RepairError::InUse)?;
         let number = shared.next_file_number();
         let Rewriter {
             output,
@@ -142,6 +142,7 @@ impl Log {
             length,
             producers,
             leaves_gaps,
+            restores_transactions,
             tombstones,
             lost,
             end,
@@ -175,7 +176,10 @@ impl Log {
             // allows gaps.
             has_gaps: leaves_gaps,
             truncations,
-            cause: Cause::Repair { revision },
+            cause: Cause::Repair {
+                revision,
+                restores_transactions,
+            },
         };
         if !repaired.commit(shared, core).await? {
             let removed = remove_if_there(&path).await;
@@ -183,8 +187,20 @@ impl Log {
             return Err(RepairError::Changed);
         }
         self.finish_repair(segment, &repaired.index, producers, lost);
-        self.resolve_doubts(segment.base).await?;
         Ok((segment.next, scope))
+    }
+
+    /// Returns a closed segment if other replicas agree on its records.
+    fn committed_segment(&self, base: Offset) -> Option<Segment> {
+        let state = self.core.state.borrow();
+        // The high watermark may be stuck before records that no follower can fetch.
+        let until = if state.loss_accepted.contains(&base) {
+            state.durable
+        } else {
+            state.high_watermark()
+        };
+        let mut segments = closed_below(&self.core, until).into_iter();
+        segments.find(|segment| segment.base == base)
     }
 
     /// Writes the new file, except for its last block. On an error the file is removed.

@@ -65,6 +65,8 @@ struct Origin {
     start: Offset,
     has_gaps: bool,
     tombstones_removed: Offset,
+    /// Whether the journal knows that the log has had transactions.
+    has_transactions: bool,
     epochs: Epochs,
     interval: u64,
     /// The size at which to end the file, if the whole segment is missing.
@@ -84,6 +86,8 @@ pub(super) struct Rewriter {
     pub(super) length: u64,
     /// Whether the new file has offset gaps.
     pub(super) leaves_gaps: bool,
+    /// Whether the new file has a transactional batch that the old one may not have had.
+    pub(super) restores_transactions: bool,
     /// Tombstones below this offset may be missing from the file.
     pub(super) tombstones: Offset,
     /// The number of offsets whose records are lost.
@@ -108,6 +112,7 @@ impl Rewriter {
             start: state.start,
             has_gaps,
             tombstones_removed: state.staged_end.tombstones_removed,
+            has_transactions: state.staged_end.has_transactions,
             epochs: state.epochs.clone(),
             interval: state.config.index_interval.0.max(1),
             size_max: missing
@@ -124,6 +129,7 @@ impl Rewriter {
             index: IndexTail::default(),
             length: 0,
             leaves_gaps: false,
+            restores_transactions: false,
             tombstones: Offset::ZERO,
             lost: 0,
             first_damage: None,
@@ -261,6 +267,14 @@ impl Rewriter {
             is_same = former == Some(header.crc());
             if !is_usable && !is_same {
                 return Err(Stop::Compacted(from));
+            }
+            if header.attributes().is_transactional() && !is_same && self.may_have_gaps {
+                if !self.origin.has_transactions {
+                    // The log was copied after compaction had removed the batch. It must stay out,
+                    // because the next start would not look for its transaction.
+                    continue;
+                }
+                self.restores_transactions |= !header.attributes().is_control();
             }
             let indexed = Indexed {
                 offset: first,

@@ -113,7 +113,8 @@ impl Rules {
         removed: &mut Offset,
     ) -> Result<Verdict, RetainError> {
         let offset = batch.base_offset();
-        if self.tombstones_kept_from.is_some_and(|from| from <= offset) {
+        // Other replicas take a removal as proof that all earlier tombstones have been applied.
+        if offset >= self.mapped || self.tombstones_kept_from.is_some_and(|from| from <= offset) {
             return Ok(Verdict::Keep);
         }
         let Some(horizon) = batch.header().delete_horizon() else {

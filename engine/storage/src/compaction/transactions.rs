@@ -4,14 +4,13 @@
 //! of its transaction remains, even an empty one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use record::CheckedBatch;
 use types::{Offset, ProducerId};
 
-use crate::transactions::{Aborted, Summary};
+use crate::transactions::Aborted;
 
-/// The aborted transactions of the segments that a pass covers.
+/// The aborted transactions of the segment that a pass is reading.
 #[derive(Debug, Default)]
 pub(crate) struct AbortedBatches {
     /// The first offset of each transaction, by producer and marker offset.
@@ -44,17 +43,4 @@ pub(crate) fn transactional_producer(batch: &CheckedBatch<'_>) -> Option<Produce
     let header = batch.header();
     let is_transactional = header.attributes().is_transactional();
     header.producer_id().filter(|_| is_transactional)
-}
-
-/// Merges the summaries of a group of segments, without the markers that were removed from it.
-/// `removed` must be sorted.
-pub(crate) fn merge(summaries: &[Rc<Summary>], removed: &[Offset]) -> Option<Summary> {
-    let (first, last) = (summaries.first()?, summaries.last()?);
-    let all = summaries.iter().flat_map(|summary| &summary.aborted);
-    let kept = all.filter(|it| removed.binary_search(&it.marker).is_err());
-    Some(Summary {
-        open_from: last.open_from,
-        aborted: kept.copied().collect(),
-        ..Summary::empty(first.segment, last.next)
-    })
 }

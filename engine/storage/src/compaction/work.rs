@@ -153,8 +153,6 @@ pub(super) struct Cleaner {
     pub(super) is_changed: bool,
     /// Tombstones below this offset may have been removed.
     pub(super) removed: Offset,
-    /// The offsets of the removed markers, in order.
-    pub(super) removed_markers: Vec<Offset>,
 }
 
 impl Cleaner {
@@ -171,7 +169,6 @@ impl Cleaner {
             epoch: LeaderEpoch::ZERO,
             is_changed: false,
             removed: Offset::ZERO,
-            removed_markers: Vec::new(),
         }
     }
 
@@ -186,12 +183,7 @@ impl Cleaner {
                     self.is_changed = true;
                     self.put(&bytes, batch);
                 }
-                Verdict::Discard => {
-                    self.is_changed = true;
-                    if batch.header().attributes().is_control() {
-                        self.removed_markers.push(batch.base_offset());
-                    }
-                }
+                Verdict::Discard => self.is_changed = true,
             }
             Ok(true)
         });

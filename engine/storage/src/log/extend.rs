@@ -154,8 +154,8 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
         None => 0,
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
-    let is_large =
-        position + size > state.config.segment_size_max.0 || state.transactions.is_segment_full();
+    let is_full = state.active.is_full || state.transactions.is_segment_full();
+    let is_large = position + size > state.config.segment_size_max.0 || is_full;
     // Deleted records leave the disk only with their segment. Replicas roll at different offsets,
     // so a segment can be partly deleted here even if the leader deleted a whole one.
     let has_deleted =
@@ -166,6 +166,7 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     if state.active.at.position == 0 {
         state.active.roll_base = Some(RollBase::with(newest, now));
         state.active.is_damaged = false;
+        state.active.is_full = false;
     }
 }
 

@@ -7,6 +7,7 @@
 //!                                       tail          round
 //! ```
 
+mod aborted;
 mod append;
 mod aside;
 mod control;
@@ -24,6 +25,7 @@ mod time;
 mod transactions;
 mod truncate;
 
+pub(crate) use aborted::limit_aborted;
 pub use guards::CompactionPause;
 pub use handle::Log;
 pub use read::{ReadLimits, ReadResult};

@@ -67,7 +67,10 @@ impl Log {
 
     /// Rolls the active segment if `is_wanted` returns true, and writes out all segments before the
     /// active one.
-    async fn close_last_segment(&self, is_wanted: impl Fn(&LogState) -> bool) -> Result<(), Error> {
+    pub(super) async fn close_last_segment(
+        &self,
+        is_wanted: impl Fn(&LogState) -> bool,
+    ) -> Result<(), Error> {
         let active = {
             let state = &mut *self.core.state.borrow_mut();
             let is_settled = state.appends == Appends::Open && state.durable == state.end;

@@ -7,6 +7,8 @@ use types::{ByteCount, EpochOffset, Offset, ProducerEpoch, ProducerId, Sequence}
 use super::handle::Log;
 use super::read::{ReadLimits, ReadResult};
 use crate::error::{AppendError, ReadError};
+use crate::log_core::Appends;
+use crate::mutants::{self, Mutant};
 use crate::segment::{edition, scan_transactions, summary_at};
 use crate::transactions::{Aborted, AbortedTransaction, Doubt, OpenTransaction, Transactions};
 
@@ -79,7 +81,8 @@ impl Log {
     /// Loads the log if its transactions are unknown. Until then, its last stable offset is the log
     /// start offset. This costs nothing for a log that has never had a transaction.
     pub async fn load_transactions(&self) -> Result<(), ReadError> {
-        if self.core.state.borrow().lacks_transactions() {
+        let is_guessed = mutants::is_on(Mutant::LastStableGuessed);
+        if self.core.state.borrow().lacks_transactions() && !is_guessed {
             Box::pin(self.load()).await?;
         }
         Ok(())
@@ -125,6 +128,10 @@ impl Log {
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), ReadError> {
         self.load_transactions().await?;
         loop {
+            // Boxed, because repairs are rare.
+            while self.is_unscanned_from(from) {
+                Box::pin(self.rescan_transactions()).await?;
+            }
             let before = edition(&self.core);
             limits.until = limits.until.min(self.positions().last_stable);
             let read = self.read_within(from, limits, memory_max).await?;
@@ -152,6 +159,12 @@ impl Log {
         }
     }
 
+    /// Returns whether the transaction state may lack repaired batches at or after `from`.
+    fn is_unscanned_from(&self, from: Offset) -> bool {
+        let unscanned = &self.core.state.borrow().summaries.unscanned;
+        unscanned.as_ref().is_some_and(|it| from < it.end)
+    }
+
     /// Finds the aborted transactions with a batch below `until` and a marker at or after `from`.
     /// The result is only valid if the log's edition is the same afterwards.
     pub(crate) async fn overlapping(
@@ -172,6 +185,8 @@ impl Log {
             next = summary.next;
         }
         let state = self.core.state.borrow();
+        // A rescan may have run into damage meanwhile.
+        found.add_doubts(state.transactions.doubts(), from, until);
         let aborted = state.transactions.aborted();
         let earlier = aborted.partition_point(|it| it.marker < next);
         let _is_complete = found.add(aborted.range(earlier..), until);
@@ -197,34 +212,45 @@ impl Log {
         Ok(transactions)
     }
 
-    /// Rebuilds the transaction state if it was built while batches of `segment` were damaged or
-    /// missing.
-    pub(crate) async fn resolve_doubts(&self, segment: Offset) -> Result<(), ReadError> {
-        {
-            let state = self.core.state.borrow();
-            let mut doubts = state.transactions.doubts().iter();
-            if !doubts.any(|doubt| doubt.segment == segment) {
-                return Ok(());
-            }
-        }
-        loop {
-            let before = edition(&self.core);
-            let active = self.core.state.borrow().active.at.segment;
+    /// Rebuilds the transaction state if a repair has restored batches that it does not reflect.
+    pub(crate) async fn rescan_transactions(&self) -> Result<(), ReadError> {
+        let (shared, core) = (&self.shared, &self.core);
+        while self.is_unscanned_from(Offset::ZERO) {
+            // The first permit waits for a repair that is replacing its segment, and the second
+            // lets concurrent readers share one scan.
+            let _segments_lock = core.segments_lock.acquire(1).await;
+            self.wait_until_open().await?;
+            let _loading = core.loading.acquire(1).await;
+            let Some(unscanned) = core.state.borrow().summaries.unscanned.clone() else {
+                break;
+            };
+            let before = edition(core);
+            let active = core.state.borrow().active.at.segment;
             let scanned = self.scan_again(None, active).await;
-            if edition(&self.core) != before {
+            // A truncation in progress would install what it has derived from the old state.
+            if edition(core) != before || core.state.borrow().appends != Appends::Open {
                 continue;
             }
-            let moved = {
-                let state = &mut *self.core.state.borrow_mut();
-                state.set_transactions(scanned?);
-                state.summaries.retain(|base| base < segment);
+            let scanned = scanned.map_err(|error| self.record_error(error))?;
+            let (moved, doubt) = {
+                let state = &mut *core.state.borrow_mut();
+                state.set_transactions(scanned);
+                state.summaries.retain(|base| base < unscanned.start);
+                state.summaries.unscanned = None;
                 state.snapshots.expire();
-                state.progress()
+                let mut doubts = state.transactions.doubts().iter().copied();
+                (state.progress(), doubts.find(|it| it.until > state.start))
             };
-            self.core.publish(moved);
-            self.shared.recount_producers(&self.core);
-            return Ok(());
+            core.publish(moved);
+            shared.recount_producers(core);
+            // This writes the next snapshot.
+            shared.enqueue_write_out(core);
+            if let Some(doubt) = doubt {
+                // Compaction stops there, so the damage must not wait for a read to find it.
+                self.record_error(doubt.error());
+            }
         }
+        Ok(())
     }
 
     /// Scans the log from its first transaction to `until`, or to its end.

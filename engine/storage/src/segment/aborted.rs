@@ -1,7 +1,7 @@
 //! Finds the aborted transactions of a segment: in memory, in its `.aborted` file, or by a scan.
 
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 use record::Batch;
@@ -10,13 +10,15 @@ use types::{ByteCount, Offset};
 use super::flush::flush_summaries;
 use super::open::{OpenSegment, is_on_disk, open_at, version};
 use super::scan::ScanError;
-use crate::error::ReadError;
+use crate::error::{Offline, ReadError};
+use crate::fs_util::{list_if_there, remove_if_there, sync_if_there};
 use crate::holes::Hole;
-use crate::layout::aborted_name;
+use crate::layout::{aborted_name, any_segment_of};
 use crate::log_core::{LogCore, LogState};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
-use crate::transactions::{Event, Summary, Transactions};
+use crate::snapshot;
+use crate::transactions::{CompactedPrefix, Event, Summary, Transactions};
 
 /// The largest file that is read. A segment of 4 GiB cannot have more aborted transactions.
 const SUMMARY_SIZE_MAX: ByteCount = ByteCount::mib(1024);
@@ -92,7 +94,8 @@ async fn known_summary(
     let found = found.filter(|it| (it.segment, it.next) == (segment, next));
     let found = found.map(Rc::new);
     if let Some(found) = found.as_ref().filter(|_| version(core) == before) {
-        core.state.borrow_mut().summaries.cache(Rc::clone(found));
+        let summaries = &mut core.state.borrow_mut().summaries;
+        shared.aborted.cache(summaries, Rc::clone(found));
     }
     Ok(found)
 }
@@ -137,6 +140,40 @@ async fn rebuild(
     Ok(last)
 }
 
+/// Durably removes the files that will be wrong once a repair has added transactional batches in
+/// `range`: the snapshots, and the summaries of later segments, which may have the markers. No such
+/// file is written until the log has been scanned again.
+///
+/// The caller must hold the segments lock exclusively.
+pub(crate) async fn forget_transactions(
+    shared: &Shared,
+    core: &LogCore,
+    range: Range<Offset>,
+) -> Result<(), Offline> {
+    {
+        let state = &mut *core.state.borrow_mut();
+        state.summaries.add_unscanned(range.clone());
+        state.snapshots.expire();
+    }
+    // Wait for the writes that have begun.
+    drop(core.io.acquire(1).await);
+    drop(core.indexing.acquire(1).await);
+    let directory = shared.layout.log(&core.id);
+    let is_outdated = |name: &str| match any_segment_of(name) {
+        Some(segment) => segment >= range.end && name == aborted_name(segment),
+        None => name == snapshot::file_name(0) || name == snapshot::file_name(1),
+    };
+    let remove = async || {
+        for entry in list_if_there(&directory).await? {
+            if is_outdated(&entry.name) {
+                remove_if_there(&directory.join(&entry.name)).await?;
+            }
+        }
+        sync_if_there(&directory).await
+    };
+    shared.retry_while_full(core, "repair", remove).await
+}
+
 /// Derives the transaction state from the batches between two offsets, keeping the aborted
 /// transactions whose markers are at or after `aborted_from`.
 ///
@@ -148,6 +185,7 @@ pub(crate) async fn scan_transactions(
     aborted_from: Offset,
 ) -> Result<Transactions, ReadError> {
     let mut scan = Scan {
+        prefix: CompactedPrefix::new(core.state.borrow().staged_end.tombstones_removed),
         transactions: Transactions::default(),
         until,
         aborted_from,
@@ -162,7 +200,7 @@ pub(crate) async fn scan_transactions(
                 for batch in state.tail.from(next) {
                     let event = Batch::parse(&batch.bytes).ok();
                     let event = event.and_then(|batch| Event::of(&batch));
-                    scan.record(event, batch.first, batch.max_timestamp);
+                    scan.record(event, batch.first..batch.next, batch.max_timestamp);
                 }
                 break;
             }
@@ -171,10 +209,14 @@ pub(crate) async fn scan_transactions(
         scan.segment(&open, next).await?;
         next = next.max(open.index.end.0);
     }
+    if until.is_none() {
+        scan.prefix.finish(&mut scan.transactions);
+    }
     Ok(scan.transactions)
 }
 
 struct Scan {
+    prefix: CompactedPrefix,
     transactions: Transactions,
     until: Option<Offset>,
     aborted_from: Offset,
@@ -186,7 +228,9 @@ impl Scan {
         self.until.is_none_or(|until| offset < until)
     }
 
-    fn record(&mut self, event: Option<Event>, offset: Offset, seen: types::TimestampMs) {
+    fn record(&mut self, event: Option<Event>, offsets: Range<Offset>, seen: types::TimestampMs) {
+        let offset = offsets.start;
+        self.prefix.record(&self.transactions, event, offsets, seen);
         if let Some(event) = event.filter(|_| self.wants(offset)) {
             let transactions = &mut self.transactions;
             transactions.record(event, offset, seen, self.high_watermark);
@@ -203,7 +247,7 @@ impl Scan {
             let position = match scanner.next().await {
                 Ok(Some(found)) if found.first < from => continue,
                 Ok(Some(found)) => {
-                    self.record(found.event, found.first, found.max_timestamp);
+                    self.record(found.event, found.first..found.next, found.max_timestamp);
                     continue;
                 }
                 Ok(None) if open.index.continuity.reaches(scanner.next_offset(), end.0) => break,

@@ -250,6 +250,7 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
     let _indexing = core.indexing.acquire(1).await;
     loop {
         core.check_online()?;
+        shared.recount_aborted(core);
         let (summary, has_doubts, content) = {
             let state = core.state.borrow();
             let is_ready = |segment: Offset| {
@@ -287,7 +288,7 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             .unwritten()
             .any(|it| Rc::ptr_eq(it, &summary))
         {
-            state.summaries.cache(summary);
+            shared.aborted.cache(&mut state.summaries, summary);
         }
     }
 }
@@ -331,10 +332,11 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     }
 }
 
-/// Returns whether the log is loaded and has no holes. A snapshot would hide holes from the next
-/// start.
+/// Returns whether the log is loaded, and has no holes or unscanned batches. A snapshot would hide
+/// those from the next start.
 fn is_fully_loaded(state: &LogState) -> bool {
-    state.load_state == LoadState::Loaded && state.open_holes().next().is_none()
+    let is_scanned = state.summaries.unscanned.is_none();
+    state.load_state == LoadState::Loaded && state.open_holes().next().is_none() && is_scanned
 }
 
 fn snapshot_of(state: &mut LogState) -> Snapshot {

@@ -25,7 +25,7 @@ mod replace;
 mod scan;
 mod write;
 
-pub(crate) use aborted::{edition, scan_transactions, summary_at};
+pub(crate) use aborted::{edition, forget_transactions, scan_transactions, summary_at};
 pub(crate) use continuity::Continuity;
 pub(crate) use direct::run_direct_writes;
 pub(crate) use flush::{

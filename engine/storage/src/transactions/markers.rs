@@ -1,6 +1,6 @@
 //! The last marker of each producer, which fences older epochs and identifies repeated markers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::{EpochOffset, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -18,11 +18,14 @@ pub(crate) struct LastMarker {
     pub(crate) seen: TimestampMs,
 }
 
-/// The last markers of one log. Each producer appears once in `by_offset`.
+/// The last markers of one log. Each producer that is not pinned appears once in `idle`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Markers {
     by_producer: BTreeMap<ProducerId, LastMarker>,
-    by_offset: BTreeMap<Offset, ProducerId>,
+    /// The eviction order, by the offset of the marker.
+    idle: BTreeMap<Offset, ProducerId>,
+    /// The producers with an open transaction, which are never evicted.
+    pinned: BTreeSet<ProducerId>,
 }
 
 impl Markers {
@@ -33,11 +36,27 @@ impl Markers {
     /// Replaces or removes a producer's last marker.
     pub(crate) fn set(&mut self, producer: ProducerId, marker: Option<LastMarker>) {
         if let Some(old) = self.by_producer.remove(&producer) {
-            self.by_offset.remove(&old.offset);
+            self.idle.remove(&old.offset);
         }
         if let Some(marker) = marker {
             self.by_producer.insert(producer, marker);
-            self.by_offset.insert(marker.offset, producer);
+            if !self.pinned.contains(&producer) {
+                self.idle.insert(marker.offset, producer);
+            }
+        }
+    }
+
+    /// Protects a producer's marker from eviction, or ends the protection.
+    pub(crate) fn set_pinned(&mut self, producer: ProducerId, is_pinned: bool) {
+        let offset = self.get(producer).map(|marker| marker.offset);
+        if is_pinned {
+            self.pinned.insert(producer);
+            if let Some(offset) = offset {
+                self.idle.remove(&offset);
+            }
+        } else {
+            self.pinned.remove(&producer);
+            self.idle.extend(offset.map(|offset| (offset, producer)));
         }
     }
 
@@ -45,9 +64,21 @@ impl Markers {
         self.by_producer.len()
     }
 
-    /// Iterates over the markers, oldest first.
+    /// Returns the number of markers in the eviction order.
+    pub(crate) fn evictable(&self) -> usize {
+        self.idle.len()
+    }
+
+    /// Returns the oldest marker of a producer that is not pinned.
+    pub(crate) fn oldest_idle(&self) -> Option<(ProducerId, LastMarker)> {
+        let (_, &producer) = self.idle.first_key_value()?;
+        Some((producer, self.get(producer)?))
+    }
+
+    /// Iterates over the markers, oldest first. This sorts them.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, LastMarker)> {
-        let producers = self.by_offset.values();
-        producers.filter_map(|&producer| Some((producer, self.get(producer)?)))
+        let mut all: Vec<_> = self.by_producer.iter().map(|(&id, &it)| (id, it)).collect();
+        all.sort_unstable_by_key(|(_, marker)| marker.offset);
+        all.into_iter()
     }
 }

@@ -4,11 +4,15 @@
 //! `markers` has each producer's last marker, and `summary` has the aborted transactions of the
 //! segments before the active one. See decision 0043.
 
+mod compacted;
 mod markers;
+mod memory;
 mod stored;
 mod summary;
 mod tracker;
 
+pub(crate) use compacted::CompactedPrefix;
+pub(crate) use memory::AbortedMemory;
 pub(crate) use stored::StoredTransactions;
 pub use summary::AbortedTransaction;
 pub(crate) use summary::{Aborted, Doubt, Summaries, Summary};

@@ -4,7 +4,8 @@
 //! is missing or invalid. The format is described in docs/formats/segment.md.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::ops::Range;
+use std::rc::{Rc, Weak};
 
 use types::{Offset, ProducerId};
 use zerocopy::little_endian::{I64, U32};
@@ -15,7 +16,7 @@ use crate::error::ReadError;
 const MAGIC: [u8; 8] = *b"rrabort\n";
 const VERSION: u32 = 1;
 
-/// The number of summaries that a log keeps in memory, besides those that wait to be written.
+/// The number of summaries that a log can find in the store's cache.
 const CACHED_MAX: usize = 4;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -160,16 +161,25 @@ impl RawHeader {
 #[derive(Debug, Default)]
 pub(crate) struct Summaries {
     unwritten: BTreeMap<Offset, Rc<Summary>>,
-    cached: BTreeMap<Offset, Rc<Summary>>,
+    /// The store's cache owns these, and may have dropped them.
+    cached: BTreeMap<Offset, Weak<Summary>>,
+    /// Repaired offsets whose batches the transaction state does not reflect yet.
+    pub(crate) unscanned: Option<Range<Offset>>,
     /// The end of the last damage that a rebuild ran into. Later summaries may depend on it.
     pub(crate) damaged_until: Option<Offset>,
 }
 
 impl Summaries {
     pub(crate) fn get(&self, segment: Offset, next: Offset) -> Option<Rc<Summary>> {
-        let found = self.unwritten.get(&segment);
-        let found = found.or_else(|| self.cached.get(&segment));
-        found.filter(|found| found.next == next).cloned()
+        let found = self.unwritten.get(&segment).cloned();
+        let found = found.or_else(|| self.cached.get(&segment)?.upgrade());
+        found.filter(|found| found.next == next)
+    }
+
+    /// Extends `unscanned` to cover `range`.
+    pub(crate) fn add_unscanned(&mut self, range: Range<Offset>) {
+        let known = self.unscanned.get_or_insert_with(|| range.clone());
+        *known = known.start.min(range.start)..known.end.max(range.end);
     }
 
     /// Adds a summary that has no file yet.
@@ -186,10 +196,11 @@ impl Summaries {
     }
 
     /// Adds a summary that needs no write, and evicts the one that is furthest from it.
-    pub(crate) fn cache(&mut self, summary: Rc<Summary>) {
+    pub(super) fn cache(&mut self, summary: &Rc<Summary>) {
         let segment = summary.segment;
         self.unwritten.remove(&segment);
-        self.cached.insert(segment, summary);
+        self.cached.retain(|_, it| it.strong_count() > 0);
+        self.cached.insert(segment, Rc::downgrade(summary));
         if self.cached.len() > CACHED_MAX {
             if self.cached.range(..segment).count() >= CACHED_MAX / 2 {
                 self.cached.pop_first();

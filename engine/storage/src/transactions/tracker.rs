@@ -77,7 +77,7 @@ pub(super) struct Uncommitted {
 /// The transactions of one log. It allocates nothing until the first transactional batch.
 ///
 /// Invariants:
-/// 1. `open` and `by_first` have the same transactions.
+/// 1. `open` and `by_first` have the same transactions, whose producers are pinned in `markers`.
 /// 2. `uncommitted` has every marker from `undoable_from` on, in offset order.
 /// 3. `aborted` is in the order of the markers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,22 +137,27 @@ impl Transactions {
     pub(super) fn begin(&mut self, open: OpenTransaction) {
         self.open.insert(open.producer, open);
         self.by_first.insert((open.first, open.producer));
+        self.markers.set_pinned(open.producer, true);
+    }
+
+    pub(super) fn remove_open(&mut self, producer: ProducerId) -> Option<OpenTransaction> {
+        let open = self.open.remove(&producer)?;
+        self.by_first.remove(&(open.first, producer));
+        self.markers.set_pinned(producer, false);
+        Some(open)
     }
 
     fn end(&mut self, marker: &Marker, offset: Offset, seen: TimestampMs) {
         let producer = marker.producer;
         let open_from = self.open_from(offset);
-        let ended = self.open.remove(&producer);
-        if let Some(ended) = ended {
-            self.by_first.remove(&(ended.first, producer));
-            if marker.result == TransactionResult::Abort {
-                self.aborted.push_back(Aborted {
-                    producer,
-                    first: ended.first,
-                    marker: offset,
-                    open_from: self.open_from(offset.advance(1)),
-                });
-            }
+        let ended = self.remove_open(producer);
+        if let Some(ended) = ended.filter(|_| marker.result == TransactionResult::Abort) {
+            self.aborted.push_back(Aborted {
+                producer,
+                first: ended.first,
+                marker: offset,
+                open_from: self.open_from(offset.advance(1)),
+            });
         }
         let previous = self.markers.get(producer);
         let known = previous.map(|it| it.epoch).max(ended.map(|it| it.epoch));
@@ -188,8 +193,9 @@ impl Transactions {
             segment: hole.segment,
             position: hole.position,
         });
-        self.open.clear();
-        self.by_first.clear();
+        while let Some(&(_, producer)) = self.by_first.first() {
+            self.remove_open(producer);
+        }
         self.undoable_from = self.undoable_from.max(hole.next);
     }
 
@@ -213,6 +219,11 @@ impl Transactions {
     /// Returns an offset below which no batch is transactional, or `None` if no batch is.
     pub(crate) fn first(&self) -> Option<Offset> {
         self.first
+    }
+
+    /// Records that a repair may have added transactional batches from `offset` on.
+    pub(crate) fn may_start_at(&mut self, offset: Offset) {
+        self.first = Some(self.first.map_or(offset, |first| first.min(offset)));
     }
 
     pub(crate) fn open_of(&self, producer: ProducerId) -> Option<OpenTransaction> {
@@ -245,9 +256,9 @@ impl Transactions {
         last.chain(previous).map(|marker| marker.offset)
     }
 
-    /// Returns a lower bound for the number of last markers that can be evicted.
+    /// Returns the number of last markers that can be evicted.
     pub(crate) fn evictable(&self) -> usize {
-        self.markers.count().saturating_sub(self.open.len())
+        self.markers.evictable()
     }
 
     /// Returns the number of entries that a snapshot stores.
@@ -255,28 +266,17 @@ impl Transactions {
         self.open.len() + self.markers.count() + self.uncommitted.len() + self.aborted.len()
     }
 
-    fn oldest_idle(&self) -> Option<(ProducerId, LastMarker)> {
-        let mut markers = self.markers.iter();
-        markers.find(|(producer, _)| !self.open.contains_key(producer))
-    }
-
     /// Evicts the oldest last marker of a producer without an open transaction.
     pub(crate) fn evict_oldest(&mut self) {
-        if let Some((producer, _)) = self.oldest_idle() {
+        if let Some((producer, _)) = self.markers.oldest_idle() {
             self.markers.set(producer, None);
         }
     }
 
     /// Evicts the last markers that were seen before `oldest`, and stops at the first that was not.
     pub(crate) fn expire(&mut self, oldest: TimestampMs) {
-        let is_expired = |marker: LastMarker| marker.seen < oldest;
-        // Check the very oldest first, which avoids a search past the open transactions.
-        let is_due = self
-            .markers
-            .iter()
-            .next()
-            .is_some_and(|it| is_expired(it.1));
-        while is_due && self.oldest_idle().is_some_and(|it| is_expired(it.1)) {
+        let is_expired = |(_, marker): (_, LastMarker)| marker.seen < oldest;
+        while self.markers.oldest_idle().is_some_and(is_expired) {
             self.evict_oldest();
         }
     }
@@ -303,6 +303,7 @@ impl Transactions {
     /// Ends the segment with the offsets from `segment` to `next`, and returns its summary.
     pub(crate) fn close_segment(&mut self, segment: Offset, next: Offset) -> Summary {
         self.forget_aborted_below(segment);
+        self.aborted.shrink_to_fit();
         Summary {
             segment,
             next,
@@ -326,7 +327,7 @@ impl Transactions {
             let undone = self.uncommitted.pop_back_if(|it| it.offset >= end);
             let from = undone.map_or(end, |it| it.offset);
             for (_, producer) in self.by_first.split_off(&(from, ProducerId(i64::MIN))) {
-                self.open.remove(&producer);
+                self.remove_open(producer);
             }
             let Some(undone) = undone else {
                 break;
@@ -357,5 +358,40 @@ impl Transactions {
                 self.markers.set(producer, Some(marker));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An append looks only at the first entry of the eviction order.
+    #[test]
+    fn open_transactions_are_not_in_the_eviction_order() {
+        let (mut state, mut next) = (Transactions::default(), Offset::ZERO);
+        let mut record = |state: &mut Transactions, event| {
+            state.record(event, next, TimestampMs(0), next);
+            next = next.advance(1);
+        };
+        let marker = |id| {
+            Event::Marker(Marker {
+                producer: ProducerId(id),
+                epoch: ProducerEpoch(0),
+                result: TransactionResult::Commit,
+                decision: None,
+            })
+        };
+        for id in 0..1_000 {
+            record(&mut state, marker(id));
+            record(&mut state, Event::Data(ProducerId(id), ProducerEpoch(0)));
+        }
+        record(&mut state, marker(1_000));
+        assert_eq!((state.evictable(), state.markers.count()), (1, 1_001));
+        state.expire(TimestampMs(1));
+        assert_eq!((state.evictable(), state.markers.count()), (0, 1_000));
+        record(&mut state, marker(7));
+        assert_eq!(state.evictable(), 1);
+        state.truncate(Offset::new(2_001).unwrap(), None);
+        assert_eq!((state.evictable(), state.markers.count()), (0, 1_000));
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of storage's public API, on every runtime backend.
 
 #[cfg(test)]
+mod aborted;
+#[cfg(test)]
 mod append_and_read;
 #[cfg(test)]
 mod budget;

@@ -33,6 +33,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         open_files_max: 16,
         index_cache_size_max: ByteCount::kib(64),
         read_buffers_max: ByteCount::mib(6),
+        aborted_size_max: ByteCount::mib(1),
         reserve_size: ByteCount::kib(64),
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,

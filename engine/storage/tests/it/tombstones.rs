@@ -189,3 +189,38 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(
+    a_key_stays_deleted_if_a_segment_is_deleted_while_it_is_merged,
+    |dir| async move {
+        let node = open(&dir).await;
+        let (log, compactor) = (node.log(0), compactor(&node));
+        log.set_config(compacted(ByteCount(1_000)));
+        let padding = "x".repeat(600);
+        let records = [
+            ("first", Some("1")),
+            ("gone", Some("old")),
+            ("gone", None),
+            ("last", None),
+        ];
+        for (number, record) in records.into_iter().enumerate() {
+            let records = [record, (&number.to_string(), Some(&padding))];
+            append_durably(&log, &keyed(&records, Compression::None, NOW.0)).await;
+        }
+        // The first two segments now form a group.
+        log.set_config(compacted(ByteCount(1_500)));
+        {
+            let mut pass = Box::pin(compactor.run_next(NOW));
+            while node.store.metrics().compaction.written_bytes == 0 {
+                assert!(run_for(pass.as_mut(), 1).await.is_none());
+            }
+            log.delete_prefix(offset(2)).await.unwrap();
+            assert_eq!(pass.await, Ok(None), "the pass has stopped");
+        }
+        for now in [NOW.0, LATER] {
+            write_and_compact(&log, &compactor, now).await;
+        }
+        assert_eq!(values_of_gone(&log, 2).await, []);
+        node.close().await;
+    }
+);

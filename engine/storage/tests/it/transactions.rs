@@ -37,7 +37,7 @@ fn data(id: i64, epoch: i16, sequence: i32, key: &str, is_transactional: bool) -
 }
 
 /// Appends one record to a producer's transaction, and returns its offset.
-async fn write(log: &Log, id: i64, key: &str) -> i64 {
+pub(crate) async fn write(log: &Log, id: i64, key: &str) -> i64 {
     let bytes = data(id, 0, 0, key, true);
     loop {
         let context = AppendContext {
@@ -52,7 +52,7 @@ async fn write(log: &Log, id: i64, key: &str) -> i64 {
 }
 
 /// Appends a marker whose decision has the marker's own offset, and waits until it is durable.
-async fn end(log: &Log, id: i64, producer_epoch: i16, result: TransactionResult) {
+pub(crate) async fn end(log: &Log, id: i64, producer_epoch: i16, result: TransactionResult) {
     loop {
         let marker = Marker {
             producer: ProducerId(id),
@@ -101,7 +101,7 @@ async fn consume(log: &Log, from: i64, size: u64) -> Result<Vec<(i64, String)>, 
     }
 }
 
-async fn keys(log: &Log, from: i64) -> Vec<String> {
+pub(crate) async fn keys(log: &Log, from: i64) -> Vec<String> {
     let seen = consume(log, from, 2_000).await.unwrap();
     seen.into_iter().map(|(_, key)| key).collect()
 }
@@ -111,7 +111,7 @@ async fn open(dir: &Path, config: LogConfig) -> Node {
     node.unwrap()
 }
 
-async fn remove_files(dir: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
+pub(crate) async fn remove_files(dir: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
     let directory = only_segment(dir, 0).parent().unwrap().to_path_buf();
     let mut count = 0;
     for entry in runtime::list_dir(&directory).await.unwrap_or_default() {

@@ -42,6 +42,7 @@ impl NodeConfig {
             open_files_max: self.segment_files_max / stores,
             index_cache_size_max: share(self.index_cache_max),
             read_buffers_max: share(self.read_buffers_max()),
+            aborted_size_max: share(self.aborted_size_max()),
             reserve_size: self.disk_reserve,
             producer_expiry: self.producer_expiry,
             producers_max: self.producers_max / stores,

@@ -23,11 +23,12 @@ pub(crate) enum Pool {
     Replication,
     Producers,
     Transactions,
+    AbortedTransactions,
     Compaction,
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -36,6 +37,7 @@ impl Pool {
         Self::Replication,
         Self::Producers,
         Self::Transactions,
+        Self::AbortedTransactions,
         Self::Compaction,
     ];
 
@@ -50,6 +52,7 @@ impl Pool {
             Self::Replication => "replication",
             Self::Producers => "producers",
             Self::Transactions => "transactions",
+            Self::AbortedTransactions => "aborted_transactions",
             Self::Compaction => "compaction",
         }
     }
@@ -73,6 +76,7 @@ impl NodeConfig {
             Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
             Pool::Producers => Pool::producer_memory(ByteCount::from(self.producers_max).0),
             Pool::Transactions => self.transaction_memory_max,
+            Pool::AbortedTransactions => self.aborted_size_max(),
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
         }
@@ -80,6 +84,10 @@ impl NodeConfig {
 
     pub(super) fn read_buffers_max(&self) -> ByteCount {
         self.scaled(ByteCount::mib(24))
+    }
+
+    pub(super) fn aborted_size_max(&self) -> ByteCount {
+        self.scaled(ByteCount::mib(16))
     }
 
     /// Returns the total size of all pools on all shards.

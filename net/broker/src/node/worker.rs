@@ -256,6 +256,7 @@ impl Worker {
             Pool::Replication => self.services.replicas.memory(),
             Pool::Producers => Pool::producer_memory(sum(|it| it.producers).0),
             Pool::Transactions => self.services.transactions.memory(),
+            Pool::AbortedTransactions => sum(|it| it.aborted_bytes),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
         };
         MemoryReport {

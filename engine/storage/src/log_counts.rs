@@ -1,31 +1,29 @@
-//! Counts the producers of each log in a store, to find the log with the most.
-//!
-//! The producer state itself is in [`crate::producers`].
+//! Counts what each log keeps in memory, such as producers, to find the log with the most.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::Incarnation;
 
-/// The producer counts of a store's logs.
+/// The counts of a store's logs.
 ///
 /// Invariants:
-/// 1. Each log with producers appears once in `by_count`, with the same count as in `by_log`.
+/// 1. Each log with a nonzero count appears once in `by_count`, with the same count as in `by_log`.
 /// 2. `total` is the sum of all counts.
 #[derive(Debug, Default)]
-pub(crate) struct ProducerCounts {
+pub(crate) struct LogCounts {
     by_log: BTreeMap<Incarnation, Count>,
     by_count: BTreeSet<(Count, Incarnation)>,
     total: usize,
     changes: u64,
 }
 
-/// A log's producer count, and when it last changed. Of two equal counts the more recently changed
+/// A log's count, and when it last changed. Of two equal counts the more recently changed
 /// one sorts lower, so that such logs take turns at eviction.
 type Count = (usize, Reverse<u64>);
 
-impl ProducerCounts {
-    /// Sets a log's producer count, in logarithmic time.
+impl LogCounts {
+    /// Sets a log's count, in logarithmic time.
     pub(crate) fn set(&mut self, log: Incarnation, count: usize) {
         let known = self.by_log.get(&log).copied();
         let before = known.map_or(0, |(before, _)| before);
@@ -50,7 +48,7 @@ impl ProducerCounts {
         self.total
     }
 
-    /// Returns the log with the most producers. Ties go to the log whose count has been unchanged
+    /// Returns the log with the highest count. Ties go to the log whose count has been unchanged
     /// the longest.
     pub(crate) fn largest(&self) -> Option<Incarnation> {
         self.by_count.last().map(|&(_, log)| log)
@@ -63,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_largest_log_is_found_and_ties_take_turns() {
-        let mut counts = ProducerCounts::default();
+        let mut counts = LogCounts::default();
         assert_eq!((counts.total(), counts.largest()), (0, None));
         for (log, count) in [(1, 2), (2, 3), (3, 1)] {
             counts.set(Incarnation(log), count);

@@ -1,0 +1,97 @@
+//! Recognizes batches whose marker compaction has removed.
+//!
+//! Replicas are compacted to different degrees, so a repair can combine a batch that one has kept
+//! with a range in which another has removed the marker. A scan would leave that transaction open
+//! for good. But markers are only removed below the last stable offset, and after all earlier
+//! aborted records, so every record before a removed marker or tombstone is committed.
+//!
+//! The log's `tombstones_removed` alone does not prove such a removal, because an unclean election
+//! can leave it above records that are written later. There must also be a gap in the offsets.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use types::{Offset, ProducerId, TimestampMs};
+
+use super::tracker::{Event, OpenTransaction, Transactions};
+use crate::mutants::{self, Mutant};
+
+/// Follows a scan, to find the open transactions that began before a removal.
+#[derive(Debug)]
+pub(crate) struct CompactedPrefix {
+    tombstones_removed: Offset,
+    /// The end of the last batch that was scanned.
+    next: Offset,
+    /// The start of the last gap below `tombstones_removed`.
+    end: Offset,
+    /// The transactions that began below `tombstones_removed` and have no marker so far, each with
+    /// its first batch after `end`.
+    open: BTreeMap<ProducerId, Option<OpenTransaction>>,
+}
+
+impl CompactedPrefix {
+    pub(crate) fn new(tombstones_removed: Offset) -> Self {
+        Self {
+            tombstones_removed,
+            next: Offset::ZERO,
+            end: Offset::ZERO,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// Records any batch, before `transactions` does.
+    pub(crate) fn record(
+        &mut self,
+        transactions: &Transactions,
+        event: Option<Event>,
+        offsets: Range<Offset>,
+        max_timestamp: TimestampMs,
+    ) {
+        let (first, previous) = (
+            offsets.start,
+            std::mem::replace(&mut self.next, offsets.end),
+        );
+        // A repair fills a gap at the end of a segment with an empty batch.
+        let is_filler = event.is_none() && max_timestamp == TimestampMs::NONE;
+        if (previous < first || is_filler) && previous < self.tombstones_removed {
+            self.end = previous;
+        }
+        match event {
+            Some(Event::Marker(marker)) => {
+                self.open.remove(&marker.producer);
+            }
+            Some(Event::Data(producer, epoch)) => {
+                if first < self.tombstones_removed && transactions.open_of(producer).is_none() {
+                    self.open.insert(producer, None);
+                }
+                if let Some(rest) = self.open.get_mut(&producer)
+                    && rest.is_none_or(|it| it.first < self.end)
+                {
+                    *rest = Some(OpenTransaction {
+                        producer,
+                        epoch,
+                        first,
+                    });
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Takes the batches before the last gap out of the transactions that are open at the log's end.
+    pub(crate) fn finish(&self, transactions: &mut Transactions) {
+        if mutants::is_on(Mutant::CompactedTransactionReopened) {
+            return;
+        }
+        for (&producer, &rest) in &self.open {
+            // Damage may have ended the transaction since.
+            let open = transactions.open_of(producer);
+            if open.is_some_and(|open| open.first < self.end) {
+                transactions.remove_open(producer);
+                if let Some(rest) = rest.filter(|it| it.first >= self.end) {
+                    transactions.begin(rest);
+                }
+            }
+        }
+    }
+}
