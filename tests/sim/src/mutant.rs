@@ -121,6 +121,22 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         "truncation-forgets-producers",
         Mutant::Storage(Storage::TruncationForgetsProducers),
     ),
+    (
+        "discarded-group-is-clean",
+        Mutant::Storage(Storage::DiscardedGroupIsClean),
+    ),
+    (
+        "repair-keeps-aborted",
+        Mutant::Storage(Storage::RepairKeepsAborted),
+    ),
+    (
+        "last-stable-guessed",
+        Mutant::Storage(Storage::LastStableGuessed),
+    ),
+    (
+        "compacted-transaction-reopened",
+        Mutant::Storage(Storage::CompactedTransactionReopened),
+    ),
 ];
 
 /// The mutants that only cluster runs catch.

@@ -12,7 +12,7 @@ use super::model::Usage;
 use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
 use super::worker::Ledger;
-use super::{upkeep, workload};
+use super::{compacted, upkeep, workload};
 use crate::checkers::Violation;
 use crate::outcome::Verbosity;
 use crate::outcome::{Outcome, Tally};
@@ -37,6 +37,20 @@ struct Signals {
 
 /// Executes a storage run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut outcome = run_logs(seed, verbosity);
+    if seed.is_multiple_of(3) {
+        let more = compacted::run(seed, verbosity);
+        outcome.violations.extend(more.violations);
+        outcome.hash ^= more.hash;
+        outcome.tally.virtual_ms += more.tally.virtual_ms;
+        outcome.tally.failures += more.tally.failures;
+        outcome.tally.acknowledged += more.tally.acknowledged;
+        outcome.tally.read += more.tally.read;
+    }
+    outcome
+}
+
+fn run_logs(seed: u64, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let setting = script::setting(seed, &mut rng);

@@ -8,7 +8,7 @@
 //!
 //! In some runs each log is one of several [`replicas`]: it alternates between leader and follower,
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
-//! ([`upkeep`]).
+//! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -16,6 +16,7 @@
 //!         workload: appends, copies, truncates, deletes, reads ──► model of each log
 //! ```
 
+mod compacted;
 mod driver;
 mod forgery;
 mod head_damage;

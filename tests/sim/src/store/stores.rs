@@ -18,6 +18,9 @@ use super::model::Stored;
 
 pub(super) const DIRECTORY: &str = "/data";
 
+/// The size of a key map that is so small that some passes cannot cover the whole log.
+pub(super) const FEW_KEYS: ByteCount = ByteCount(24 * 12);
+
 const READ_SIZE: ByteCount = ByteCount::kib(64);
 
 fn log_id(number: u64) -> LogId {
@@ -127,10 +130,9 @@ impl Stores {
     }
 
     /// Creates a compactor for each store.
-    pub(super) fn compactors(&self) -> Vec<Compactor> {
-        // The key map is so small that some passes cannot cover the whole log.
+    pub(super) fn compactors(&self, keys_size_max: ByteCount) -> Vec<Compactor> {
         let limits = CompactionLimits {
-            keys_size_max: ByteCount(24 * 12),
+            keys_size_max,
             bytes_per_second: None,
         };
         let stores = self.stores.iter().cloned();
@@ -254,7 +256,7 @@ pub(super) async fn read(
 }
 
 /// Concatenates the chunks. Returns `None` if the disk fails.
-async fn gather(chunks: Vec<Chunk>) -> Option<Vec<u8>> {
+pub(super) async fn gather(chunks: Vec<Chunk>) -> Option<Vec<u8>> {
     let mut all = Vec::new();
     for chunk in chunks {
         match chunk {

@@ -1,0 +1,97 @@
+//! Damages the files of a replica, and repairs it from the others.
+
+use std::io;
+use std::path::Path;
+
+use runtime::{AlignedBuffer, File, OpenMode};
+use types::ByteCount;
+use types::size::block_ceil;
+
+use super::replica::{REPLICAS, Replica, batches};
+use crate::store::stores;
+
+/// The position of a batch's length, whose damage hides where the next batch starts.
+const LENGTH_AT: usize = 8;
+
+/// The position from which a batch's checksum covers it.
+const CHECKED_AT: usize = 21;
+
+impl Replica {
+    /// Removes the files whose names contain `part`. The log must not be loaded yet.
+    pub(super) async fn remove_files(&self, part: &str) -> io::Result<()> {
+        let directory = stores::directory_of(self.number.into());
+        for file in runtime::list_dir(&directory).await.unwrap_or_default() {
+            if file.name.contains(part) {
+                runtime::remove_file(&directory.join(file.name)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Flips a bit in a closed segment. The log must not be loaded yet.
+    pub(super) async fn damage(&mut self) -> io::Result<()> {
+        let directory = stores::directory_of(self.number.into());
+        let files = runtime::list_dir(&directory).await.unwrap_or_default();
+        let paths = files.into_iter().map(|file| directory.join(file.name));
+        let is_segment = |path: &Path| path.extension().is_some_and(|it| it == "log");
+        let mut segments: Vec<_> = paths.filter(|path| is_segment(path)).collect();
+        segments.sort();
+        segments.pop();
+        if segments.is_empty() {
+            return Ok(());
+        }
+        let path = &segments[self.rng.index(segments.len())];
+        let mut bytes = runtime::read_file(path, ByteCount::mib(1)).await?;
+        let batches = record::Batches::new(&bytes).map_while(Result::ok);
+        let sizes: Vec<usize> = batches.map(|batch| batch.bytes().len()).collect();
+        if sizes.is_empty() {
+            return Ok(());
+        }
+        let batch = self.rng.index(sizes.len());
+        let checked = CHECKED_AT + self.rng.index(sizes[batch] - CHECKED_AT);
+        let start: usize = sizes[..batch].iter().sum();
+        bytes[start + self.rng.pick(&[LENGTH_AT, checked])] ^= 0x40;
+        self.faults().was_damaged.set(true);
+        overwrite(path, &bytes).await
+    }
+
+    /// Repairs the log until the process ends.
+    pub(super) async fn keep_repairing(mut self, every_ms: u64) {
+        loop {
+            self.pause(every_ms).await;
+            if self.faults().was_damaged.get() {
+                self.repair().await;
+            }
+        }
+    }
+
+    /// Looks for damage and tries to repair it. Returns whether there was none.
+    pub(super) async fn repair(&mut self) -> bool {
+        let positions = self.log.positions();
+        let read = stores::read(&self.log, positions.start, positions.end, true, false).await;
+        let damaged = self.log.damaged_segments();
+        for &segment in &damaged {
+            let other = self
+                .stores
+                .log(self.rng.pick(&[0, REPLICAS - self.number]).into());
+            let find = async |from, until| {
+                let is_committed = until <= other.positions().high_watermark;
+                batches(&other, from, until).await.filter(|_| is_committed)
+            };
+            // The other replica may be behind, damaged too, or not compacted far enough.
+            let _refused = self.log.repair(segment, find).await;
+        }
+        damaged.is_empty() && matches!(read, Ok(Some(_)))
+    }
+}
+
+async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let size = ByteCount::of(bytes).0;
+    let mut buffer = AlignedBuffer::zeroed(ByteCount(block_ceil(size)).as_usize());
+    buffer[..bytes.len()].copy_from_slice(bytes);
+    let file = File::open(path, OpenMode::Existing).await?;
+    file.write_at(buffer, 0).await?;
+    file.set_len(size).await?;
+    file.sync_data().await?;
+    file.close().await
+}
