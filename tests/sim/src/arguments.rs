@@ -97,6 +97,9 @@ struct Arguments {
     /// Simulate a cluster with several topics and with operators
     #[arg(long)]
     operations: bool,
+    /// Simulate transactional clients on one or three nodes
+    #[arg(long)]
+    transactions: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -133,6 +136,7 @@ impl Arguments {
             (self.storage, Kind::Storage),
             (self.cluster, Kind::Cluster),
             (self.operations, Kind::Operations),
+            (self.transactions, Kind::Transactions),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

@@ -236,9 +236,7 @@ fn parse_seed_line(text: &str) -> Option<SimRun> {
             seed: seed.trim().parse().ok()?,
         })
     });
-    Some(run.expect(
-        "a line of seeds.txt is `node SEED`, `storage SEED`, `cluster SEED` or `operations SEED`",
-    ))
+    Some(run.expect("a line of seeds.txt is a kind of run and a seed, such as `cluster 7`"))
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@
 //! protocol over simulated TCP while the broker goes through crashes, power failures, slow or
 //! failing disks, connection resets and restarts with different shard counts. Checkers then verify
 //! the history that the clients recorded. *Cluster* and *operations* runs do the same with several
-//! nodes. A *storage* run drives the stores without a broker, which also covers truncation.
+//! nodes, and *transactions* runs with clients that act like Kafka's transactional producers. A
+//! *storage* run drives the stores without a broker, which also covers truncation.
 //!
 //! ```text
 //!   command ─► campaign (many seeds, many processes) ─► run ─► history ─► checkers ─► outcome

@@ -24,10 +24,18 @@ pub(crate) enum Kind {
     Cluster,
     /// A cluster with several topics and with operators.
     Operations,
+    /// One or three nodes with transactional clients.
+    Transactions,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [Self::Node, Self::Storage, Self::Cluster, Self::Operations];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Node,
+        Self::Storage,
+        Self::Cluster,
+        Self::Operations,
+        Self::Transactions,
+    ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
     pub(crate) const DEFAULT: [Self; 2] = [Self::Node, Self::Storage];
@@ -40,6 +48,7 @@ impl fmt::Display for Kind {
             Self::Storage => "storage",
             Self::Cluster => "cluster",
             Self::Operations => "operations",
+            Self::Transactions => "transactions",
         })
     }
 }
@@ -76,6 +85,7 @@ impl SimRun {
             Kind::Storage => store::run(self.seed, verbosity),
             Kind::Cluster => node::run_cluster(self.seed, verbosity),
             Kind::Operations => node::run_operations(self.seed, verbosity),
+            Kind::Transactions => node::run_transactions(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

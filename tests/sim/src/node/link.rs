@@ -165,7 +165,8 @@ impl Link {
         self.send_at_most(context, request, i16::MAX).await
     }
 
-    async fn send_at_most<C: Call>(
+    /// Like [`Self::send`], with an API version no higher than `version_max`.
+    pub(super) async fn send_at_most<C: Call>(
         &mut self,
         context: &ClientContext,
         request: &C,

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! At the end all faults are lifted, producers finish their retries, and an audit reads every log.
-//! [`cluster`] and [`operations`] run several nodes with the same building blocks.
+//! [`cluster`], [`operations`] and [`transactions`] run several nodes with the same building blocks.
 
 mod admin;
 mod audit;
@@ -43,3 +43,4 @@ mod transactions;
 pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;
 pub(crate) use operations::run_operations;
+pub(crate) use transactions::run as run_transactions;

@@ -1,117 +1,114 @@
-//! Reads the copies with `read_committed`: from any replica during the run, and from all at its end.
+//! Reads every in-sync replica at the end of a run, and checks it against the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::caller::{Caller, Target};
-use super::copier::TIMEOUT_MS;
-use super::ledger::{COMPACTED, Copied, PARTITIONS, Partition};
-use crate::history::Event;
+use super::caller::{Caller, NAMES_VERSION_MAX};
+use super::ledger::RecordNumber;
+use super::producer::TIMEOUT;
+use super::reader;
+use super::topics::{PURGED, Partition, RECREATED};
 use crate::node::link::pause;
 
 /// The time that a healthy cluster has to end a transaction after its timeout.
 const ABORT_TIME_MAX: Duration = Duration::from_secs(8);
 
-/// Reads random replicas until the run finishes. Each read is checked against the ledger.
-pub(super) async fn follow(mut caller: Caller) {
-    let mut positions = BTreeMap::new();
-    while !caller.context.is_finishing() {
-        pause(&mut caller.rng, 10, 100).await;
-        let partition = caller.rng.pick(&PARTITIONS);
-        let Some(described) = caller.describe(partition).await else {
-            continue;
-        };
-        let target = Target::Node(caller.rng.pick(&described.replica_nodes));
-        let position = positions.entry(partition).or_insert(0);
-        if caller.rng.percent(10) {
-            *position = 0;
-        }
-        if let Some(read) = caller.read(target, partition, *position).await {
-            *position = read.next;
-        }
-    }
+/// The content of one replica.
+struct Replica {
+    partition: Partition,
+    node: i32,
+    log_start: i64,
+    end: i64,
+    visible: BTreeSet<RecordNumber>,
 }
 
-/// Checks the final state, after all copiers have stopped. Also compares every in-sync replica
-/// with its leader.
-pub(super) async fn audit(mut caller: Caller, copiers: u32) {
+/// Checks the final state, after all producers have stopped.
+pub(super) async fn audit(mut caller: Caller) {
     // The timeout of the last transaction may still be running, and a commit may lack its markers.
-    runtime::sleep(Duration::from_millis(TIMEOUT_MS.into()) + Duration::from_secs(1)).await;
-    let mut contents = [const { Vec::new() }; 3];
-    for (partition, content) in PARTITIONS.into_iter().zip(&mut contents) {
-        let Some((copies, end)) =
-            read_all(&mut caller, Target::Leader(partition), partition, 0).await
-        else {
-            return;
+    runtime::sleep(TIMEOUT + Duration::from_secs(1)).await;
+    let mut replicas = Vec::new();
+    for partition in caller.shared.plan.partitions() {
+        let described = loop {
+            match caller.describe(partition).await {
+                Some(described) if described.leader_id > 0 => break described,
+                _ => pause(&mut caller.rng, 10, 100).await,
+            }
         };
-        let described = caller.describe(partition).await;
-        for node in described.map(|it| it.isr_nodes).unwrap_or_default() {
-            let Some((theirs, _)) = read_all(&mut caller, Target::Node(node), partition, end).await
-            else {
+        let (mut nodes, mut end) = (described.isr_nodes, 0);
+        nodes.sort_by_key(|&node| node != described.leader_id);
+        for node in nodes {
+            let Some(replica) = Box::pin(read_all(&mut caller, partition, node, end)).await else {
                 return;
             };
-            if comparable(partition, &theirs) != comparable(partition, &copies) {
-                caller.violation(&format!(
-                    "node {node} has {theirs:?} in {partition:?}, not {copies:?}"
-                ));
-            }
+            end = replica.end;
+            replicas.push(replica);
         }
-        *content = copies;
     }
+    let sources = caller.shared.ledger.borrow().sources();
     let mut positions = Vec::new();
-    for copier in 0..copiers {
-        positions.push(caller.position(copier).await);
+    for source in sources {
+        positions.push((source, caller.position(source).await));
     }
-    let ledger = caller.ledger.borrow();
-    if let Err(what) = ledger.check(&contents, &positions) {
+    let ledger = caller.shared.ledger.borrow();
+    let mut results = vec![ledger.check_commits()];
+    for it in replicas.iter().filter(|it| it.partition.0 != RECREATED) {
+        let log_start = if it.partition.0 == PURGED {
+            it.log_start
+        } else {
+            0
+        };
+        let checked = ledger.check_replica(it.partition, log_start, &it.visible);
+        results.push(checked.map_err(|what| format!("on node {}, {what}", it.node)));
+    }
+    let check_position = |(source, position)| ledger.check_position(source, position);
+    results.extend(positions.into_iter().map(check_position));
+    for what in results.into_iter().filter_map(Result::err) {
         caller.violation(&what);
     }
-    let (begun, committed) = (ledger.begun(), ledger.acknowledged().count());
-    let summary = format!("{committed} of {begun} transactions were acknowledged as committed");
-    caller.context.record_event(Event::Action(summary));
-}
-
-/// Drops the records that replicas may have compacted at different times.
-fn comparable(partition: Partition, copies: &[Copied]) -> Vec<Copied> {
-    if partition.0 != COMPACTED {
-        return copies.to_vec();
-    }
-    let latest: BTreeMap<u32, Copied> = copies.iter().map(|&it| (it.key(), it)).collect();
-    latest.into_values().collect()
+    let (begun, committed) = (ledger.transactions.len(), ledger.acknowledged().count());
+    caller.trace(format_args!(
+        "{committed} of {begun} transactions were acknowledged as committed"
+    ));
 }
 
 /// Reads a replica up to its high watermark, which must be at least `end_min`. Reports a violation
 /// if it does not get there, which means that a transaction is still open.
 async fn read_all(
     caller: &mut Caller,
-    target: Target,
     partition: Partition,
+    node: i32,
     end_min: i64,
-) -> Option<(Vec<Copied>, i64)> {
-    let (mut copies, mut next, mut last) = (Vec::new(), 0, None);
-    let mut deadline = runtime::now().after(ABORT_TIME_MAX);
+) -> Option<Replica> {
+    let mut replica = Replica {
+        partition,
+        node,
+        log_start: 0,
+        end: 0,
+        visible: BTreeSet::new(),
+    };
+    let (mut deadline, mut last) = (runtime::now().after(ABORT_TIME_MAX), None);
     while runtime::now() < deadline {
-        let Some(read) = caller.read(target, partition, next).await else {
+        let wanted = [(partition, replica.end)];
+        let Some((_, read)) = reader::read(caller, node, &wanted, NAMES_VERSION_MAX)
+            .await
+            .pop()
+        else {
             pause(&mut caller.rng, 10, 100).await;
             continue;
         };
-        if read.next > next {
+        if read.next > replica.end {
             deadline = runtime::now().after(ABORT_TIME_MAX);
         }
-        (next, last) = (read.next, Some((read.last_stable, read.high_watermark)));
-        copies.extend(read.copies);
-        if next >= read.high_watermark.max(end_min) {
-            return Some((copies, next));
+        (replica.end, last) = (read.next, Some(read.offsets));
+        replica.log_start = replica.log_start.max(read.offsets.log_start);
+        replica.visible.extend(read.visible);
+        if read.next >= read.offsets.high_watermark.max(end_min) {
+            return Some(replica);
         }
     }
-    let on_leader = caller
-        .read(Target::Leader(partition), partition, next)
-        .await;
-    let on_leader = on_leader.map(|it| (it.last_stable, it.high_watermark));
-    let leader = caller.describe(partition).await.map(|it| it.leader_id);
     caller.violation(&format!(
-        "{partition:?} on {target:?} is stuck at {next}, with last stable offset and high watermark {last:?}; \
-         leader {leader:?} had reached {end_min} and now has {on_leader:?}"
+        "{partition:?} on node {node} is stuck at {} with {last:?}, and its leader had reached {end_min}",
+        replica.end
     ));
     None
 }

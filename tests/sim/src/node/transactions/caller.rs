@@ -1,29 +1,33 @@
-//! Sends requests to coordinators and leaders, and retries them as Kafka's clients do.
+//! Finds coordinators and leaders, and sends requests to them on one connection per node.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin;
-use client::consumer::AbortedFilter;
-use record::{Batches, Records};
-use types::{ErrorCode, TopicId};
+use types::{ErrorCode, Monotonic};
 use wire::Call;
-use wire::messages::{create_topics, fetch, find_coordinator, metadata, offset_fetch};
+use wire::messages::{find_coordinator, metadata, offset_fetch};
 
-use super::ledger::{Copied, Ledger, PLAIN, Partition};
+use super::clients::Failure;
+use super::faults::{Cause, Faults};
+use super::ledger::{Ledger, Source};
+use super::plan::Plan;
+use super::stable::StableOffsets;
+use super::topics::Partition;
+use crate::history::Event;
 use crate::node::context::{ClientContext, error_name};
-use crate::node::link::{Link, pause};
+use crate::node::link::{Link, LinkError, pause};
 use crate::rng::Rng;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The number of link latencies by which the mixed group's timeouts are extended. Between two
 /// heartbeats, a member waits for up to two replicated writes, each of which may queue behind another.
 pub(super) const GROUP_TIMEOUT_LATENCIES: u32 = 12;
 
-/// The last version of Produce, Fetch and Metadata that takes topic names.
+/// The last version of Fetch and Metadata that takes topic names.
 pub(super) const NAMES_VERSION_MAX: i16 = 12;
 
 /// The last version of OffsetFetch for a single group.
@@ -32,56 +36,76 @@ const OFFSET_FETCH_VERSION: i16 = 7;
 /// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
-    /// The transaction coordinator of a copier.
+    /// The coordinator of the transactional ID with this number.
     Transactions(u32),
-    /// The group coordinator of a copier.
+    /// The coordinator of the group with this number.
     Group(u32),
     Leader(Partition),
     Node(i32),
 }
 
-/// Returns a copier's transactional ID, which is also the name of its group.
-pub(super) fn name(copier: u32) -> String {
-    format!("client-{copier}")
+/// Returns the transactional ID or the group with this number.
+pub(super) fn name(number: u32) -> String {
+    format!("client-{number}")
 }
 
-/// The result of one `read_committed` fetch.
-pub(super) struct Read {
-    pub(super) copies: Vec<Copied>,
-    pub(super) next: i64,
-    pub(super) last_stable: i64,
-    pub(super) high_watermark: i64,
+/// The state that the transactional clients of a run share.
+pub(super) struct Shared {
+    pub(super) context: Rc<ClientContext>,
+    pub(super) plan: Plan,
+    pub(super) faults: RefCell<Faults>,
+    pub(super) ledger: RefCell<Ledger>,
+    pub(super) stable: RefCell<BTreeMap<Partition, StableOffsets>>,
+    /// The latency of the slowest link between nodes.
+    pub(super) latency: Cell<Duration>,
+    /// Whether the topics have been created.
+    pub(super) has_topics: Cell<bool>,
+    /// Whether the operator must leave all replicas where they are.
+    pub(super) holds_replicas: Cell<bool>,
+}
+
+struct Connection {
+    link: Link,
+    /// The latest time at which the connection is known to have worked.
+    worked: Monotonic,
 }
 
 pub(super) struct Caller {
-    pub(super) context: Rc<ClientContext>,
-    pub(super) ledger: Rc<RefCell<Ledger>>,
+    pub(super) shared: Rc<Shared>,
     pub(super) rng: Rng,
-    /// The latency of the slowest link between nodes.
-    pub(super) latency: Duration,
-    links: BTreeMap<i32, Link>,
+    request_timeout: Duration,
+    connections: BTreeMap<i32, Connection>,
     nodes: BTreeMap<Target, i32>,
 }
 
 impl Caller {
-    pub(super) fn new(
-        context: &Rc<ClientContext>,
-        ledger: &Rc<RefCell<Ledger>>,
-        latency: Duration,
-        rng: Rng,
-    ) -> Self {
+    pub(super) fn new(shared: &Rc<Shared>, mut rng: Rng) -> Self {
+        // JoinGroup can wait for the group's whole timeout.
+        let request_timeout = Duration::from_millis(rng.pick(shared.plan.request_timeouts_ms))
+            + 2 * GROUP_TIMEOUT_LATENCIES * shared.latency.get();
         Self {
-            context: Rc::clone(context),
-            ledger: Rc::clone(ledger),
+            shared: Rc::clone(shared),
             rng,
-            latency,
-            links: BTreeMap::new(),
+            request_timeout,
+            connections: BTreeMap::new(),
             nodes: BTreeMap::new(),
         }
     }
 
+    pub(super) fn is_finishing(&self) -> bool {
+        self.shared.context.is_finishing()
+    }
+
     pub(super) fn violation(&self, what: &str) {
-        self.context.unexpected(format!("transactions: {what}"));
+        let now = runtime::now().since_start();
+        let what = format!("transactions, at {now:.3?}: {what}");
+        self.shared.context.unexpected(what);
+    }
+
+    /// Adds a line to the history for whoever reads it.
+    pub(super) fn trace(&self, what: std::fmt::Arguments<'_>) {
+        let line = format!("{:.3?} {what}", runtime::now().since_start());
+        self.shared.context.record_event(Event::Action(line));
     }
 
     /// Sends a request until `code_of` its response is not a retriable error.
@@ -92,26 +116,36 @@ impl Caller {
         code_of: impl Fn(&C::Response) -> i16,
     ) -> Result<C::Response, i16> {
         loop {
-            if let Some(response) = self.call_once(target, request, version_max).await {
+            if let Ok(response) = self.call_once(target, request, version_max).await {
                 match code_of(&response) {
                     0 => return Ok(response),
                     code if ErrorCode::from_wire(code).is_some_and(ErrorCode::is_retriable) => {}
                     code => return Err(code),
                 }
             }
-            self.nodes.remove(&target);
+            self.forget(target);
             pause(&mut self.rng, 5, 100).await;
         }
     }
 
-    async fn call_once<C: Call>(
+    pub(super) async fn call_once<C: Call>(
         &mut self,
         target: Target,
         request: &C,
         version_max: i16,
-    ) -> Option<C::Response> {
-        let node = Box::pin(self.find(target)).await?;
+    ) -> Result<C::Response, Failure> {
+        let node = Box::pin(self.find(target)).await.ok_or(Failure::NotSent)?;
         self.call_node(node, request, version_max).await
+    }
+
+    /// Sends a request to a random broker.
+    pub(super) async fn call_any<C: Call>(
+        &mut self,
+        request: &C,
+        version_max: i16,
+    ) -> Option<C::Response> {
+        let node = self.any_node();
+        self.call_node(node, request, version_max).await.ok()
     }
 
     async fn call_node<C: Call>(
@@ -119,54 +153,99 @@ impl Caller {
         node: i32,
         request: &C,
         version_max: i16,
-    ) -> Option<C::Response> {
-        let mut link = match self.links.remove(&node) {
-            Some(link) => link,
-            None => self.dial(node).await?,
-        };
-        let response = link
-            .call_at_most(&self.context, request, version_max)
-            .await
-            .ok()?;
-        self.links.insert(node, link);
-        Some(response)
+    ) -> Result<C::Response, Failure> {
+        let requests = std::slice::from_ref(request);
+        let mut responses = Box::pin(self.pipeline(node, requests, version_max, 0)).await?;
+        responses.pop().ok_or(Failure::NoResponse)
     }
 
-    async fn dial(&self, node: i32) -> Option<Link> {
-        let address = self.context.brokers.get(usize::try_from(node - 1).ok()?);
-        let address = address
-            .copied()
-            .unwrap_or_else(|| self.context.address.get());
-        let dialled = Box::pin(Link::dial_at(&self.context, address, i16::MAX));
-        let mut link = runtime::timeout(REQUEST_TIMEOUT, dialled)
-            .await
-            .ok()?
-            .ok()?;
-        // JoinGroup can wait for the group's whole timeout.
-        link.set_request_timeout(REQUEST_TIMEOUT + 2 * GROUP_TIMEOUT_LATENCIES * self.latency);
-        Some(link)
+    /// Sends requests up to `gap_max_ms` apart without waiting for their responses. Returns the
+    /// responses that arrive before the connection is lost.
+    pub(super) async fn pipeline<C: Call>(
+        &mut self,
+        node: i32,
+        requests: &[C],
+        version_max: i16,
+        gap_max_ms: u64,
+    ) -> Result<Vec<C::Response>, Failure> {
+        let Connection { mut link, worked } = match self.connections.remove(&node) {
+            Some(connection) => connection,
+            None => self.dial(node).await.ok_or(Failure::NotSent)?,
+        };
+        let (began, mut responses) = (runtime::now(), Vec::new());
+        let (context, rng) = (&self.shared.context, &mut self.rng);
+        let exchange = async {
+            for (index, request) in requests.iter().enumerate() {
+                if index > 0 {
+                    pause(rng, 0, gap_max_ms).await;
+                }
+                link.send_at_most(context, request, version_max).await?;
+            }
+            for _ in requests {
+                responses.push(link.receive::<C>(context).await?);
+            }
+            Ok(())
+        };
+        let exchanged: Result<(), LinkError> = exchange.await;
+        let may_disconnect =
+            || (self.shared.faults.borrow()).was_active(Cause::Disconnect(node), worked);
+        match exchanged {
+            Ok(()) => drop(self.connections.insert(
+                node,
+                Connection {
+                    link,
+                    worked: began,
+                },
+            )),
+            Err(LinkError::Io(_)) if !may_disconnect() => {
+                self.violation(&format!(
+                    "node {node} closed a connection during {}",
+                    C::KEY
+                ));
+            }
+            Err(_) => {}
+        }
+        Ok(responses)
+    }
+
+    async fn dial(&self, node: i32) -> Option<Connection> {
+        let (context, worked) = (&self.shared.context, runtime::now());
+        let address = *context.brokers.get(usize::try_from(node - 1).ok()?)?;
+        let dialled = Box::pin(Link::dial_at(context, address, i16::MAX));
+        let mut link = runtime::timeout(DIAL_TIMEOUT, dialled).await.ok()?.ok()?;
+        link.set_request_timeout(self.request_timeout);
+        Some(Connection { link, worked })
     }
 
     /// Gives up the connection to a target without closing it. The next request opens another.
     pub(super) fn abandon(&mut self, target: Target) -> Option<Link> {
-        self.links.remove(self.nodes.get(&target)?)
+        Some(self.connections.remove(self.nodes.get(&target)?)?.link)
     }
 
-    fn any_node(&mut self) -> i32 {
-        let index = self.rng.index(self.context.brokers.len().max(1));
-        i32::try_from(index).expect("a cluster has few nodes") + 1
+    /// Makes the next request look for the target's node again.
+    pub(super) fn forget(&mut self, target: Target) {
+        self.nodes.remove(&target);
     }
 
-    async fn find(&mut self, target: Target) -> Option<i32> {
+    pub(super) fn all_nodes(&self) -> Vec<i32> {
+        (1..).take(self.shared.context.brokers.len()).collect()
+    }
+
+    pub(super) fn any_node(&mut self) -> i32 {
+        let all = self.all_nodes();
+        self.rng.pick(&all)
+    }
+
+    pub(super) async fn find(&mut self, target: Target) -> Option<i32> {
         let node = match (target, self.nodes.get(&target)) {
             (Target::Node(node), _) | (_, Some(&node)) => return Some(node),
             (Target::Leader(partition), None) => self.describe(partition).await?.leader_id,
-            (Target::Group(copier), None) => {
-                self.coordinator(copier, find_coordinator::KEY_GROUP)
+            (Target::Group(number), None) => {
+                self.coordinator(number, find_coordinator::KEY_GROUP)
                     .await?
             }
-            (Target::Transactions(copier), None) => {
-                self.coordinator(copier, find_coordinator::KEY_TRANSACTION)
+            (Target::Transactions(number), None) => {
+                self.coordinator(number, find_coordinator::KEY_TRANSACTION)
                     .await?
             }
         };
@@ -174,181 +253,62 @@ impl Caller {
         Some(node)
     }
 
-    async fn coordinator(&mut self, copier: u32, key_type: i8) -> Option<i32> {
+    async fn coordinator(&mut self, number: u32, key_type: i8) -> Option<i32> {
         let request = find_coordinator::Request {
             key_type,
-            ..admin::find_coordinator(&name(copier), i16::MAX)
+            ..admin::find_coordinator(&name(number), i16::MAX)
         };
-        let node = self.any_node();
-        let found = admin::coordinator_found(self.call_node(node, &request, i16::MAX).await?);
+        let found = admin::coordinator_found(self.call_any(&request, i16::MAX).await?);
         Some(found.ok()?.0)
     }
 
-    /// Creates a topic, however long that takes, and returns its ID.
-    pub(super) async fn create_topic(
+    /// Asks a random broker for a topic's metadata.
+    pub(super) async fn describe_topic(&mut self, topic: &str) -> Option<metadata::Topic> {
+        let request = client::metadata::request(Some(&[topic]), false);
+        let mut response = self.call_any(&request, NAMES_VERSION_MAX).await?;
+        response.topics.pop().filter(|it| it.error_code == 0)
+    }
+
+    pub(super) async fn describe(
         &mut self,
-        topic: &str,
-        partitions: i32,
-        configs: &[(&str, &str)],
-    ) -> TopicId {
-        let config = |&(name, value): &(&str, &str)| create_topics::Config {
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-        };
-        let create = create_topics::Request {
-            topics: vec![create_topics::Topic {
-                name: topic.to_owned(),
-                num_partitions: partitions,
-                replication_factor: -1,
-                assignments: Vec::new(),
-                configs: configs.iter().map(config).collect(),
-            }],
-            timeout_ms: 1_000,
-            validate_only: false,
-        };
-        let describe = client::metadata::request(Some(&[topic]), false);
+        (topic, index): Partition,
+    ) -> Option<metadata::Partition> {
+        let mut partitions = self.describe_topic(topic).await?.partitions.into_iter();
+        partitions.find(|it| it.partition_index == index)
+    }
+
+    /// Returns a source's committed position, once no transaction has a pending one.
+    pub(super) async fn position(&mut self, source: Source) -> u32 {
         loop {
-            let node = self.any_node();
-            self.call_node(node, &create, i16::MAX).await;
-            let described = self.call_node(node, &describe, NAMES_VERSION_MAX).await;
-            let mut topics = described.into_iter().flat_map(|it| it.topics);
-            if let Some(found) = topics.find(|it| it.error_code == 0) {
-                return found.topic_id;
+            if let Some(position) = self.try_position(source).await {
+                return position;
             }
             pause(&mut self.rng, 5, 100).await;
         }
     }
 
-    /// Asks a random broker for a partition's metadata.
-    pub(super) async fn describe(
-        &mut self,
-        (topic, index): Partition,
-    ) -> Option<metadata::Partition> {
-        let (node, request) = (
-            self.any_node(),
-            client::metadata::request(Some(&[topic]), false),
-        );
-        let response = self.call_node(node, &request, NAMES_VERSION_MAX).await?;
-        let mut partitions = response.topics.into_iter().flat_map(|it| it.partitions);
-        partitions.find(|it| it.partition_index == index)
-    }
-
-    /// Returns a copier's committed position, once no transaction has a pending one.
-    pub(super) async fn position(&mut self, copier: u32) -> u32 {
+    pub(super) async fn try_position(&mut self, source: Source) -> Option<u32> {
         let request = offset_fetch::Request {
             require_stable: true,
-            ..admin::offsets_of_group(&name(copier), OFFSET_FETCH_VERSION)
-        };
-        let code_of = |response: &offset_fetch::Response| {
-            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-            partitions
-                .map(|it| it.error_code)
-                .fold(response.error_code, i16::max)
-        };
-        // Name the partition, because a pending first offset is not among "all offsets".
-        let request = offset_fetch::Request {
+            // Name the partition, because a pending first offset is not among "all offsets".
             topics: Some(vec![offset_fetch::Topic {
-                name: PLAIN.to_owned(),
-                partition_indexes: vec![0],
+                name: source.partition.0.to_owned(),
+                partition_indexes: vec![source.partition.1],
             }]),
-            ..request
+            ..admin::offsets_of_group(&name(source.group), OFFSET_FETCH_VERSION)
         };
-        match self
-            .call(
-                Target::Group(copier),
-                (&request, OFFSET_FETCH_VERSION),
-                code_of,
-            )
-            .await
-        {
-            Ok(response) => {
-                let found = response.topics.iter().flat_map(|it| &it.partitions).next();
-                found
-                    .and_then(|it| u32::try_from(it.committed_offset).ok())
-                    .unwrap_or(0)
+        let target = Target::Group(source.group);
+        if let Ok(response) = self.call_once(target, &request, OFFSET_FETCH_VERSION).await {
+            let found = response.topics.iter().flat_map(|it| &it.partitions).next();
+            let code = found.map_or(0, |it| it.error_code).max(response.error_code);
+            if code == 0 {
+                return Some(u32::try_from(found?.committed_offset).unwrap_or(0));
             }
-            Err(code) => {
+            if !ErrorCode::from_wire(code).is_some_and(ErrorCode::is_retriable) {
                 self.violation(&format!("OffsetFetch failed: {}", error_name(code)));
-                0
             }
         }
+        self.forget(target);
+        None
     }
-
-    /// Fetches once with `read_committed` and checks the records. Returns `None` on any error.
-    pub(super) async fn read(
-        &mut self,
-        target: Target,
-        (topic, partition): Partition,
-        from: i64,
-    ) -> Option<Read> {
-        let size = self.rng.pick(&[1, 500, 100_000, 100_000]);
-        let request = fetch::Request {
-            max_wait_ms: 20,
-            min_bytes: 1,
-            max_bytes: size,
-            isolation_level: 1,
-            topics: vec![fetch::Topic {
-                topic: topic.to_owned(),
-                partitions: vec![fetch::Partition {
-                    partition,
-                    fetch_offset: from,
-                    partition_max_bytes: size,
-                    ..fetch::Partition::default()
-                }],
-                ..fetch::Topic::default()
-            }],
-            ..fetch::Request::default()
-        };
-        let response = self.call_once(target, &request, NAMES_VERSION_MAX).await;
-        let response =
-            response.and_then(|it| it.responses.into_iter().flat_map(|it| it.partitions).next());
-        let Some(response) = response.filter(|it| it.error_code == 0) else {
-            self.nodes.remove(&target);
-            return None;
-        };
-        let read = decode(response, from, &mut self.ledger.borrow_mut());
-        read.map_err(|what| {
-            self.violation(&format!(
-                "{topic}-{partition} from {from} on {target:?}: {what}"
-            ));
-        })
-        .ok()
-    }
-}
-
-fn decode(
-    response: fetch::PartitionResponse,
-    from: i64,
-    ledger: &mut Ledger,
-) -> Result<Read, String> {
-    let mut read = Read {
-        copies: Vec::new(),
-        next: from,
-        last_stable: response.last_stable_offset,
-        high_watermark: response.high_watermark,
-    };
-    let mut filter = AbortedFilter::new(response.aborted_transactions.unwrap_or_default());
-    for batch in Batches::new(&response.records.unwrap_or_default()) {
-        let batch = batch.map_err(|error| error.to_string())?;
-        let header = batch.header();
-        read.next = header.base_offset().get() + i64::from(header.last_offset_delta()) + 1;
-        if read.next > read.last_stable || read.last_stable > read.high_watermark {
-            return Err(format!(
-                "a batch ends at {}, beyond the last stable offset",
-                read.next
-            ));
-        }
-        if !filter.admits(&batch) {
-            continue;
-        }
-        for record in Records::new(header, batch.body()) {
-            let value = record.map_err(|error| error.to_string())?.value;
-            let copy = value
-                .and_then(Copied::from_bytes)
-                .ok_or("a record was never written")?;
-            ledger.see(copy)?;
-            read.copies.push(copy);
-        }
-    }
-    Ok(read)
 }

@@ -1,275 +1,169 @@
-//! One instance of a copier. It commits, aborts, vanishes, stalls and repeats old requests.
+//! An application that copies its inputs exactly once. It commits, aborts, stalls and vanishes.
 
-use client::producer::TransactionProtocol;
-use record::{BatchBuilder, Compression, NewRecord, Producer};
-use types::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
-use wire::messages::{
-    add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id, produce,
-    txn_offset_commit,
-};
+use std::time::Duration;
 
-use super::caller::{Caller, NAMES_VERSION_MAX, Target, name};
-use super::ledger::{Copied, PARTITIONS, PLAIN, Stage};
-use crate::node::context::error_name;
-use crate::node::link::{Link, pause};
+use super::batches;
+use super::clients::{Client, Reaction};
+use super::faults::Cause;
+use super::ledger::{Source, Stage, Transaction};
+use super::producer::{Membership, Producer, TIMEOUT_MS};
+use super::topics::{self, PLAIN, Partition, UNREPLICATED};
+use crate::node::link::pause;
 
-/// The transaction timeout, in milliseconds.
-pub(super) const TIMEOUT_MS: u16 = 2_000;
-
-/// The errors that a producer gets after another instance or a timeout has fenced it.
-const FENCED: [ErrorCode; 5] = [
-    ErrorCode::ProducerFenced,
-    ErrorCode::InvalidProducerEpoch,
-    ErrorCode::InvalidProducerIdMapping,
-    ErrorCode::InvalidTxnState,
-    ErrorCode::TransactionAbortable,
+const CLIENTS: [Client; 6] = [
+    Client::Java3,
+    Client::Java4,
+    Client::Java4,
+    Client::Librdkafka,
+    Client::Librdkafka,
+    Client::KafkaJs,
 ];
 
-/// The reason why an instance must start again.
-enum Stop {
-    Vanished,
-    Refused(&'static str, i16),
+/// The inputs that a transaction may consume.
+pub(super) struct Input {
+    pub(super) source: Source,
+    pub(super) position: u32,
+    pub(super) membership: Option<Membership>,
 }
 
 /// Runs instances one after the other, with pauses of up to `pause_max_ms`, until the run finishes.
-pub(super) async fn run(mut caller: Caller, copier: u32, pause_max_ms: u64) {
-    while !caller.context.is_finishing() {
-        let protocol = caller
-            .rng
-            .pick(&[TransactionProtocol::V1, TransactionProtocol::V2]);
-        let mut instance = Instance {
-            caller: &mut caller,
-            copier,
-            protocol,
-            producer: (-1, -1),
-            sequence: Sequence::ZERO,
-            late: None,
-        };
-        if let Err(Stop::Refused(api, code)) = Box::pin(instance.run()).await
-            && !FENCED.iter().any(|fenced| fenced.code() == code)
-        {
-            caller.violation(&format!("{api} of {}: {}", name(copier), error_name(code)));
-        }
-        pause(&mut caller.rng, 0, pause_max_ms).await;
+pub(super) async fn run(mut producer: Producer, pause_max_ms: u64) {
+    while !producer.caller.is_finishing() {
+        Box::pin(run_instance(&mut producer)).await;
+        pause(&mut producer.caller.rng, 0, pause_max_ms).await;
     }
 }
 
-struct Instance<'a> {
-    caller: &'a mut Caller,
-    copier: u32,
-    protocol: TransactionProtocol,
-    /// The producer ID and epoch.
-    producer: (i64, i16),
-    /// The next sequence number, which is the same in all partitions.
-    sequence: Sequence,
-    /// An earlier EndTxn, and an abandoned connection on which it will arrive again.
-    late: Option<(Link, end_txn::Request)>,
+async fn run_instance(producer: &mut Producer) -> Option<()> {
+    let client = producer.caller.rng.pick(&CLIENTS);
+    producer.restart(client).await.ok()?;
+    let source = Source {
+        group: producer.number,
+        partition: (PLAIN, 0),
+    };
+    let mut position = producer.caller.position(source).await;
+    while !producer.caller.is_finishing() {
+        let input = Input {
+            source,
+            position,
+            membership: None,
+        };
+        position = Box::pin(transact(producer, input)).await?;
+        if producer.caller.rng.percent(50) {
+            let idle_max_ms = producer.caller.shared.plan.idle_max_ms;
+            pause(&mut producer.caller.rng, 0, idle_max_ms).await;
+        }
+    }
+    Some(())
 }
 
-impl Instance<'_> {
-    async fn run(&mut self) -> Result<(), Stop> {
-        let request = init_producer_id::Request {
-            transactional_id: Some(name(self.copier)),
-            transaction_timeout_ms: TIMEOUT_MS.into(),
-            ..Default::default()
-        };
-        let target = Target::Transactions(self.copier);
-        let response = self
-            .caller
-            .call(target, (&request, i16::MAX), |it| it.error_code)
-            .await;
-        let response = response.map_err(|code| Stop::Refused("InitProducerId", code))?;
-        self.producer = (response.producer_id, response.producer_epoch);
-        let mut position = self.caller.position(self.copier).await;
-        while !self.caller.context.is_finishing() {
-            position = Box::pin(self.transact(position)).await?;
-            pause(&mut self.caller.rng, 0, 150).await;
-        }
-        Ok(())
+/// Runs one transaction. Returns the next position, or `None` if the instance has ended.
+pub(super) async fn transact(producer: &mut Producer, input: Input) -> Option<u32> {
+    let number = producer.caller.shared.ledger.borrow_mut().begin();
+    let (id, position) = (producer.number, input.position);
+    producer
+        .caller
+        .trace(format_args!("client {id} begins transaction {number}"));
+    let next = match Box::pin(fill(producer, number, input)).await {
+        Ok(next) => next,
+        Err(Reaction::Abort) => return recover(producer).await.map(|()| position),
+        Err(Reaction::Retry | Reaction::Restart) => return None,
+    };
+    match producer.caller.rng.between(1, 40) {
+        1 => return None,
+        2 => pause(&mut producer.caller.rng, 0, u64::from(TIMEOUT_MS) * 3 / 2).await,
+        3..=14 => return producer.end(false).await.ok().map(|()| position),
+        _ => {}
     }
+    update(producer, number, |it| it.stage = Stage::CommitSent);
+    producer.end(true).await.ok()?;
+    update(producer, number, |it| it.stage = Stage::CommitAcknowledged);
+    Some(next)
+}
 
-    /// Runs one transaction from `position`, and returns the next position.
-    async fn transact(&mut self, position: u32) -> Result<u32, Stop> {
-        let (copier, transaction) = (self.copier, self.caller.ledger.borrow_mut().begin());
-        if self.protocol == TransactionProtocol::V1 {
-            self.add().await?;
+fn update(producer: &Producer, number: usize, change: impl FnOnce(&mut Transaction)) {
+    change(&mut producer.caller.shared.ledger.borrow_mut().transactions[number]);
+}
+
+/// Writes a transaction's records and offsets, and returns the position after it.
+async fn fill(producer: &mut Producer, number: usize, input: Input) -> Result<u32, Reaction> {
+    let is_member = input.membership.is_some();
+    for round in 0..producer.caller.rng.pick(&[1, 1, 2]) {
+        let partitions = draw_partitions(producer, round == 0, is_member);
+        // These may wait from the moment at which the unreplicated partition is added.
+        let adds_unreplicated = partitions.contains(&(UNREPLICATED, 0));
+        update(producer, number, |it| {
+            it.needs_unreplicated |= adds_unreplicated;
+        });
+        producer.add(&partitions).await?;
+        let written = Box::pin(write(producer, number, &partitions)).await;
+        let needs_unreplicated = producer.history.borrow().needs_unreplicated();
+        update(producer, number, |it| {
+            it.needs_unreplicated |= needs_unreplicated;
+        });
+        written?;
+        producer.deliver_late().await;
+        let linger_percent = producer.caller.shared.plan.linger_percent;
+        if !is_member && producer.caller.rng.percent(linger_percent) {
+            pause(&mut producer.caller.rng, 0, u64::from(TIMEOUT_MS) * 2 / 5).await;
         }
-        let next = position + self.caller.rng.pick(&[1, 1, 2]);
-        for input in position..next {
-            self.write(Copied {
-                copier,
-                input,
-                transaction,
-            })
+    }
+    let next = input.position + producer.caller.rng.pick(&[0, 1, 1, 2]);
+    if next > input.position {
+        update(producer, number, |it| {
+            it.inputs = Some((input.source, input.position..next));
+        });
+        producer
+            .send_position(input.source, next, input.membership)
             .await?;
-            self.deliver_late().await;
-        }
-        self.commit_position(next).await?;
-        let is_commit = match self.caller.rng.between(1, 40) {
-            1 => return Err(Stop::Vanished),
-            2 => {
-                pause(&mut self.caller.rng, 0, u64::from(TIMEOUT_MS) * 3 / 2).await;
-                true
-            }
-            3..=12 => false,
-            _ => true,
-        };
-        if is_commit {
-            self.caller
-                .ledger
-                .borrow_mut()
-                .reach(transaction, Stage::CommitSent);
-        }
-        self.end(is_commit).await?;
-        if !is_commit {
-            return Ok(position);
-        }
-        self.caller
-            .ledger
-            .borrow_mut()
-            .reach(transaction, Stage::CommitAcknowledged);
-        Ok(next)
     }
+    Ok(next)
+}
 
-    async fn add(&mut self) -> Result<(), Stop> {
-        let topic = |(name, index): (&str, i32)| add_partitions_to_txn::Topic {
-            name: name.to_owned(),
-            partitions: vec![index],
-        };
-        let target = Target::Transactions(self.copier);
-        for partition in PARTITIONS {
-            let request = add_partitions_to_txn::Request {
-                v3_and_below_transactional_id: name(self.copier),
-                v3_and_below_producer_id: self.producer.0,
-                v3_and_below_producer_epoch: self.producer.1,
-                v3_and_below_topics: vec![topic(partition)],
-            };
-            let added = self.caller.call(target, (&request, i16::MAX), |response| {
-                response.results_by_topic_v3_and_below[0].results_by_partition[0]
-                    .partition_error_code
-            });
-            added
-                .await
-                .map_err(|code| Stop::Refused("AddPartitionsToTxn", code))?;
-        }
-        let request = add_offsets_to_txn::Request {
-            transactional_id: name(self.copier),
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-            group_id: name(self.copier),
-        };
-        let added = self
-            .caller
-            .call(target, (&request, i16::MAX), |it| it.error_code)
-            .await;
-        added
-            .map(drop)
-            .map_err(|code| Stop::Refused("AddOffsetsToTxn", code))
+/// Draws the partition of each batch of one round of writes.
+fn draw_partitions(producer: &mut Producer, is_first: bool, is_member: bool) -> Vec<Partition> {
+    let (shared, rng) = (&producer.caller.shared, &mut producer.caller.rng);
+    let is_offline = shared
+        .faults
+        .borrow()
+        .was_active(Cause::Outage, runtime::now());
+    let mut partitions = shared.plan.partitions();
+    partitions.retain(|&(topic, _)| match topic {
+        // A member that waited for it would miss its heartbeats.
+        UNREPLICATED => !is_member && rng.percent(if is_offline { 3 } else { 30 }),
+        PLAIN => rng.percent(15),
+        _ => rng.percent(40),
+    });
+    if is_first {
+        partitions.push(rng.pick(&topics::partitions(PLAIN).collect::<Vec<_>>()));
     }
+    let repeat = |partition| std::iter::repeat_n(partition, rng.pick(&[1, 1, 2, 3]));
+    partitions.into_iter().flat_map(repeat).collect()
+}
 
-    async fn write(&mut self, copy: Copied) -> Result<(), Stop> {
-        let producer = Producer {
-            id: ProducerId(self.producer.0),
-            epoch: ProducerEpoch(self.producer.1),
-            base_sequence: self.sequence,
-        };
-        let mut builder = BatchBuilder::new(Compression::None)
-            .with_producer(producer)
-            .transactional();
-        let record = NewRecord {
-            timestamp: runtime::wall_clock(),
-            key: Some(&copy.key().to_be_bytes()),
-            value: Some(&copy.to_bytes()),
-            headers: &[],
-        };
-        builder.push(&record).expect("one record fits in a batch");
-        let records = builder.build().ok();
-        let version_max = self.protocol.produce_version_max().min(NAMES_VERSION_MAX);
-        for partition in PARTITIONS {
-            let request = produce::Request {
-                transactional_id: Some(name(self.copier)),
-                acks: -1,
-                timeout_ms: 1_000,
-                topic_data: vec![produce::TopicData {
-                    name: partition.0.to_owned(),
-                    partition_data: vec![produce::PartitionData {
-                        index: partition.1,
-                        records: records.clone(),
-                    }],
-                    ..Default::default()
-                }],
-            };
-            let code_of =
-                |it: &produce::Response| it.responses[0].partition_responses[0].error_code;
-            let written =
-                self.caller
-                    .call(Target::Leader(partition), (&request, version_max), code_of);
-            written
-                .await
-                .map_err(|code| Stop::Refused("Produce", code))?;
-        }
-        self.sequence = self.sequence.after(1);
-        Ok(())
+/// Writes batches, but at times gives up on those in flight, as after `delivery.timeout.ms`.
+async fn write(
+    producer: &mut Producer,
+    number: usize,
+    partitions: &[Partition],
+) -> Result<(), Reaction> {
+    if producer.client == Client::KafkaJs || producer.caller.rng.percent(95) {
+        return batches::write(producer, number, partitions).await;
     }
+    producer.started.get_or_insert_with(runtime::now);
+    let patience = Duration::from_micros(producer.caller.rng.between(100, 5_000));
+    let written = runtime::timeout(patience, batches::write(producer, number, partitions));
+    written.await.unwrap_or(Err(Reaction::Abort))
+}
 
-    async fn commit_position(&mut self, position: u32) -> Result<(), Stop> {
-        let request = txn_offset_commit::Request {
-            transactional_id: name(self.copier),
-            group_id: name(self.copier),
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-            topics: vec![txn_offset_commit::Topic {
-                name: PLAIN.to_owned(),
-                partitions: vec![txn_offset_commit::Partition {
-                    committed_offset: position.into(),
-                    ..Default::default()
-                }],
-            }],
-            ..Default::default()
-        };
-        let request = (&request, self.protocol.end_version_max());
-        let target = Target::Group(self.copier);
-        let committed = self
-            .caller
-            .call(target, request, |it| it.topics[0].partitions[0].error_code);
-        committed
-            .await
-            .map(drop)
-            .map_err(|code| Stop::Refused("TxnOffsetCommit", code))
+/// Aborts after an error. Sequence numbers may be unused, so version 1 also needs a new epoch.
+async fn recover(producer: &mut Producer) -> Option<()> {
+    // Older releases of librdkafka leave the abort to InitProducerId.
+    if producer.client != Client::Librdkafka || producer.caller.rng.percent(50) {
+        producer.end(false).await.ok()?;
     }
-
-    async fn end(&mut self, committed: bool) -> Result<(), Stop> {
-        let request = end_txn::Request {
-            transactional_id: name(self.copier),
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-            committed,
-        };
-        let target = Target::Transactions(self.copier);
-        // Ending on a new connection is also how Flink resumes a transaction.
-        let abandoned = self
-            .caller
-            .rng
-            .percent(20)
-            .then(|| self.caller.abandon(target));
-        let call = (&request, self.protocol.end_version_max());
-        let response = self.caller.call(target, call, |it| it.error_code).await;
-        let response = response.map_err(|code| Stop::Refused("EndTxn", code))?;
-        if self.protocol == TransactionProtocol::V2 {
-            self.producer = (response.producer_id, response.producer_epoch);
-            self.sequence = Sequence::ZERO;
-        }
-        self.late = abandoned.flatten().map(|link| (link, request));
-        Ok(())
+    if producer.is_v1() {
+        producer.bump_epoch().await.ok()?;
     }
-
-    /// Repeats the previous transaction's EndTxn, which must not affect this one.
-    async fn deliver_late(&mut self) {
-        if let Some((mut link, request)) = self.late.take() {
-            let version_max = self.protocol.end_version_max();
-            let _any_result = link
-                .call_at_most(&self.caller.context, &request, version_max)
-                .await;
-        }
-    }
+    Some(())
 }

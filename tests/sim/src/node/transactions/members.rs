@@ -1,7 +1,9 @@
 //! A group whose members use either protocol, so that it is converted in both directions.
 //!
 //! A member that was expired may believe for a while that it still owns a partition. What must hold
-//! is that it can no longer commit once the partition has been given to another member.
+//! is that it can no longer commit once the partition has been given to another member. In some runs
+//! the members copy the inputs of their partitions in transactions, each with its own producer
+//! (KIP-447), and the audit checks that every input is copied once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,11 +18,14 @@ use wire::messages::{
 };
 
 use super::caller::{Caller, GROUP_TIMEOUT_LATENCIES, Target, name};
+use super::clients::Client;
+use super::copier::{self, Input};
+use super::ledger::Source;
+use super::producer::Producer;
+use super::topics::{SHARED, partition_count};
 use crate::node::context::error_name;
 use crate::node::link::pause;
 
-pub(super) const TOPIC: &str = "shared";
-pub(super) const PARTITIONS: i32 = 3;
 pub(super) const SLOTS: usize = 3;
 
 /// The group's number, which no copier has.
@@ -92,17 +97,32 @@ impl Ownership {
     fn has_settled(&self) -> bool {
         let mut owned: Vec<Vec<i32>> = (0..SLOTS).map(|slot| self.of(slot)).collect();
         owned.sort();
-        let is_settled = owned.into_iter().eq((0..PARTITIONS).map(|it| vec![it]));
+        let is_settled = owned
+            .into_iter()
+            .eq((0..partition_count(SHARED)).map(|it| vec![it]));
         self.is_settled.update(|was| was || is_settled);
         self.is_settled.get()
     }
 }
 
 /// Fills a slot with one member after the other, until the run finishes and the group has settled.
-pub(super) async fn run(mut caller: Caller, ownership: Rc<Ownership>, slot: usize, topic: TopicId) {
+/// With a producer, the members commit in transactions.
+pub(super) async fn run(
+    mut caller: Caller,
+    producer: Option<Producer>,
+    ownership: Rc<Ownership>,
+    slot: usize,
+    topic: TopicId,
+) {
+    let mut processor = producer.map(|producer| Processor {
+        producer,
+        is_initialized: false,
+        positions: BTreeMap::new(),
+    });
     for life in 0_u32.. {
         let mut member = Member {
             caller: &mut caller,
+            processor: processor.as_mut(),
             ownership: &ownership,
             slot,
             id: String::new(),
@@ -132,8 +152,52 @@ pub(super) async fn run(mut caller: Caller, ownership: Rc<Ownership>, slot: usiz
 /// An API and its error code.
 type Refused = (&'static str, i16);
 
+/// The transactional part of a slot's application.
+struct Processor {
+    producer: Producer,
+    is_initialized: bool,
+    /// The position in each partition, with the time at which the member got that partition.
+    positions: BTreeMap<i32, (Monotonic, u32)>,
+}
+
+impl Processor {
+    /// Copies some inputs of a partition that was assigned at this time.
+    async fn process(
+        &mut self,
+        partition: i32,
+        assigned: Monotonic,
+        member: (&str, i32),
+    ) -> Option<()> {
+        if !self.is_initialized {
+            let clients = [Client::Java3, Client::Java4, Client::Librdkafka];
+            let client = self.producer.caller.rng.pick(&clients);
+            self.producer.restart(client).await.ok()?;
+            self.is_initialized = true;
+        }
+        let source = Source {
+            group: GROUP,
+            partition: (SHARED, partition),
+        };
+        let position = match self.positions.remove(&partition) {
+            Some((since, position)) if since == assigned => position,
+            _ => self.producer.caller.try_position(source).await?,
+        };
+        let membership = Some((member.0.to_owned(), member.1));
+        let input = Input {
+            source,
+            position,
+            membership,
+        };
+        let next = copier::transact(&mut self.producer, input).await;
+        self.is_initialized = next.is_some();
+        self.positions.insert(partition, (assigned, next?));
+        Some(())
+    }
+}
+
 struct Member<'a> {
     caller: &'a mut Caller,
+    processor: Option<&'a mut Processor>,
     ownership: &'a Ownership,
     slot: usize,
     id: String,
@@ -143,7 +207,7 @@ struct Member<'a> {
 
 impl Member<'_> {
     fn is_over(&self) -> bool {
-        self.caller.context.is_finishing() && self.ownership.has_settled()
+        self.caller.is_finishing() && self.ownership.has_settled()
     }
 
     async fn run_consumer(&mut self, topic_id: TopicId) -> Result<(), Refused> {
@@ -158,8 +222,8 @@ impl Member<'_> {
                 group_id: name(GROUP),
                 member_id: self.id.clone(),
                 member_epoch: self.epoch,
-                rebalance_timeout_ms: group_timeout_ms(self.caller.latency),
-                subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+                rebalance_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
+                subscribed_topic_names: Some(vec![SHARED.to_owned()]),
                 server_assignor: Some(assignor.to_owned()),
                 topic_partitions: Some(owned.into_iter().collect()),
                 ..Default::default()
@@ -207,13 +271,13 @@ impl Member<'_> {
     async fn run_generation(&mut self) -> Result<(), Refused> {
         let asked = runtime::now();
         let subscription = Subscription {
-            topics: vec![TOPIC.to_owned()],
+            topics: vec![SHARED.to_owned()],
             ..Default::default()
         };
         let request = join_group::Request {
             group_id: name(GROUP),
-            session_timeout_ms: group_timeout_ms(self.caller.latency),
-            rebalance_timeout_ms: group_timeout_ms(self.caller.latency),
+            session_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
+            rebalance_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
             member_id: self.id.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocols: vec![join_group::Protocol {
@@ -266,9 +330,10 @@ impl Member<'_> {
     /// Passes the time until the next heartbeat, sometimes beyond the session timeout, and commits.
     /// Returns whether the member stays.
     async fn work(&mut self) -> bool {
-        let is_finishing = self.caller.context.is_finishing();
+        let is_finishing = self.caller.is_finishing();
         let stalls = !is_finishing && self.caller.rng.percent(3);
-        let stall_ms = u64::from(group_timeout_ms(self.caller.latency).unsigned_abs()) * 5 / 2;
+        let stall_ms =
+            u64::from(group_timeout_ms(self.caller.shared.latency.get()).unsigned_abs()) * 5 / 2;
         pause(
             &mut self.caller.rng,
             20,
@@ -278,7 +343,14 @@ impl Member<'_> {
         let owned = self.ownership.of(self.slot);
         if !owned.is_empty() {
             let partition = self.caller.rng.pick(&owned);
-            self.commit(partition).await;
+            let assigned = self.ownership.owned.borrow()[self.slot][&partition];
+            match &mut self.processor {
+                Some(_) if is_finishing => {}
+                Some(processor) => {
+                    Box::pin(processor.process(partition, assigned, (&self.id, self.epoch))).await;
+                }
+                None => self.commit(partition).await,
+            }
         }
         if is_finishing {
             !self.is_over()
@@ -294,7 +366,7 @@ impl Member<'_> {
             generation_id_or_member_epoch: self.epoch,
             member_id: self.id.clone(),
             topics: vec![offset_commit::Topic {
-                name: TOPIC.to_owned(),
+                name: SHARED.to_owned(),
                 partitions: vec![offset_commit::Partition {
                     partition_index,
                     ..Default::default()
@@ -318,8 +390,10 @@ impl Member<'_> {
 fn round_robin(members: &[join_group::Member]) -> Vec<sync_group::Assignment> {
     let assign = |(first, member): (i32, &join_group::Member)| {
         let assigned_partitions = vec![TopicPartitions {
-            topic: TOPIC.to_owned(),
-            partitions: (first..PARTITIONS).step_by(members.len()).collect(),
+            topic: SHARED.to_owned(),
+            partitions: (first..partition_count(SHARED))
+                .step_by(members.len())
+                .collect(),
         }];
         let assignment = Assignment {
             assigned_partitions,

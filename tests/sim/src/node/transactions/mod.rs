@@ -1,15 +1,36 @@
-//! Transactions in a run: copiers write each input to every partition exactly once, together with
-//! their position, while readers and a final audit check what `read_committed` shows.
+//! Transactions in a run: copiers write their inputs to changing sets of partitions and commit
+//! their positions, while a reader and a final audit check what `read_committed` shows.
 //!
-//! The inputs of a copier are the numbers from 0 on. Two instances share each transactional ID, so
-//! each is at times the other's zombie. Half of the runs also have a group of both protocols.
+//! ```text
+//!   copiers, group members ── producers ──► cluster ◄── operator: deletes records and topics,
+//!                                 │            │                  moves replicas and coordinators
+//!                                 ▼            ▼
+//!                   faults ──► clients       reader ──► ledger, stable
+//!                 (is this error justified?)           (is every transaction whole?)
+//! ```
+//!
+//! Cluster and operations runs add this workload to their own. A transactions run ([`run`]) has
+//! nothing else, and records when each of its faults lasts, so it excuses much less.
 
 mod audit;
+mod batches;
 mod caller;
+mod clients;
 mod copier;
+mod driver;
+mod faults;
+mod id;
 mod ledger;
 mod members;
+mod operator;
+mod plan;
+mod producer;
+mod reader;
+mod stable;
+mod topics;
 mod workload;
 
+pub(crate) use driver::run;
 pub(super) use members::group_timeout_ms;
-pub(super) use workload::{TOPICS, Workload};
+pub(super) use topics::TOPICS;
+pub(super) use workload::Workload;

@@ -1,28 +1,29 @@
 //! Starts the transactional clients and the mixed group of a run, and audits their work.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::Simulation;
+use runtime::sim::{NodeHandle, Simulation};
 use runtime::{Mesh, Queue, TaskGroup};
 
-use super::caller::Caller;
-use super::ledger::{COMPACTED, Ledger, PLAIN};
-use super::{audit, copier, members};
+use super::caller::{Caller, Shared};
+use super::faults::Faults;
+use super::operator::Operator;
+use super::plan::{Commits, Plan};
+use super::producer::Producer;
+use super::topics::SHARED;
+use super::{audit, copier, members, reader};
 use crate::node::context::ClientContext;
 use crate::rng::{Rng, mix};
 
-/// The topics of the workload.
-pub(in crate::node) const TOPICS: [&str; 3] = [PLAIN, COMPACTED, members::TOPIC];
+/// The number of the first transactional ID of the group's members, which no copier has.
+const MEMBER_IDS_FIRST: u32 = 10;
 
 /// The transactional clients of a run.
 #[derive(Clone)]
 pub(in crate::node) struct Workload {
-    context: Rc<ClientContext>,
-    ledger: Rc<RefCell<Ledger>>,
-    copiers: u32,
-    latency: Duration,
+    pub(super) shared: Rc<Shared>,
     rng: Rng,
 }
 
@@ -35,79 +36,83 @@ impl Workload {
         one_in: u64,
     ) -> Option<Self> {
         let mut rng = Rng::new(mix(seed));
-        (seed % one_in == 1).then(|| Self {
+        let plan = Plan::for_guest(&mut rng);
+        (seed % one_in == 1).then(|| Self::new(context, plan, Faults::unknown(), rng))
+    }
+
+    pub(super) fn new(context: &Rc<ClientContext>, plan: Plan, faults: Faults, rng: Rng) -> Self {
+        let shared = Rc::new(Shared {
             context: Rc::clone(context),
-            ledger: Rc::default(),
-            copiers: rng.pick(&[1, 2, 3]),
-            latency: Duration::ZERO,
-            rng,
-        })
+            plan,
+            faults: RefCell::new(faults),
+            ledger: RefCell::default(),
+            stable: RefCell::default(),
+            latency: Cell::default(),
+            has_topics: Cell::new(false),
+            holds_replicas: Cell::new(false),
+        });
+        Self { shared, rng }
     }
 
     /// Extends the clients' timeouts for links between nodes with this latency.
-    pub(in crate::node) fn with_latency(mut self, latency: Duration) -> Self {
-        self.latency = latency;
+    pub(in crate::node) fn with_latency(self, latency: Duration) -> Self {
+        self.shared.latency.set(latency);
         self
     }
 
     /// Starts a host that runs the clients until the run finishes.
     pub(in crate::node) fn start(&self, simulation: &Simulation) {
-        self.context.begin();
+        self.spawn(simulation);
+    }
+
+    /// Like [`Self::start`], and returns the host.
+    pub(super) fn spawn(&self, simulation: &Simulation) -> NodeHandle {
+        self.shared.context.begin();
         let workload = self.clone();
         let main = move |_: Mesh<(), ()>| {
             let workload = workload.clone();
             Box::pin(async move {
                 workload.run().await;
-                workload.context.end();
+                workload.shared.context.end();
             })
         };
-        simulation.spawn_node("transactions", 1, main);
+        simulation.spawn_node("transactions", 1, main)
     }
 
     /// Audits the copies once the clients have finished. The cluster must be healthy.
     pub(in crate::node) async fn audit(&self) {
-        let caller = self.caller(self.rng.clone());
-        Box::pin(audit::audit(caller, self.copiers)).await;
-    }
-
-    fn caller(&self, rng: Rng) -> Caller {
-        Caller::new(&self.context, &self.ledger, self.latency, rng)
+        Box::pin(audit::audit(Caller::new(&self.shared, self.rng.clone()))).await;
     }
 
     /// Creates the topics and runs the clients until the run finishes.
     pub(in crate::node) async fn run(&self) {
-        let mut rng = self.rng.clone();
-        let plain = [
-            ("segment.ms", rng.pick(&["100", "1000", "600000"])),
-            ("durability", rng.pick(&["group", "group", "os"])),
-        ];
-        let compacted = [
-            ("segment.ms", "100"),
-            ("cleanup.policy", "compact"),
-            ("min.cleanable.dirty.ratio", "0.01"),
-            ("delete.retention.ms", rng.pick(&["0", "500"])),
-        ];
-        let has_members = rng.percent(50);
-        let mut caller = || self.caller(rng.fork());
-        let (mut admin, clients) = (caller(), TaskGroup::new());
-        admin.create_topic(PLAIN, 2, &plain).await;
-        admin.create_topic(COMPACTED, 1, &compacted).await;
-        for number in 0..self.copiers {
-            for pause_max_ms in [500, 4_000] {
-                clients.spawn(Queue::Latency, copier::run(caller(), number, pause_max_ms));
+        let (plan, mut rng) = (&self.shared.plan, self.rng.clone());
+        let mut caller = || Caller::new(&self.shared, rng.fork());
+        let (mut operator, clients) = (Operator::new(caller()), TaskGroup::new());
+        for topic in &plan.topics {
+            Box::pin(operator.create(topic)).await;
+        }
+        for number in 0..plan.copiers {
+            let history = Rc::default();
+            let rival = (number < plan.rivals).then_some(4_000);
+            for pause_max_ms in std::iter::once(500).chain(rival) {
+                let producer = Producer::new(caller(), number, Rc::clone(&history));
+                clients.spawn(Queue::Latency, copier::run(producer, pause_max_ms));
             }
         }
-        clients.spawn(Queue::Latency, audit::follow(caller()));
-        if has_members {
-            let topic = admin
-                .create_topic(members::TOPIC, members::PARTITIONS, &[])
-                .await;
+        clients.spawn(Queue::Latency, reader::follow(caller()));
+        if let Some(commits) = plan.group {
+            let topic = Box::pin(operator.create(SHARED)).await;
             let ownership = Rc::default();
-            for slot in 0..members::SLOTS {
-                let member = members::run(caller(), Rc::clone(&ownership), slot, topic);
-                clients.spawn(Queue::Latency, member);
+            for (slot, number) in (0..members::SLOTS).zip(MEMBER_IDS_FIRST..) {
+                let producer = (commits == Commits::Transactional)
+                    .then(|| Producer::new(caller(), number, Rc::default()));
+                let member = members::run(caller(), producer, Rc::clone(&ownership), slot, topic);
+                clients.spawn(Queue::Latency, Box::pin(member));
             }
         }
+        self.shared.has_topics.set(true);
+        clients.spawn(Queue::Latency, Box::pin(operator.run()));
         clients.join_all().await;
     }
 }

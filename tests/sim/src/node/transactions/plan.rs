@@ -1,0 +1,99 @@
+//! The choices that hold for a whole run. Each seed enables a random subset of the operator's
+//! actions, so that rare combinations are common in some runs.
+
+use super::topics::{self, COMPACTED, PLAIN, PURGED, Partition, RECREATED, UNREPLICATED};
+use crate::rng::Rng;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    DeleteRecords,
+    Recreate,
+    MovePartition,
+    MoveCoordinator,
+    /// Deletes records, and then moves their partition and the coordinators.
+    Drain,
+}
+
+/// What the members of the run's group commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Commits {
+    Plain,
+    Transactional,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) copiers: u32,
+    /// The number of copiers that have a second instance with the same transactional ID.
+    pub(super) rivals: u32,
+    /// The longest pause between two transactions that are not back to back.
+    pub(super) idle_max_ms: u64,
+    /// The share of writes after which a transaction stays open for a while.
+    pub(super) linger_percent: u64,
+    pub(super) group: Option<Commits>,
+    /// The topics that transactions write to.
+    pub(super) topics: Vec<&'static str>,
+    /// The node that has the only replica of [`UNREPLICATED`].
+    pub(super) unreplicated_on: Option<i32>,
+    pub(super) actions: Vec<Action>,
+    pub(super) request_timeouts_ms: &'static [u64],
+}
+
+impl Plan {
+    /// Draws the plan for a run whose own operators place the replicas.
+    pub(super) fn for_guest(rng: &mut Rng) -> Self {
+        let copiers = rng.pick(&[1, 2, 3]);
+        let groups = [
+            None,
+            None,
+            Some(Commits::Plain),
+            Some(Commits::Transactional),
+        ];
+        Self {
+            copiers,
+            rivals: rng.pick(&[1, copiers]),
+            idle_max_ms: 300,
+            linger_percent: rng.pick(&[0, 10]),
+            group: rng.pick(&groups),
+            topics: vec![PLAIN, COMPACTED, PURGED],
+            unreplicated_on: None,
+            actions: vec![Action::DeleteRecords],
+            request_timeouts_ms: &[1_500],
+        }
+    }
+
+    /// Draws the plan for a transactions run on this many nodes.
+    pub(super) fn for_nodes(nodes: i32, rng: &mut Rng) -> Self {
+        let mut actions = vec![Action::DeleteRecords, Action::Recreate];
+        if nodes > 1 {
+            actions.extend([
+                Action::MovePartition,
+                Action::MoveCoordinator,
+                Action::Drain,
+            ]);
+        }
+        actions.retain(|_| rng.percent(45));
+        let all: Vec<i32> = (1..=nodes).collect();
+        let unreplicated_on = (nodes > 1 && rng.percent(45)).then(|| rng.pick(&all));
+        let mut topics = vec![PLAIN, COMPACTED, PURGED];
+        topics.extend(actions.contains(&Action::Recreate).then_some(RECREATED));
+        topics.extend(unreplicated_on.map(|_| UNREPLICATED));
+        Self {
+            copiers: rng.pick(&[2, 3, 4]),
+            rivals: rng.pick(&[0, 0, 1]),
+            idle_max_ms: rng.pick(&[300, 1_500]),
+            linger_percent: rng.pick(&[15, 50]),
+            group: rng.percent(25).then_some(Commits::Transactional),
+            topics,
+            unreplicated_on,
+            actions,
+            // The second is longer than a request waits in the coordinator, as in real clients.
+            request_timeouts_ms: &[1_500, 7_000, 7_000],
+        }
+    }
+
+    pub(super) fn partitions(&self) -> Vec<Partition> {
+        let topics = self.topics.iter().copied();
+        topics.flat_map(topics::partitions).collect()
+    }
+}
