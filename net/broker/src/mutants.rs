@@ -65,5 +65,8 @@ types::mutants! {
         DirectoriesShareAppendQueue,
         /// An append waits for a hung directory without a limit.
         AppendWaitsWithoutLimit,
+
+        /// A refused batch holds back the later ones on its connection only if its sequence is 0.
+        OnlySequenceZeroComesFirst,
     }
 }

@@ -7,6 +7,7 @@ use coordinator::mutants::Mutant as Group;
 use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
 use storage::mutants::Mutant as Storage;
+use transaction::Mutant as Transaction;
 
 use crate::run::Kind;
 
@@ -20,6 +21,7 @@ pub(crate) enum Mutant {
     Controller(Controller),
     Quorum(Quorum),
     Broker(Broker),
+    Transaction(Transaction),
 }
 
 /// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
@@ -269,11 +271,53 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
     ),
 ];
 
+/// The mutants that transactions runs catch. The transaction crate's own simulation catches all of
+/// its mutants, and those here show that whole nodes and real clients would notice them too.
+const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
+    (
+        "ongoing-before-markers",
+        Mutant::Transaction(Transaction::OngoingBeforeMarkers),
+    ),
+    (
+        "previous-markers-sent-again",
+        Mutant::Transaction(Transaction::PreviousMarkersSentAgain),
+    ),
+    (
+        "previous-partitions-inherited",
+        Mutant::Transaction(Transaction::PreviousPartitionsInherited),
+    ),
+    (
+        "inherited-connections-closed",
+        Mutant::Transaction(Transaction::InheritedConnectionsClosed),
+    ),
+    (
+        "connection-outlives-epoch",
+        Mutant::Transaction(Transaction::ConnectionOutlivesEpoch),
+    ),
+    (
+        "end-on-older-connection",
+        Mutant::Transaction(Transaction::EndOnOlderConnection),
+    ),
+    (
+        "marker-restarts-sequences",
+        Mutant::Transaction(Transaction::MarkerRestartsSequences),
+    ),
+    (
+        "deletion-restarts-sequences",
+        Mutant::Transaction(Transaction::DeletionRestartsSequences),
+    ),
+    (
+        "only-sequence-zero-comes-first",
+        Mutant::Broker(Broker::OnlySequenceZeroComesFirst),
+    ),
+];
+
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
     NODE_MUTANTS
         .iter()
         .chain(CLUSTER_MUTANTS)
         .chain(OPERATIONS_MUTANTS)
+        .chain(TRANSACTIONS_MUTANTS)
 }
 
 /// Returns a mutant's name on the command line.
@@ -294,6 +338,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
     let tables = [
         (CLUSTER_MUTANTS, Kind::Cluster),
         (OPERATIONS_MUTANTS, Kind::Operations),
+        (TRANSACTIONS_MUTANTS, Kind::Transactions),
     ];
     let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
@@ -306,7 +351,12 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
     if mutant == Mutant::Replica(Replica::PowerFailureIgnored) {
         broker::mutants::choose(is_enabled.then_some(Broker::RestoredDiskTrusted));
     }
+    // A leader also remembers the batches that it has refused, which would mostly hide this mutant.
+    if mutant == Mutant::Broker(Broker::OnlySequenceZeroComesFirst) {
+        transaction::choose(is_enabled.then_some(Transaction::RefusedBatchOvertaken));
+    }
     match mutant {
+        Mutant::Transaction(mutant) => transaction::choose(is_enabled.then_some(mutant)),
         Mutant::Storage(mutant) => storage::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Group(mutant) => coordinator::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Replica(mutant) => replica::mutants::choose(is_enabled.then_some(mutant)),

@@ -9,6 +9,7 @@ use wire::messages::produce::{PartitionResponse, RequestView};
 use wire::messages::topic::TopicRef;
 
 use crate::api::resolve;
+use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
 /// Returns the sequence number that a batch must have if the log does not know its producer. Call
@@ -30,7 +31,9 @@ pub(super) fn first_sequence(
     if first_batches.is_behind(topic, index, sequence, received) {
         return FirstSequence::Zero;
     }
-    if sequence == Sequence::ZERO || is_refused || header.attributes().is_transactional() {
+    let may_be_forgotten = (is_refused || header.attributes().is_transactional())
+        && !mutants::is_on(Mutant::OnlySequenceZeroComesFirst);
+    if sequence == Sequence::ZERO || may_be_forgotten {
         first_batches.note(topic, index, sequence, received);
     }
     FirstSequence::Any

@@ -12,7 +12,7 @@ use super::caller::{Target, name};
 use super::clients::{Api, Excuse, Failure, Reaction};
 use super::ledger::RecordNumber;
 use super::producer::{Attempt, Producer, result_of};
-use super::topics::{Partition, loses_batches};
+use super::topics::{Partition, RECREATED, loses_batches};
 use crate::node::link::pause;
 
 const KEYS: [u8; 5] = [0, 1, 2, 3, 4];
@@ -175,11 +175,11 @@ async fn send(
 
 fn excuses(producer: &Producer, batch: &Batch, follows_failure: bool) -> Vec<Excuse> {
     // The first attempt may have been stored and deleted, while its successor was kept. In version
-    // 2, a transaction must also start with the sequence number 0.
-    let has_predecessor =
-        batch.attempts > 1 || (!producer.is_v1() && batch.sequence != Sequence::ZERO);
-    let deleted =
-        (loses_batches(batch.partition.0) && has_predecessor).then_some(Excuse::DeletedBatch);
+    // 2, a transaction must also start with the sequence number 0 in a new topic, as in Kafka.
+    let topic = batch.partition.0;
+    let may_be_deleted = (loses_batches(topic) && batch.attempts > 1)
+        || (topic == RECREATED && !producer.is_v1() && batch.sequence != Sequence::ZERO);
+    let deleted = may_be_deleted.then_some(Excuse::DeletedBatch);
     let earlier = follows_failure.then_some(Excuse::EarlierBatchFailed);
     deleted.into_iter().chain(earlier).collect()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::admin;
 use types::{ErrorCode, Monotonic};
 use wire::Call;
+use wire::api::ApiKey;
 use wire::messages::{find_coordinator, metadata, offset_fetch};
 
 use super::clients::Failure;
@@ -68,6 +69,9 @@ struct Connection {
     link: Link,
     /// The latest time at which the connection is known to have worked.
     worked: Monotonic,
+    /// Whether its last request looked for a leader or coordinator. A node that is cut off from the
+    /// others closes the connection after such a response.
+    has_looked_up: bool,
 }
 
 pub(super) struct Caller {
@@ -168,7 +172,11 @@ impl Caller {
         version_max: i16,
         gap_max_ms: u64,
     ) -> Result<Vec<C::Response>, Failure> {
-        let Connection { mut link, worked } = match self.connections.remove(&node) {
+        let Connection {
+            mut link,
+            worked,
+            has_looked_up,
+        } = match self.connections.remove(&node) {
             Some(connection) => connection,
             None => self.dial(node).await.ok_or(Failure::NotSent)?,
         };
@@ -187,16 +195,21 @@ impl Caller {
             Ok(())
         };
         let exchanged: Result<(), LinkError> = exchange.await;
-        let may_disconnect =
-            || (self.shared.faults.borrow()).was_active(Cause::Disconnect(node), worked);
+        let may_disconnect = || {
+            let faults = self.shared.faults.borrow();
+            faults.was_active(Cause::Disconnect(node), worked)
+                || (has_looked_up && faults.was_active(Cause::Failure, worked))
+        };
         match exchanged {
-            Ok(()) => drop(self.connections.insert(
-                node,
-                Connection {
+            Ok(()) => {
+                let has_looked_up = matches!(C::KEY, ApiKey::Metadata | ApiKey::FindCoordinator);
+                let connection = Connection {
                     link,
                     worked: began,
-                },
-            )),
+                    has_looked_up,
+                };
+                self.connections.insert(node, connection);
+            }
             Err(LinkError::Io(_)) if !may_disconnect() => {
                 self.violation(&format!(
                     "node {node} closed a connection during {}",
@@ -214,7 +227,11 @@ impl Caller {
         let dialled = Box::pin(Link::dial_at(context, address, i16::MAX));
         let mut link = runtime::timeout(DIAL_TIMEOUT, dialled).await.ok()?.ok()?;
         link.set_request_timeout(self.request_timeout);
-        Some(Connection { link, worked })
+        Some(Connection {
+            link,
+            worked,
+            has_looked_up: false,
+        })
     }
 
     /// Gives up the connection to a target without closing it. The next request opens another.

@@ -90,7 +90,7 @@ async fn fill(producer: &mut Producer, number: usize, input: Input) -> Result<u3
     let is_member = input.membership.is_some();
     for round in 0..producer.caller.rng.pick(&[1, 1, 2]) {
         let partitions = draw_partitions(producer, round == 0, is_member);
-        // These may wait from the moment at which the unreplicated partition is added.
+        // The addition may take effect long before its response arrives.
         let adds_unreplicated = partitions.contains(&(UNREPLICATED, 0));
         update(producer, number, |it| {
             it.needs_unreplicated |= adds_unreplicated;
@@ -102,11 +102,11 @@ async fn fill(producer: &mut Producer, number: usize, input: Input) -> Result<u3
             it.needs_unreplicated |= needs_unreplicated;
         });
         written?;
-        producer.deliver_late().await;
         let linger_percent = producer.caller.shared.plan.linger_percent;
         if !is_member && producer.caller.rng.percent(linger_percent) {
             pause(&mut producer.caller.rng, 0, u64::from(TIMEOUT_MS) * 2 / 5).await;
         }
+        producer.deliver_late().await;
     }
     let next = input.position + producer.caller.rng.pick(&[0, 1, 1, 2]);
     if next > input.position {

@@ -60,8 +60,8 @@ pub(super) struct Producer {
     pub(super) started: Option<Monotonic>,
     /// Whether an addition of this epoch got no response, and may yet begin another transaction.
     has_stray_addition: bool,
-    /// An earlier EndTxn, and an abandoned connection on which it will arrive again.
-    late: Option<(Link, end_txn::Request)>,
+    /// An earlier EndTxn, the connection on which it will arrive again, and when that was abandoned.
+    late: Option<(end_txn::Request, Link, Monotonic)>,
 }
 
 impl Producer {
@@ -208,6 +208,7 @@ impl Producer {
         let target = self.coordinator();
         // Ending on a new connection is also how Flink resumes a transaction.
         let reconnects = self.client != Client::KafkaJs && self.caller.rng.percent(15);
+        let began = runtime::now();
         let abandoned = reconnects.then(|| self.caller.abandon(target)).flatten();
         let response = self
             .call(Api::EndTxn, target, &request, |it| it.error_code)
@@ -218,16 +219,25 @@ impl Producer {
         } else {
             self.enter_epoch((response.producer_id, response.producer_epoch));
         }
-        self.late = abandoned.map(|link| (link, request));
+        self.late = abandoned.map(|link| (request, link, began));
         Ok(())
     }
 
     /// Repeats the previous transaction's EndTxn, which must not affect this one.
     pub(super) async fn deliver_late(&mut self) {
-        if let Some((mut link, request)) = self.late.take() {
-            let version_max = self.client.version_max(Api::EndTxn);
-            let context = &self.caller.shared.context;
-            let _any_result = link.call_at_most(context, &request, version_max).await;
+        let Some((request, mut link, abandoned)) = self.late.take() else {
+            return;
+        };
+        let (shared, version_max) = (&self.caller.shared, self.client.version_max(Api::EndTxn));
+        let is_active = |cause| shared.faults.borrow().was_active(cause, abandoned);
+        let may_have_moved = is_active(Cause::Failure) || is_active(Cause::Move);
+        let sent = link
+            .send_at_most(&shared.context, &request, version_max)
+            .await;
+        // A client closes the connection that it abandons. Only a new coordinator may rely on that,
+        // because it cannot know which connection has made the additions.
+        if sent.is_ok() && !(may_have_moved && self.is_v1()) {
+            let _any_result = link.receive::<end_txn::Request>(&shared.context).await;
         }
     }
 
