@@ -44,6 +44,7 @@ mod produce_fetch;
 mod quotas;
 mod replication;
 mod restores;
+mod rollbacks;
 mod service;
 mod support;
 mod tls;

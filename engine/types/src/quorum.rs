@@ -64,9 +64,70 @@ pub struct EntryId {
     pub index: u64,
 }
 
+/// The bits of a log index from this position upwards change only when the quorum is recovered.
+pub const RECOVERY_SHIFT: u32 = 32;
+
+/// The number of [`TermStart`]s that a log remembers.
+pub const TERM_STARTS_MAX: usize = 4_096;
+
+/// The entry in which a leader has written the random ID of its term.
+///
+/// A restored disk can hand out a term twice, so two logs are known to agree only if their terms
+/// have the same IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TermStart {
+    pub entry: EntryId,
+    pub id: u64,
+}
+
+impl TermStart {
+    /// Precedes the ID in the entry. No record has this length, so no other entry starts like this.
+    const PREFIX: [u8; 8] = *b"\xff\xff\xff\xffterm";
+
+    /// The size of one item in an encoded list.
+    pub const SIZE: usize = 24;
+
+    /// Returns the data of the entry that holds a term's ID.
+    pub fn entry_data(id: u64) -> Vec<u8> {
+        [Self::PREFIX, id.to_le_bytes()].concat()
+    }
+
+    /// Parses a data entry. Returns `None` if it does not hold a term's ID.
+    pub fn of_entry(entry: EntryId, data: &[u8]) -> Option<Self> {
+        let id = u64::from_le_bytes(data.strip_prefix(&Self::PREFIX)?.try_into().ok()?);
+        Some(Self { entry, id })
+    }
+
+    /// Encodes the term, index and ID of each item as little-endian `u64`s.
+    pub fn encode_list(starts: &[Self]) -> Vec<u8> {
+        let numbers = starts
+            .iter()
+            .flat_map(|it| [it.entry.term, it.entry.index, it.id]);
+        numbers.flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// The inverse of [`TermStart::encode_list`]. Returns `None` if the list is malformed, too long
+    /// or out of order.
+    pub fn decode_list(bytes: &[u8]) -> Option<Vec<Self>> {
+        if !bytes.len().is_multiple_of(Self::SIZE) || bytes.len() > TERM_STARTS_MAX * Self::SIZE {
+            return None;
+        }
+        let (items, _) = bytes.as_chunks::<8>().0.as_chunks::<3>();
+        let decode = |item: &[[u8; 8]; 3]| {
+            let [term, index, id] = item.map(u64::from_le_bytes);
+            let entry = EntryId { term, index };
+            Self { entry, id }
+        };
+        let starts: Vec<Self> = items.iter().map(decode).collect();
+        let is_ascending = starts
+            .is_sorted_by(|a, b| a.entry.term < b.entry.term && a.entry.index < b.entry.index);
+        is_ascending.then_some(starts)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Proposed data. The data is empty in the first entry of a leader's term.
+    /// Proposed data. The first entry of a leader's term is empty or holds a [`TermStart`].
     Data,
     /// A membership change.
     Membership,
@@ -180,6 +241,8 @@ impl Membership {
 pub struct Snapshot {
     pub last: EntryId,
     pub membership: Membership,
+    /// The latest term IDs in those entries, oldest first.
+    pub term_starts: Vec<TermStart>,
     /// The state after applying those entries. Empty if none of them had data.
     pub state: Vec<u8>,
 }
@@ -218,6 +281,7 @@ impl LogContent {
                     voters: BTreeSet::from([voter]),
                     ..Membership::default()
                 },
+                term_starts: Vec::new(),
                 state,
             },
             entries: Vec::new(),
@@ -252,6 +316,30 @@ mod tests {
         assert_eq!(BTreeSet::from(ids).len(), 3);
         assert_eq!(ids.map(VoterId::node), [0, 0, i32::MAX].map(NodeId));
         assert_eq!(ids[1].to_string(), "0/07070707");
+    }
+
+    #[test]
+    fn only_an_ascending_list_of_term_starts_is_decoded() {
+        let start = |term, index| {
+            let entry = EntryId { term, index };
+            TermStart::of_entry(entry, &TermStart::entry_data(term * 77)).unwrap()
+        };
+        let starts = [start(2, 5), start(4, 9)];
+        let bytes = TermStart::encode_list(&starts);
+        assert_eq!(TermStart::decode_list(&bytes).unwrap(), starts);
+        assert_eq!(TermStart::decode_list(&bytes[..47]), None);
+        let too_many = (1..).take(TERM_STARTS_MAX + 1).map(|it| start(it, it));
+        for wrong in [
+            vec![start(2, 5), start(2, 9)],
+            vec![start(2, 5), start(4, 5)],
+            too_many.collect(),
+        ] {
+            assert_eq!(
+                TermStart::decode_list(&TermStart::encode_list(&wrong)),
+                None
+            );
+        }
+        assert_eq!(TermStart::of_entry(EntryId::default(), &[7; 16]), None);
     }
 
     #[test]

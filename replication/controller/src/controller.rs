@@ -93,6 +93,7 @@ impl Controller {
             )),
             Request::BalanceLeaders => Ok(decide::elections::balance(&context)),
             Request::RecoverPartitions(ends) => Ok(decide::elections::recover(&context, ends)),
+            Request::SkipCounters => Ok(decide::rollback::skip_counters(&context)),
             Request::AlterPartitionReassignments {
                 assignments,
                 allow_replication_factor_change,
@@ -161,6 +162,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::RegisterBroker(_)
         | Request::ElectLeaders { .. }
         | Request::BalanceLeaders
+        | Request::SkipCounters
         // Below the level that stores ACLs, there are none to delete.
         | Request::DeleteAcls(_)
         | Request::RecoverPartitions(_)

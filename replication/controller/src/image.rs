@@ -30,6 +30,7 @@ use types::{
 
 use crate::acl::Acls;
 use crate::credential::{ScramCredential, ScramMechanism};
+use crate::mutants::{self, Mutant};
 use crate::quota::{QuotaEntity, Quotas};
 use shared_map::SharedMap;
 
@@ -41,7 +42,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = LEVEL_TRANSACTIONS;
+pub const LEVEL_NEWEST: u16 = LEVEL_TERM_IDS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -57,6 +58,14 @@ pub const LEVEL_SECURITY: u16 = 4;
 
 /// The first metadata level with transactions, the consumer group protocol and group configs.
 pub const LEVEL_TRANSACTIONS: u16 = 5;
+
+/// The first metadata level that only releases with dedicated controllers read. An earlier release
+/// would place replicas on one.
+pub const LEVEL_DEDICATED_CONTROLLERS: u16 = 5;
+
+/// The first metadata level at which the quorum's terms have IDs, and an election can skip leader
+/// epochs.
+pub const LEVEL_TERM_IDS: u16 = 6;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.
@@ -317,6 +326,15 @@ impl Image {
     /// they have seen.
     pub fn first_leader_epoch(&self) -> LeaderEpoch {
         self.first_leader_epoch
+    }
+
+    /// Returns the epoch of a partition's next leader. It lies above the epochs that undone changes
+    /// may have used, so that no replica mistakes their records for the leader's.
+    pub(crate) fn leader_epoch_after(&self, current: LeaderEpoch) -> LeaderEpoch {
+        if self.level < LEVEL_TERM_IDS || mutants::is_on(Mutant::UndoneEpochsReused) {
+            return current.next();
+        }
+        current.next().max(self.first_leader_epoch)
     }
 
     /// Returns the next incarnation to be allocated.

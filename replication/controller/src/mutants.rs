@@ -36,5 +36,9 @@ types::mutants! {
         LevelIgnored,
         /// The leader epochs of a re-created topic start at 0.
         RecreatedEpochsRestart,
+        /// Leader epochs are not skipped after an election that may have undone changes.
+        UndoneEpochsReused,
+        /// Replicas are placed on dedicated controllers.
+        ControllerGetsReplicas,
     }
 }

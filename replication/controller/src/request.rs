@@ -102,6 +102,9 @@ pub enum Request {
     /// Elects the replica with the longest log for partitions that have no in-sync or eligible
     /// replica, once enough log ends have been reported.
     RecoverPartitions(LogEnds),
+    /// Skips the leader epochs, incarnations and producer IDs that undone changes may have handed
+    /// out. This must be the first request after an election that could have undone any.
+    SkipCounters,
     /// Starts or cancels partition reassignments.
     AlterPartitionReassignments {
         assignments: Vec<ReplicaAssignment>,
@@ -146,6 +149,7 @@ pub enum Reply {
     },
     /// The number of partitions that have a leader again.
     RecoverPartitions(usize),
+    SkipCounters,
     AlterPartitionReassignments(Vec<Result<(), DecideError>>),
     UpdateFeatures,
     CreateAcls(Vec<Result<(), DecideError>>),

@@ -2,7 +2,7 @@
 
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, EntryType};
 use types::VoterId;
-use types::quorum::{Entry, EntryId, EntryKind, HardState, Membership};
+use types::quorum::{Entry, EntryId, EntryKind, HardState, Membership, TermStart};
 
 use crate::change::{Change, decode_changes};
 
@@ -30,6 +30,11 @@ pub(crate) fn entry_kind(entry: &eraftpb::Entry) -> EntryKind {
         EntryType::EntryNormal => EntryKind::Data,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => EntryKind::Membership,
     }
+}
+
+pub(crate) fn term_start_of(entry: &eraftpb::Entry) -> Option<TermStart> {
+    let start = TermStart::of_entry(entry_id(entry), &entry.data);
+    start.filter(|_| entry_kind(entry) == EntryKind::Data)
 }
 
 pub(crate) fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {

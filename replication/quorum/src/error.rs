@@ -21,9 +21,18 @@ pub enum MessageError {
     /// election.
     #[error("the log lacks entries up to index {committed}, which this member had acknowledged")]
     EntriesLost { committed: u64 },
-    /// The member cannot follow this leader and must stop.
-    #[error("the leader lacks entry {index}, which is committed here")]
-    Diverged { index: u64 },
+    /// The sender's vote does not count until it has caught up.
+    #[error("the sender's data directory is an older copy")]
+    OlderCopy,
+    /// The two members cannot be in one quorum. It is not decided yet which of them must stop.
+    #[error("the sender has committed a different history")]
+    Forked,
+    /// The sender leads a different history and does not give way. This member must stop.
+    #[error("the leader lacks entries that are committed here")]
+    Diverged,
+    /// This member has been elected without entries that the sender has committed, and must stop.
+    #[error("the log lacks entries that the sender has committed")]
+    RolledBack,
 }
 
 /// The reason why a proposal or read was rejected.

@@ -16,17 +16,20 @@
 //! [`Member::tick`] every [`TICK`] while [`Member::needs_ticks`] is true.
 //!
 //! Start with `member`. `member::history` and `vote_guard` extend Raft to detect a log that was
-//! restored from an older copy and keep it from deciding elections.
+//! restored from an older copy and keep it from deciding elections. `member::forks` and `lineage`
+//! detect that it has decided one nevertheless.
 
 mod change;
 mod convert;
 mod error;
 mod leader;
+mod lineage;
 mod log;
 mod member;
 mod message;
 pub mod mutants;
 mod output;
+mod run;
 mod timing;
 mod vote_guard;
 
@@ -35,4 +38,5 @@ pub use error::{MessageError, ProposeError};
 pub use member::Member;
 pub use message::MESSAGE_SIZE_MAX;
 pub use output::{Output, ReadId, Replica, Role, Status, Write, WriteId};
+pub use run::{Generations, Run};
 pub use timing::TICK;

@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::util::limit_size;
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
-use types::quorum::{EntryId, LogContent};
+use types::quorum::{EntryId, LogContent, TERM_STARTS_MAX, TermStart};
 
 use crate::convert::{
-    entry_from_raft, entry_id, entry_to_raft, hard_state_to_raft, membership_to_raft,
+    entry_from_raft, entry_id, entry_to_raft, hard_state_to_raft, membership_to_raft, term_start_of,
 };
 
 /// The number of entries retained below a snapshot, so that slightly lagging members do not need
@@ -26,6 +26,8 @@ pub(crate) struct Log {
     /// The entry that precedes the first one in `entries`.
     base: EntryId,
     entries: VecDeque<Entry>,
+    /// The term IDs of the snapshot and of all later entries.
+    term_starts: Vec<TermStart>,
     /// This member's latest snapshot, kept while other members need it.
     snapshot: Option<Snapshot>,
     is_snapshot_wanted: Cell<bool>,
@@ -34,13 +36,16 @@ pub(crate) struct Log {
 impl Log {
     pub(crate) fn new(content: LogContent) -> Self {
         let entries = content.entries.into_iter();
+        let entries = entries.map(|entry| entry_to_raft(entry.id, entry.kind, entry.data));
+        let entries: VecDeque<Entry> = entries.collect();
+        let mut term_starts = content.snapshot.term_starts;
+        term_starts.extend(entries.iter().filter_map(term_start_of));
         Self {
             hard_state: hard_state_to_raft(&content.hard_state),
             membership: membership_to_raft(&content.snapshot.membership),
             base: content.snapshot.last,
-            entries: entries
-                .map(|entry| entry_to_raft(entry.id, entry.kind, entry.data))
-                .collect(),
+            entries,
+            term_starts,
             snapshot: None,
             is_snapshot_wanted: Cell::new(false),
         }
@@ -59,12 +64,38 @@ impl Log {
         if let Some(first) = entries.first() {
             self.entries.truncate(self.position(first.index));
             self.entries.extend(entries.iter().cloned());
+            self.term_starts.retain(|it| it.entry.index < first.index);
+            self.term_starts
+                .extend(entries.iter().filter_map(term_start_of));
         }
     }
 
+    pub(crate) fn entry(&self, index: u64) -> Option<&Entry> {
+        (index > self.base.index).then(|| self.entries.get(self.position(index)))?
+    }
+
+    pub(crate) fn term_starts(&self) -> &[TermStart] {
+        &self.term_starts
+    }
+
+    /// Returns the term IDs for a snapshot that ends at `index`.
+    pub(crate) fn term_starts_until(&self, index: u64) -> Vec<TermStart> {
+        let end = self
+            .term_starts
+            .partition_point(|it| it.entry.index <= index);
+        self.term_starts[end.saturating_sub(TERM_STARTS_MAX)..end].to_vec()
+    }
+
+    /// Returns whether the log is known to have proposed data after `index`.
+    pub(crate) fn has_data_after(&self, index: u64) -> bool {
+        let mut later = self.entries.iter().rev().take_while(|it| it.index > index);
+        later.any(|it| !it.data.is_empty() && it.context.is_empty())
+    }
+
     /// Discards all entries and restarts the log after a snapshot that ends at `last`.
-    pub(crate) fn reset_to_snapshot(&mut self, last: EntryId) {
+    pub(crate) fn reset_to_snapshot(&mut self, last: EntryId, term_starts: Vec<TermStart>) {
         self.base = last;
+        self.term_starts = term_starts;
         self.entries.clear();
         self.snapshot = None;
     }
@@ -75,6 +106,11 @@ impl Log {
         while let Some(first) = self.entries.pop_front_if(|entry| entry.index <= kept_from) {
             self.base = entry_id(&first);
         }
+        let covered = self
+            .term_starts
+            .partition_point(|it| it.entry.index <= self.base.index);
+        self.term_starts
+            .drain(..covered.saturating_sub(TERM_STARTS_MAX));
     }
 
     /// Returns the entries after `index`.

@@ -6,7 +6,7 @@ use std::mem;
 use raft::eraftpb::{self, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus};
 use types::limits::METADATA_ENTRY_SIZE_MAX;
-use types::quorum::{EntryId, EntryKind, LogContent, Membership, Snapshot};
+use types::quorum::{EntryId, EntryKind, LogContent, Membership, Snapshot, TermStart};
 use types::{ByteCount, VoterId};
 
 use crate::change::{Change, encode_changes, is_allowed};
@@ -19,13 +19,16 @@ use crate::log::Log;
 use crate::message;
 use crate::mutants::{Mutant, is_on};
 use crate::output::{Output, ReadId, Replica, Role, Status, WriteId};
+use crate::run::{Generations, Run};
 use crate::timing::{
     EARLY_ELECTIONS, ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout,
 };
-use crate::vote_guard::VoteGuard;
+use crate::vote_guard::{VoteGuard, is_dispensable};
 
+mod forks;
 mod history;
 mod ready;
+mod terms;
 
 /// The maximum size of an append, unless it has only one entry.
 const APPEND_SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -62,6 +65,12 @@ pub struct Member {
     snapshots: Snapshots,
     contacts: Contacts,
     votes: VoteGuard,
+    run: Run,
+    writes_term_ids: bool,
+    leadership: terms::Leadership,
+    contradictions: forks::Contradictions,
+    /// The term IDs of a leader's snapshot that raft-rs has accepted but not yet handed over.
+    received_term_starts: Vec<TermStart>,
     /// The tick at which to start an election because the leader's host refused a connection.
     early_election: Option<u64>,
     early_elections_until: u64,
@@ -121,10 +130,21 @@ impl Member {
             snapshots: Snapshots::default(),
             contacts: Contacts::default(),
             votes: VoteGuard::new(),
+            run: Run::default(),
+            writes_term_ids: false,
+            leadership: terms::Leadership::default(),
+            contradictions: forks::Contradictions::default(),
+            received_term_starts: Vec::new(),
             early_election: None,
             early_elections_until: 0,
             unreported_change: Some(0),
         }
+    }
+
+    /// Tells a member that has just been opened about its process and data directory.
+    #[must_use]
+    pub fn with_run(self, run: Run) -> Self {
+        Self { run, ..self }
     }
 
     /// Advances the clock by one [`crate::TICK`]. After a stall, call this once rather than once
@@ -161,9 +181,20 @@ impl Member {
     /// Processes a message from another member. Messages may safely be delayed or lost.
     ///
     /// Fails if the message is invalid or addressed to another member. After
-    /// [`MessageError::Diverged`], the member must stop.
+    /// [`MessageError::Diverged`] or [`MessageError::RolledBack`], the member must stop.
     pub fn receive(&mut self, from: VoterId, message: &[u8]) -> Result<(), MessageError> {
-        let message = message::decode(from, self.id, message)?;
+        self.receive_checked(from, message, |_| false)
+    }
+
+    /// Like [`Member::receive`], but forms no majority with a sender whose generations show that
+    /// its data directory is an older copy.
+    pub fn receive_checked(
+        &mut self,
+        from: VoterId,
+        message: &[u8],
+        is_older_copy: impl FnOnce(Generations) -> bool,
+    ) -> Result<(), MessageError> {
+        let (message, sender) = message::decode(from, self.id, message)?;
         let kind = message.get_msg_type();
         let is_transfer = kind == MessageType::MsgTimeoutNow;
         if self.is_installing()
@@ -174,10 +205,29 @@ impl Member {
             return Ok(());
         }
         message::validate(&self.raw.raft, &message, !self.unsynced.is_empty())?;
+        self.check_fork(from, &message, &sender)?;
         self.check_history(&message)?;
         self.votes.observe(&message);
+        // A rejection still reports the sender's term, which a candidate has to exceed.
+        if !message.reject
+            && sender.generations.is_some_and(is_older_copy)
+            && is_dispensable(from, &self.membership)
+            && !is_on(Mutant::OlderCopyVotes)
+        {
+            return Err(MessageError::OlderCopy);
+        }
+        if kind == MessageType::MsgRequestVoteResponse && sender.is_unverified {
+            self.votes.record_unverified_vote(message.term);
+        }
+        let pending_snapshot = |raw: &RawNode<Log>| raw.snap().map(|it| it.get_metadata().index);
+        let before = pending_snapshot(&self.raw);
         if let Some(message) = self.guard_vote(message) {
             let _stale = self.raw.step(message);
+        }
+        if let Some(index) = pending_snapshot(&self.raw).filter(|&it| Some(it) != before) {
+            self.received_term_starts = sender.lineage.unwrap_or_default().starts;
+            self.received_term_starts
+                .retain(|it| it.entry.index <= index);
         }
         let is_response = matches!(
             kind,
@@ -208,6 +258,7 @@ impl Member {
         }
         let proposed = self.raw.propose(Vec::new(), data);
         proposed.map_err(|_| ProposeError::Busy)?;
+        self.record_proposal();
         Ok(self.last())
     }
 
@@ -279,9 +330,14 @@ impl Member {
     /// Returns the actions that result from the inputs since the last call. They must be executed
     /// in order.
     pub fn outputs(&mut self) -> Vec<Output> {
+        self.maintain_leadership();
         while self.raw.has_ready() || self.elect_itself() || self.confirm_membership() {
+            self.maintain_leadership();
             let ready = self.raw.ready();
             self.process_ready(ready);
+        }
+        if self.is_current() {
+            self.votes.record_caught_up();
         }
         if self.raw.raft.leader_id != NO_MEMBER {
             self.votes.end_startup();
@@ -328,6 +384,7 @@ impl Member {
             snapshot: Snapshot {
                 last,
                 membership: self.membership.clone(),
+                term_starts: log.term_starts_until(last.index),
                 state,
             },
             entries: log.entries_after(last.index),

@@ -1,4 +1,4 @@
-//! Encodes, decodes and validates the messages between members. This is version 1 of the format.
+//! Encodes, decodes and validates the messages between members.
 //!
 //! A message is a 64-byte header, [`RawMessage`], followed by a body for appends and snapshots.
 //! Integers are little-endian, and unused fields are zero.
@@ -8,12 +8,16 @@
 //! | append | for each entry: term (8), kind (4; 0 is data, 1 is a membership change), length (4) and data. Indexes continue from the header's |
 //! | snapshot | length of the membership (8), membership, state |
 //!
+//! In version 2, the sender's [`Lineage`] lies between the header and the body: its commit index
+//! (8), the length of the list (8) and a list of term IDs. Only a member whose log has term IDs
+//! sends it, except to report a fork.
+//!
 //! The protobuf codec of raft-rs is never used on the wire.
 
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
 use raft::{Raft, StateRole};
 use types::limits::FRAME_SIZE_MAX;
-use types::quorum::{EntryId, EntryKind, Membership};
+use types::quorum::{EntryId, EntryKind, Membership, TermStart};
 use types::{ByteCount, VoterId};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -23,12 +27,15 @@ use crate::convert::{
     entry_data, entry_kind, entry_to_raft, membership_from_raft, membership_to_raft,
 };
 use crate::error::MessageError;
+use crate::lineage::Lineage;
 use crate::log::Log;
+use crate::run::Generations;
 
 /// The maximum message size, chosen so that a message fits in one frame between nodes.
 pub const MESSAGE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
 const VERSION: u8 = 1;
+const VERSION_LINEAGE: u8 = 2;
 
 /// The context that raft-rs gives a vote request during a leadership transfer. Such a request
 /// overrides the leader's lease.
@@ -42,6 +49,34 @@ const IS_REJECTED: u8 = 1;
 const IS_TRANSFER: u8 = 2;
 /// Set on a heartbeat or heartbeat response whose `extra` field is a read ID.
 const HAS_READ: u8 = 4;
+const IS_UNVERIFIED: u8 = 8;
+const IS_LINEAGE_PARTIAL: u8 = 16;
+const IS_FROM_LEADER: u8 = 32;
+
+/// The message that reports a fork. raft-rs never sends or receives this type.
+pub(crate) const FORK_NOTICE: MessageType = MessageType::MsgUnreachable;
+
+/// What a message says about its sender, in addition to Raft's fields. Earlier releases neither
+/// send nor read any of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sender {
+    pub(crate) lineage: Option<Lineage>,
+    /// Sent with votes and vote requests until the member has caught up.
+    pub(crate) generations: Option<Generations>,
+    /// Whether the member votes without having seen the logs of all other voters.
+    pub(crate) is_unverified: bool,
+    pub(crate) is_leader: bool,
+}
+
+pub(crate) fn is_about_votes(kind: MessageType) -> bool {
+    matches!(
+        kind,
+        MessageType::MsgRequestPreVote
+            | MessageType::MsgRequestPreVoteResponse
+            | MessageType::MsgRequestVote
+            | MessageType::MsgRequestVoteResponse
+    )
+}
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -58,7 +93,7 @@ struct RawMessage {
     index: U64,
     commit: U64,
     commit_term: U64,
-    /// The hint of a rejected append, or a read ID.
+    /// The hint of a rejected append, a read ID, or a voter's [`Generations`].
     extra: U64,
 }
 
@@ -71,7 +106,7 @@ struct RawEntry {
 }
 
 /// The message types, in the order of their wire numbers, starting at 1.
-const KINDS: [MessageType; 10] = [
+const KINDS: [MessageType; 11] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgHeartbeat,
@@ -82,10 +117,11 @@ const KINDS: [MessageType; 10] = [
     MessageType::MsgRequestVoteResponse,
     MessageType::MsgSnapshot,
     MessageType::MsgTimeoutNow,
+    FORK_NOTICE,
 ];
 
 /// Encodes a message. Returns `None` if it is too large or its type is never sent.
-pub(crate) fn encode(message: &Message) -> Option<Vec<u8>> {
+pub(crate) fn encode(message: &Message, sender: &Sender) -> Option<Vec<u8>> {
     let kind = message.get_msg_type();
     let number = KINDS.iter().position(|&known| known == kind)? + 1;
     let mut raw = RawMessage::new_zeroed();
@@ -107,10 +143,10 @@ pub(crate) fn encode(message: &Message) -> Option<Vec<u8>> {
         raw.flags |= HAS_READ;
         raw.extra = read.into();
     }
-    let mut bytes = Vec::new();
+    let mut bytes = raw.as_bytes().to_vec();
+    encode_sender(sender, &mut raw, &mut bytes);
     match kind {
         MessageType::MsgAppend => {
-            bytes.extend_from_slice(raw.as_bytes());
             for entry in message.get_entries() {
                 encode_entry(entry, &mut bytes)?;
             }
@@ -121,18 +157,34 @@ pub(crate) fn encode(message: &Message) -> Option<Vec<u8>> {
             raw.log_term = metadata.term.into();
             raw.index = metadata.index.into();
             let membership = membership_from_raft(metadata.get_conf_state()).encode();
-            bytes.extend_from_slice(raw.as_bytes());
             bytes.extend(ByteCount::of(&membership).0.to_le_bytes());
             bytes.extend(membership);
             bytes.extend_from_slice(&snapshot.data);
         }
-        _ => bytes.extend_from_slice(raw.as_bytes()),
+        _ => {}
     }
+    bytes[..size_of::<RawMessage>()].copy_from_slice(raw.as_bytes());
     if ByteCount::of(&bytes) > MESSAGE_SIZE_MAX {
         return None;
     }
     seal(&mut bytes);
     Some(bytes)
+}
+
+fn encode_sender(sender: &Sender, raw: &mut RawMessage, bytes: &mut Vec<u8>) {
+    let flag = |is_set: bool, flag| if is_set { flag } else { 0 };
+    raw.flags |= flag(sender.is_unverified, IS_UNVERIFIED) | flag(sender.is_leader, IS_FROM_LEADER);
+    if let Some(generations) = sender.generations {
+        raw.extra = generations.to_bits().into();
+    }
+    if let Some(lineage) = &sender.lineage {
+        raw.version = VERSION_LINEAGE;
+        raw.flags |= flag(lineage.is_partial, IS_LINEAGE_PARTIAL);
+        let starts = TermStart::encode_list(&lineage.starts);
+        bytes.extend(lineage.committed.to_le_bytes());
+        bytes.extend(ByteCount::of(&starts).0.to_le_bytes());
+        bytes.extend(starts);
+    }
 }
 
 fn encode_entry(entry: &Entry, bytes: &mut Vec<u8>) -> Option<()> {
@@ -161,13 +213,17 @@ fn seal(bytes: &mut [u8]) {
 }
 
 /// Decodes a message that `from` sent to `to`.
-pub(crate) fn decode(from: VoterId, to: VoterId, bytes: &[u8]) -> Result<Message, MessageError> {
+pub(crate) fn decode(
+    from: VoterId,
+    to: VoterId,
+    bytes: &[u8],
+) -> Result<(Message, Sender), MessageError> {
     if ByteCount::of(bytes) > MESSAGE_SIZE_MAX {
         return Err(MessageError::TooLarge { size: bytes.len() });
     }
     let (raw, body) =
         RawMessage::read_from_prefix(bytes).map_err(|_| MessageError::Malformed("header"))?;
-    if raw.version != VERSION {
+    if ![VERSION, VERSION_LINEAGE].contains(&raw.version) {
         return Err(MessageError::UnknownVersion { found: raw.version });
     }
     let covered = RawMessage {
@@ -194,7 +250,31 @@ pub(crate) fn decode(from: VoterId, to: VoterId, bytes: &[u8]) -> Result<Message
     if numbers.iter().any(|number| number.get() > NUMBER_MAX) || raw.term.get() == 0 {
         return Err(MessageError::Malformed("number"));
     }
-    decode_kind(from, &raw, body)
+    let (lineage, body) = decode_lineage(&raw, body).ok_or(MessageError::Malformed("lineage"))?;
+    let message = decode_kind(from, &raw, body)?;
+    let generations = Generations::from_bits(raw.extra.get());
+    let sender = Sender {
+        lineage,
+        generations: generations.filter(|_| is_about_votes(message.get_msg_type())),
+        is_unverified: raw.flags & IS_UNVERIFIED != 0,
+        is_leader: raw.flags & IS_FROM_LEADER != 0,
+    };
+    Ok((message, sender))
+}
+
+/// Splits the lineage off the body. Returns `None` if it is malformed.
+fn decode_lineage<'a>(raw: &RawMessage, body: &'a [u8]) -> Option<(Option<Lineage>, &'a [u8])> {
+    if raw.version == VERSION {
+        return Some((None, body));
+    }
+    let ([committed, length], rest) = <[U64; 2]>::read_from_prefix(body).ok()?;
+    let (starts, rest) = rest.split_at_checked(usize::try_from(length.get()).ok()?)?;
+    let lineage = Lineage {
+        committed: committed.get(),
+        starts: TermStart::decode_list(starts)?,
+        is_partial: raw.flags & IS_LINEAGE_PARTIAL != 0,
+    };
+    Some((Some(lineage), rest))
 }
 
 fn decode_kind(from: VoterId, raw: &RawMessage, body: &[u8]) -> Result<Message, MessageError> {
@@ -294,7 +374,7 @@ const TERMS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Rejects messages that no correct member sends and that would make raft-rs panic.
 ///
-/// Members trust each other. A malicious one can corrupt the log, but cannot crash the others.
+/// Members trust each other. A malicious one can corrupt the log, but cannot cause a panic.
 pub(crate) fn validate(
     raft: &Raft<Log>,
     message: &Message,
@@ -307,15 +387,9 @@ pub(crate) fn validate(
     if message.term < raft.term {
         return Ok(());
     }
-    let last = raft.raft_log.last_index();
     let reason = match message.get_msg_type() {
         MessageType::MsgAppend if (message.index == 0) != (message.log_term == 0) => {
             "the append has an invalid previous entry"
-        }
-        MessageType::MsgAppendResponse
-            if leads(raft, message) && message.index.max(message.reject_hint) > last =>
-        {
-            "the response is beyond the end of the log"
         }
         // Votes are requested only after everything is synced.
         MessageType::MsgRequestVoteResponse
@@ -326,10 +400,6 @@ pub(crate) fn validate(
         _ => return Ok(()),
     };
     Err(MessageError::Invalid(reason))
-}
-
-fn leads(raft: &Raft<Log>, message: &Message) -> bool {
-    raft.state == StateRole::Leader && raft.term == message.term
 }
 
 #[cfg(test)]
@@ -399,22 +469,43 @@ mod tests {
     fn every_message_type_round_trips() {
         for kind in KINDS {
             let sent = message(kind);
-            let bytes = encode(&sent).unwrap();
-            assert_eq!(decode(voter(1), voter(2), &bytes), Ok(sent));
+            let entry = EntryId { term: 7, index: 3 };
+            let generations = Generations {
+                current: 5,
+                registered: 3,
+            };
+            let described = Sender {
+                lineage: Some(Lineage {
+                    committed: 19,
+                    starts: vec![TermStart { entry, id: 99 }],
+                    is_partial: true,
+                }),
+                generations: is_about_votes(kind).then_some(generations),
+                is_unverified: true,
+                is_leader: true,
+            };
+            for (version, sender) in [(1, Sender::default()), (2, described)] {
+                let bytes = encode(&sent, &sender).unwrap();
+                assert_eq!(bytes[0], version);
+                assert_eq!(
+                    decode(voter(1), voter(2), &bytes),
+                    Ok((sent.clone(), sender))
+                );
+            }
         }
     }
 
     #[test]
     fn forwarded_requests_are_not_encoded() {
         for kind in [MessageType::MsgPropose, MessageType::MsgReadIndex] {
-            assert_eq!(encode(&message(kind)), None);
+            assert_eq!(encode(&message(kind), &Sender::default()), None);
         }
     }
 
     #[test]
     fn decreasing_terms_and_invalid_memberships_are_rejected() {
         let refused = |sent: &Message| {
-            let bytes = encode(sent).unwrap();
+            let bytes = encode(sent, &Sender::default()).unwrap();
             decode(voter(1), voter(2), &bytes).unwrap_err()
         };
         let mut append = message(MessageType::MsgAppend);

@@ -20,5 +20,11 @@ types::mutants! {
         LostEntriesNotReported,
         /// A voter compares a candidate only with its own log, which may be an older copy.
         RestoredVoterVotesFreely,
+        /// The vote of a data directory that is known to be an older copy counts.
+        OlderCopyVotes,
+        /// Histories are compared by their terms and indexes only.
+        TermIdsIgnored,
+        /// A leader keeps leading although the members have committed entries that it lacks.
+        RolledBackLeaderStays,
     }
 }

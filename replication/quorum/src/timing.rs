@@ -34,7 +34,15 @@ pub(crate) fn election_timeout(number: u64) -> usize {
 pub(crate) const EARLY_ELECTIONS: u64 = 12;
 
 /// A member that starts without a leader waits this long for all other voters before it votes.
+/// A sole voter waits as long for the learners before it accepts proposals.
 pub(crate) const STARTUP_WAIT: u64 = 60;
+
+/// A member stops once the same leader has contradicted its history for this long. A leader that
+/// has to give way does so well before.
+pub(crate) const FORK_WAIT: u64 = 80;
+
+/// A contradiction is forgotten if it is not repeated within this time.
+pub(crate) const FORK_MEMORY: u64 = 40;
 
 /// After this long, an in-flight snapshot is considered lost and an unused one is dropped.
 pub(crate) const SNAPSHOT_TIMEOUT: u64 = 48;

@@ -4,7 +4,7 @@
 //! entries that it acknowledged, so the candidate is also compared with everything that other
 //! members have reported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{Message, MessageType};
 use types::VoterId;
@@ -20,6 +20,10 @@ pub(crate) struct VoteGuard {
     /// The log ends of the other voters. This becomes `None` when startup ends, because a leader is
     /// known or the wait has timed out.
     startup_logs: Option<BTreeMap<u64, EntryId>>,
+    /// Whether this member has applied everything that a leader had committed, since it started.
+    has_caught_up: bool,
+    /// The latest term in which this member received an unverified vote.
+    unverified_term: Option<u64>,
 }
 
 impl VoteGuard {
@@ -28,6 +32,8 @@ impl VoteGuard {
             committed: EntryId::default(),
             leader_commit: EntryId::default(),
             startup_logs: Some(BTreeMap::new()),
+            has_caught_up: false,
+            unverified_term: None,
         }
     }
 
@@ -71,6 +77,29 @@ impl VoteGuard {
         self.startup_logs = None;
     }
 
+    pub(crate) fn record_caught_up(&mut self) {
+        self.has_caught_up = true;
+    }
+
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up
+    }
+
+    /// Returns whether this member's vote could elect a log that lacks committed entries, if its
+    /// disk is an older copy: it has neither caught up nor waited for all other voters.
+    pub(crate) fn is_unverified(&self) -> bool {
+        !self.has_caught_up && self.startup_logs.is_none()
+    }
+
+    pub(crate) fn record_unverified_vote(&mut self, term: u64) {
+        self.unverified_term = self.unverified_term.max(Some(term));
+    }
+
+    /// Returns whether this member's election in `term` may depend on an unverified vote.
+    pub(crate) fn is_election_unverified(&self, term: u64) -> bool {
+        self.is_unverified() || self.unverified_term == Some(term)
+    }
+
     /// Returns whether a candidate whose log ends at `last` may be elected. The candidate may be
     /// `own` itself.
     ///
@@ -87,6 +116,13 @@ impl VoteGuard {
         });
         (has_committed && is_most_complete) || is_on(Mutant::RestoredVoterVotesFreely)
     }
+}
+
+/// Returns whether the other voters can form a majority without `member`. If they cannot, each of
+/// them has every committed entry.
+pub(crate) fn is_dispensable(member: VoterId, membership: &Membership) -> bool {
+    let can_spare = |voters: &BTreeSet<VoterId>| voters.len() >= 3 || !voters.contains(&member);
+    can_spare(&membership.voters) && can_spare(&membership.outgoing)
 }
 
 /// Returns the last entry of the candidate that sent a vote request.

@@ -143,6 +143,14 @@ impl Nodes {
         assert!(node.child.wait().unwrap().success());
     }
 
+    /// Waits for a node to exit with an error whose text contains `text`, and returns that line.
+    pub(crate) fn await_failure(&mut self, id: usize, text: &str) -> String {
+        let line = self.await_log(id, text);
+        let mut node = self.running.remove(&id).expect("it runs");
+        assert!(!node.child.wait().unwrap().success());
+        line
+    }
+
     pub(crate) fn signal(&self, id: usize, name: &str) {
         let pid = self.running[&id].child.id().to_string();
         let sent = Command::new("kill").args([name, &pid]).status().unwrap();

@@ -22,6 +22,9 @@ pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these
 /// The name of the file that holds the ID of the last run that shut down cleanly.
 const STOPPED_RUN: &str = "stopped";
 
+/// The name of the file that holds the generation of the last run that tried to register.
+const REGISTERED_GENERATION: &str = "registered";
+
 /// A locked data directory, owned by the first shard.
 #[derive(Debug)]
 pub struct DataDir {
@@ -177,6 +180,29 @@ impl DataDir {
     pub(super) async fn write_stopped_run(&self, run: [u8; 16]) -> Result<(), Error> {
         let path = self.layout.path().join(STOPPED_RUN);
         with_reclaim(self.layout.path(), async || write(&path, &run).await).await
+    }
+
+    /// Returns the latest generation that can have registered in a cluster, not counting the current
+    /// run until it has recorded its own. If the cluster knows a later one, this directory is an
+    /// older copy.
+    pub async fn registered_generation(&self) -> u32 {
+        let path = self.layout.path().join(REGISTERED_GENERATION);
+        let content = runtime::read_file(&path, ByteCount::kib(4)).await;
+        let recorded = match content.as_deref().map(<[u8]>::as_chunks::<4>) {
+            Ok((&[value, inverted], [])) => {
+                Some(u32::from_le_bytes(value)).filter(|&it| it == !u32::from_le_bytes(inverted))
+            }
+            _ => None,
+        };
+        recorded.unwrap_or(self.meta.generation - 1)
+    }
+
+    /// Durably records that the current run is about to register.
+    pub async fn record_registration(&self) -> Result<(), Error> {
+        let path = self.layout.path().join(REGISTERED_GENERATION);
+        let generation = self.meta.generation;
+        let content = [generation, !generation].map(u32::to_le_bytes).concat();
+        with_reclaim(self.layout.path(), async || write(&path, &content).await).await
     }
 
     /// Returns whether the last run shut down cleanly.

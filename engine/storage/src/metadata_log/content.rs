@@ -1,6 +1,8 @@
-//! The file format of the metadata log, version 3.
+//! The file format of the metadata log, versions 3 and 4.
 
-use types::quorum::{Entry, EntryId, EntryKind, HardState, LogContent, Membership, Snapshot};
+use types::quorum::{
+    Entry, EntryId, EntryKind, HardState, LogContent, Membership, Snapshot, TermStart,
+};
 use types::size::block_floor;
 use types::{ByteCount, VoterId};
 use zerocopy::little_endian::{U32, U64};
@@ -9,6 +11,9 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::head::{Fault, HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT, read_head, write_head};
 
 pub(super) const VERSION: u32 = 3;
+
+/// The version of a file whose snapshot has term IDs. Earlier releases cannot read it.
+const VERSION_TERMS: u32 = 4;
 
 /// The overhead of an entry that has a unit to itself. A unit without entries is smaller than this.
 pub(super) const ENTRY_OVERHEAD: usize =
@@ -21,7 +26,7 @@ struct RawSnapshot {
     index: U64,
     membership_length: U64,
     state_length: U64,
-    reserved: U32,
+    term_starts_length: U32,
     crc: U32,
 }
 
@@ -91,16 +96,25 @@ pub(super) fn write_file(secret: Secret, content: &LogContent) -> (Vec<u8>, End)
     let Snapshot {
         last,
         membership,
+        term_starts,
         state,
     } = &content.snapshot;
     let membership = membership.encode();
-    let body = [&membership[..], state].concat();
+    let terms = TermStart::encode_list(term_starts);
+    let body = [&membership[..], state, &terms].concat();
     let mut raw = RawSnapshot::new_zeroed();
     (raw.term, raw.index) = (last.term.into(), last.index.into());
     raw.membership_length = ByteCount::of(&membership).0.into();
     raw.state_length = ByteCount::of(state).0.into();
+    let terms_length = u32::try_from(terms.len()).expect("the list's length is limited");
+    raw.term_starts_length = terms_length.into();
     raw.crc = checksum(raw.as_bytes(), &body).into();
-    let mut bytes = write_head(VERSION, secret);
+    let version = if terms.is_empty() {
+        VERSION
+    } else {
+        VERSION_TERMS
+    };
+    let mut bytes = write_head(version, secret);
     bytes.extend_from_slice(raw.as_bytes());
     bytes.extend(body);
     bytes.resize(bytes.len().next_multiple_of(UNIT_ALIGNMENT), 0);
@@ -153,9 +167,9 @@ pub(super) fn write_unit<'a>(
 /// Decodes a file. Returns `None` if it has an earlier version or no valid head.
 pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault> {
     let secret = match read_head(bytes) {
-        Some((VERSION, secret)) => secret,
-        Some((found, _)) if found > VERSION => {
-            let supported = VERSION;
+        Some((VERSION | VERSION_TERMS, secret)) => secret,
+        Some((found, _)) if found > VERSION_TERMS => {
+            let supported = VERSION_TERMS;
             return Err(Fault::NewerFormat { found, supported });
         }
         _ => return Ok(None),
@@ -202,17 +216,21 @@ fn read_snapshot(bytes: &[u8]) -> Option<(Snapshot, usize)> {
     let (raw, rest) = RawSnapshot::read_from_prefix(bytes).ok()?;
     let membership_length = usize::try_from(raw.membership_length.get()).ok()?;
     let state_length = usize::try_from(raw.state_length.get()).ok()?;
-    let (body, _) = rest.split_at_checked(membership_length.checked_add(state_length)?)?;
+    let terms_length = usize::try_from(raw.term_starts_length.get()).ok()?;
+    let length = membership_length.checked_add(state_length)?;
+    let (body, _) = rest.split_at_checked(length.checked_add(terms_length)?)?;
     if raw.crc.get() != checksum(raw.as_bytes(), body) {
         return None;
     }
-    let (membership, state) = body.split_at_checked(membership_length)?;
+    let (membership, rest) = body.split_at_checked(membership_length)?;
+    let (state, terms) = rest.split_at_checked(state_length)?;
     let snapshot = Snapshot {
         last: EntryId {
             term: raw.term.get(),
             index: raw.index.get(),
         },
         membership: Membership::decode(membership)?,
+        term_starts: TermStart::decode_list(terms)?,
         state: state.to_vec(),
     };
     let size = SNAPSHOT_HEADER_SIZE + body.len();
@@ -453,8 +471,26 @@ mod tests {
     }
 
     #[test]
+    fn only_a_snapshot_with_term_ids_has_the_newer_version() {
+        let mut content = content();
+        let version = |content: &LogContent| read_head(&write_file(SECRET, content).0).unwrap().0;
+        assert_eq!(version(&content), VERSION);
+        let entry = content.snapshot.last;
+        content.snapshot.term_starts = vec![TermStart { entry, id: 0x1234 }];
+        assert_eq!(version(&content), VERSION_TERMS);
+        let bytes = write_file(SECRET, &content).0;
+        let mut golden_bytes = crate::golden::golden("metadata_log_v4.bin", &bytes);
+        assert_eq!(read(&golden_bytes).unwrap().0, content);
+        for position in HEAD_SIZE..golden_bytes.len() {
+            golden_bytes[position] ^= 1;
+            assert!(read(&golden_bytes).ok().is_none_or(|it| it.0 == content));
+            golden_bytes[position] ^= 1;
+        }
+    }
+
+    #[test]
     fn a_newer_format_is_reported() {
-        let (found, supported) = (VERSION + 1, VERSION);
+        let (found, supported) = (VERSION_TERMS + 1, VERSION_TERMS);
         let fault = Fault::NewerFormat { found, supported };
         assert_eq!(read_file(&write_head(found, SECRET)), Err(fault));
     }

@@ -137,25 +137,19 @@ impl ActiveController {
 
     /// Commits the configured `min.insync.replicas` as the cluster-wide value, unless there already
     /// is one. Partition leaders and the controller must use the same value.
-    async fn commit_min_isr(&self) {
+    pub(super) async fn commit_min_isr(&self) {
         let Some(configured) = &self.min_isr else {
             return;
         };
         if self.has_min_isr.get() {
             return;
         }
-        let committed = {
-            let image = self.controller.image();
-            image.all_brokers_configs().get(MIN_ISR_KEY).cloned()
-        };
-        if let Some(committed) = committed {
-            if committed != *configured {
-                tracing::warn!(
-                    committed,
-                    configured,
-                    "min.insync.replicas of the configuration file has no effect, because it was set for all brokers"
-                );
-            }
+        if self
+            .controller
+            .image()
+            .all_brokers_configs()
+            .contains_key(MIN_ISR_KEY)
+        {
             self.has_min_isr.set(true);
             return;
         }

@@ -22,7 +22,7 @@ use storage::join_records;
 use types::{NodeId, ShardId, TopicId};
 
 use super::error::ControlError;
-use super::quorum::QuorumDriver;
+use super::quorum::{ExitReason, QuorumDriver};
 use super::state::Metadata;
 use crate::shard::{MetadataChange, ShardMesh, ShardRequest};
 
@@ -156,21 +156,53 @@ impl ControllerDriver {
         let (data, reply) = loop {
             self.quorum.await_last_proposal().await?;
             let revision = self.quorum.state().revision();
-            let decision = self.quorum.state().decide(request)?;
-            if decision.records.is_empty() {
+            let skips = self.must_skip_counters();
+            let next = if skips {
+                &Request::SkipCounters
+            } else {
+                request
+            };
+            let decision = self.quorum.state().decide(next)?;
+            if decision.records.is_empty() && !skips {
                 return Ok(decision.reply);
             }
             let data = join_records(decision.records.iter().map(Record::encode));
             self.quorum.preallocate(&data).await?;
             // Another leader may have committed changes in the meantime.
-            if self.quorum.state().revision() == revision {
+            if self.quorum.state().revision() != revision || self.must_skip_counters() != skips {
+                continue;
+            }
+            if !skips {
                 break (data, decision.reply);
             }
+            self.quorum.propose(data).await?;
+            tracing::info!(
+                "this controller was elected while other nodes were missing: skipped epochs and IDs that they may have seen"
+            );
         };
         let index = self.quorum.propose(data).await?;
         let is_applied = |applied: &Option<u64>| applied.is_none_or(|applied| applied >= index);
         let applied = self.applied.wait_until(is_applied).await;
         applied.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
+    }
+
+    fn must_skip_counters(&self) -> bool {
+        self.quorum.is_unverified() && self.image().level() > 0
+    }
+
+    /// Handles a node of another cluster that has this cluster's secret and connects to this node.
+    /// If this cluster has never been used, it was bootstrapped by voters that have lost their data.
+    pub(super) fn on_foreign_node(&self, own: NodeId, other: NodeId) {
+        let is_unused = {
+            let image = self.image();
+            let mut others = image.brokers().filter(|&(node, _)| node != own);
+            self.leads()
+                && image.topic_count() == 0
+                && others.all(|(_, it)| it.is_dedicated_controller())
+        };
+        if is_unused && self.status().voters.iter().any(|it| it.id.node() == own) {
+            self.quorum.exit(ExitReason::ClusterExists { other });
+        }
     }
 }
 

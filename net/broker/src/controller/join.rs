@@ -12,6 +12,7 @@ use types::{NodeId, VoterId};
 use wire::cluster::calls::Welcome;
 
 use super::driver::ControllerDriver;
+use super::ineffective::safeguards_mismatch;
 use super::rpc_service::{NodeService, voters_mismatch};
 use crate::causes::with_causes;
 use crate::rpc::{CallError, RpcClient, registered_address};
@@ -154,7 +155,11 @@ async fn query_voters(calls: &RpcClient, member: VoterId, current: &[NodeId]) ->
                 is_known,
                 cluster_id,
                 voters,
+                safeguards,
             }) => {
+                responses
+                    .differences
+                    .extend(safeguards_mismatch(settings, safeguards, node));
                 let difference = voters_mismatch(&own, member.node(), &voters, node);
                 responses.differences.extend(difference);
                 responses.is_known |= is_known;

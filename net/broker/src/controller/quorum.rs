@@ -15,14 +15,18 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorum::{Change, Member, MessageError, Output, ProposeError, Role, Status, TICK, WriteId};
+use quorum::{
+    Change, Generations, Member, MessageError, Output, ProposeError, Role, Run, Status, TICK,
+    WriteId,
+};
 use runtime::{LocalQueue, Queue, Sender, TaskGroup, Watch, oneshot, race};
 use storage::MetadataLog;
-use types::quorum::{EntryId, LogContent, Snapshot};
+use types::quorum::{EntryId, LogContent, RECOVERY_SHIFT, Snapshot};
 use types::{ByteCount, Monotonic, NodeId, VoterId};
 
 use crate::causes::with_causes;
 use crate::mutants::{Mutant, is_on};
+use crate::rpc::PeerWarnings;
 
 /// The log is replaced by a snapshot after this many entries, or at [`SNAPSHOT_SIZE`]. The whole
 /// log is read at startup, and its entries stay in memory.
@@ -41,9 +45,6 @@ const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 /// The time without commits from the leader after which contact counts as lost. It spans many
 /// heartbeats.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The bits of a log index from this position upwards change only when the quorum is recovered.
-pub(crate) const RECOVERY_SHIFT: u32 = 32;
 
 /// A queue of Raft messages, each with its sender or recipient.
 pub(crate) type MessageQueue = LocalQueue<(VoterId, Vec<u8>)>;
@@ -64,6 +65,12 @@ pub(crate) trait StateMachine {
 
     /// Records a change of leader.
     fn set_leader(&self, leader: Option<NodeId>);
+
+    /// Returns whether every member runs a release that reads the IDs of terms.
+    fn allows_term_ids(&self) -> bool;
+
+    /// Returns whether the state knows a later run on a member's data directory.
+    fn is_older_copy(&self, member: VoterId, generations: Generations) -> bool;
 }
 
 /// The reason why an entry was not committed.
@@ -90,6 +97,12 @@ pub(crate) enum ExitReason {
     /// The quorum was recovered from a log that may lack changes on which this node has already
     /// acted. The recovered log is on disk, and the node must restart from it.
     Recovered,
+    /// This node was elected without changes that `other` has committed.
+    RolledBack { other: NodeId },
+    /// The active controller lacks changes that this node has committed.
+    Diverged { controller: NodeId },
+    /// This node has bootstrapped a cluster, but `other` expects it to be a voter of an existing one.
+    ClusterExists { other: NodeId },
 }
 
 /// A proposal that is neither committed nor superseded.
@@ -143,19 +156,21 @@ pub(crate) struct QuorumDriver<S> {
     /// The arrival of the leader's last message.
     heard_at: Cell<Monotonic>,
     abstains: Cell<bool>,
+    refusals: PeerWarnings,
 }
 
 impl<S: StateMachine + 'static> QuorumDriver<S> {
     /// Creates a member from the contents of its log.
     pub(crate) fn open(
-        id: VoterId,
+        (id, generations): (VoterId, Generations),
         (log, content): (MetadataLog, LogContent),
         state: S,
         outbox: Rc<MessageQueue>,
     ) -> Result<Rc<Self>, S::Error> {
         state.restore(&content.snapshot)?;
         let applied = content.snapshot.last.index;
-        let member = Member::open(id, content);
+        let seed = u64::from_le_bytes(runtime::random_bytes());
+        let member = Member::open(id, content).with_run(Run { seed, generations });
         let driver = Self {
             id,
             needs_ticks: Watch::new(member.needs_ticks()),
@@ -179,6 +194,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             syncing_since: Cell::new(None),
             heard_at: Cell::new(runtime::now()),
             abstains: Cell::new(false),
+            refusals: PeerWarnings::new("this node forms no quorum with another"),
         };
         driver.execute()?;
         Ok(Rc::new(driver))
@@ -259,6 +275,12 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
     /// Returns whether the quorum works without any other node.
     pub(crate) fn is_self_sufficient(&self) -> bool {
         self.member.borrow().is_self_sufficient()
+    }
+
+    /// Returns whether this node leads after an election that may have undone committed entries, and
+    /// has proposed nothing since.
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.member.borrow().is_unverified()
     }
 
     pub(crate) fn state(&self) -> &S {
@@ -356,7 +378,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         self.exit(ExitReason::Failed(reason));
     }
 
-    fn exit(&self, exit_reason: ExitReason) {
+    pub(super) fn exit(&self, exit_reason: ExitReason) {
         self.exit_reason.borrow_mut().get_or_insert(exit_reason);
         self.proposal.take();
         self.leads.set(false);
@@ -365,12 +387,17 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
     }
 
     fn execute(&self) -> Result<(), S::Error> {
+        if self.state.allows_term_ids() {
+            self.member.borrow_mut().enable_term_ids();
+        }
         let outputs = self.member.borrow_mut().outputs();
         for output in outputs {
             match output {
                 Output::Write(write) => {
                     self.log.write(write.hard_state, write.entries);
-                    if write.needs_sync {
+                    // In a cluster, a new commit index is synced too. After a crash, it is the
+                    // proof that a leader without those entries has undone them.
+                    if write.needs_sync || self.needs_ticks.get() {
                         self.sync_up_to(write.write_id);
                     }
                 }
@@ -531,7 +558,10 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             if self.has_left() {
                 continue;
             }
-            let received = self.member.borrow_mut().receive(from, &message);
+            let is_older_copy = |generations| self.state.is_older_copy(from, generations);
+            let received =
+                (self.member.borrow_mut()).receive_checked(from, &message, is_older_copy);
+            let other = from.node();
             match received {
                 Ok(()) => self.record_contact(from),
                 // Messages for this node's previous disk arrive until the new disk has replaced it
@@ -540,12 +570,18 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 Err(error @ MessageError::EntriesLost { .. }) => {
                     tracing::warn!(%error, "the metadata log is an older copy or damaged: fetching the rest from the other nodes");
                 }
-                Err(error @ MessageError::Diverged { .. }) => self.fail(format!(
-                    "the metadata log differs from that of the controller, node {}, because a voter was restored from \
-                     an older copy or the quorum was recovered twice ({error}); move this node's data aside and \
-                     start it with an empty data directory",
-                    from.node()
-                )),
+                Err(MessageError::OlderCopy) => {
+                    let reason = "its data directory is an older copy, so the other voters must elect a controller without it";
+                    self.refusals.warn(&other, reason.to_owned());
+                }
+                Err(MessageError::Forked) => {
+                    let reason = "their metadata has diverged: keep the data directories of all nodes, and see \"The metadata has diverged\" in docs/cluster.md";
+                    self.refusals.warn(&other, reason.to_owned());
+                }
+                Err(MessageError::Diverged) => {
+                    self.exit(ExitReason::Diverged { controller: other })
+                }
+                Err(MessageError::RolledBack) => self.exit(ExitReason::RolledBack { other }),
                 Err(error) => {
                     tracing::warn!(%from, %error, "a message of the controller quorum was dropped");
                 }
@@ -583,192 +619,4 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
 
 #[cfg(test)]
 #[cfg(feature = "sim")]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::convert::Infallible;
-    use std::path::PathBuf;
-
-    use runtime::sim::Simulation;
-    use storage::{DataDir, join_records, split_records};
-    use types::quorum::Membership;
-
-    use super::*;
-
-    /// A state machine that keeps every entry.
-    #[derive(Default)]
-    struct Entries {
-        data: RefCell<Vec<Vec<u8>>>,
-        leader: Cell<Option<NodeId>>,
-    }
-
-    impl StateMachine for Entries {
-        type Error = Infallible;
-
-        fn apply(&self, _id: EntryId, data: &[u8]) -> Result<(), Infallible> {
-            if !data.is_empty() {
-                self.data.borrow_mut().push(data.to_vec());
-            }
-            Ok(())
-        }
-
-        fn restore(&self, snapshot: &Snapshot) -> Result<(), Infallible> {
-            let entries = split_records(&snapshot.state).unwrap();
-            self.data
-                .replace(entries.into_iter().map(<[u8]>::to_vec).collect());
-            Ok(())
-        }
-
-        fn encode(&self) -> Vec<u8> {
-            join_records(&*self.data.borrow())
-        }
-
-        fn set_leader(&self, leader: Option<NodeId>) {
-            self.leader.set(leader);
-        }
-    }
-
-    struct Running {
-        driver: Rc<QuorumDriver<Entries>>,
-        tasks: TaskGroup,
-        inbox: Rc<MessageQueue>,
-        _dir: DataDir,
-    }
-
-    fn voter(node: i32) -> VoterId {
-        VoterId::new(NodeId(node), [1; 16])
-    }
-
-    /// Quorum members on one simulated machine, each with its own directory.
-    #[derive(Clone, Default)]
-    struct Cluster(Rc<RefCell<BTreeMap<VoterId, Running>>>);
-
-    impl Cluster {
-        /// Starts a member. On the first start, `initial` is its initial log.
-        async fn start(&self, node: i32, initial: Option<LogContent>) {
-            let id = voter(node);
-            let path = PathBuf::from(format!("/disk/{node}"));
-            let dir = DataDir::open(&path, NodeId(node)).await.unwrap();
-            let mut log = MetadataLog::open(dir.layout(), id).await.unwrap();
-            if let Some(content) = initial {
-                log.0.replace(&content).await.unwrap();
-                log.1 = content;
-            }
-            let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(100)));
-            let state = Entries::default();
-            let driver = QuorumDriver::open(id, log, state, Rc::clone(&outbox)).unwrap();
-            let tasks = TaskGroup::new();
-            driver.start(&tasks, Rc::clone(&inbox));
-            let cluster = self.clone();
-            tasks.spawn(Queue::Latency, async move {
-                while let Some((to, message)) = outbox.pop().await {
-                    if let Some(receiver) = cluster.0.borrow().get(&to) {
-                        let _lost = receiver.inbox.try_push((id, message));
-                    }
-                }
-            });
-            let running = Running {
-                driver,
-                tasks,
-                inbox,
-                _dir: dir,
-            };
-            self.0.borrow_mut().insert(id, running);
-        }
-
-        fn kill(&self, node: i32) {
-            let killed = self.0.borrow_mut().remove(&voter(node)).unwrap();
-            killed.tasks.cancel_all();
-        }
-
-        /// Waits until all members follow one leader.
-        async fn leader(&self) -> (i32, Rc<QuorumDriver<Entries>>) {
-            loop {
-                {
-                    let members = self.0.borrow();
-                    let leaders = members
-                        .values()
-                        .map(|member| member.driver.state().leader.get());
-                    let leaders: BTreeSet<_> = leaders.collect();
-                    if let [Some(leader)] = leaders.into_iter().collect::<Vec<_>>()[..]
-                        && let Some(member) = members.get(&voter(leader.0))
-                    {
-                        return (leader.0, Rc::clone(&member.driver));
-                    }
-                }
-                runtime::sleep(TICK).await;
-            }
-        }
-
-        /// Waits until all members have applied the same entries.
-        async fn assert_holds(&self, expected: &[&[u8]]) {
-            let has_all = |member: &Running| *member.driver.state().data.borrow() == expected;
-            let all = async {
-                while !self.0.borrow().values().all(has_all) {
-                    runtime::sleep(TICK).await;
-                }
-            };
-            let reached = runtime::timeout(Duration::from_secs(10), all).await;
-            reached.expect("all members have the same entries");
-        }
-    }
-
-    #[test]
-    fn members_agree_after_a_failover_and_a_restart() {
-        let simulation = Simulation::new(1);
-        let node = simulation.spawn_node("node", 1, |_mesh: runtime::Mesh<(), ()>| async {
-            let mut bootstrapped = LogContent::founded_by(voter(1));
-            bootstrapped.snapshot.membership = Membership {
-                voters: [1, 2, 3].map(voter).into(),
-                learners: [4].map(voter).into(),
-                ..Membership::default()
-            };
-            let cluster = Cluster::default();
-            for node in 1..=3 {
-                cluster.start(node, Some(bootstrapped.clone())).await;
-            }
-            let (first, driver) = cluster.leader().await;
-            driver.propose(b"one".to_vec()).await.unwrap();
-            // The learner starts empty and receives a snapshot.
-            cluster.start(4, Some(LogContent::default())).await;
-            cluster.assert_holds(&[b"one"]).await;
-
-            cluster.kill(first);
-            let (second, driver) = cluster.leader().await;
-            assert_ne!(first, second);
-            driver.propose(b"two".to_vec()).await.unwrap();
-            cluster.start(first, None).await;
-            cluster.assert_holds(&[b"one", b"two"]).await;
-
-            // After a full restart, every member recovers the committed entries from disk.
-            (1..=4).for_each(|node| cluster.kill(node));
-            for node in 1..=4 {
-                cluster.start(node, None).await;
-            }
-            let (_, driver) = cluster.leader().await;
-            driver.propose(b"three".to_vec()).await.unwrap();
-            cluster.assert_holds(&[b"one", b"two", b"three"]).await;
-        });
-        simulation.join(&node);
-    }
-
-    #[test]
-    fn a_single_member_compacts_its_log_with_snapshots() {
-        let simulation = Simulation::new(1);
-        let node = simulation.spawn_node("node", 1, |_mesh: runtime::Mesh<(), ()>| async {
-            let cluster = Cluster::default();
-            cluster.start(1, None).await;
-            let (_, driver) = cluster.leader().await;
-            let large = vec![7; 1024 * 1024];
-            for _ in 0..40 {
-                driver.preallocate(&large).await.unwrap();
-                driver.propose(large.clone()).await.unwrap();
-            }
-            assert!(driver.log.size() < ByteCount(2 * SNAPSHOT_SIZE.0));
-            drop(driver);
-            cluster.kill(1);
-            cluster.start(1, None).await;
-            cluster.assert_holds(&[&large[..]; 40]).await;
-        });
-        simulation.join(&node);
-    }
-}
+mod tests;

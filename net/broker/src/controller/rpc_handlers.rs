@@ -62,6 +62,8 @@ impl RpcHandler for calls::RegisterBroker {
         let request = Request::RegisterBroker(registration);
         match controller.execute(&request).await {
             Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
+                // The first brokers of a cluster must not serve clients without it.
+                active.commit_min_isr().await;
                 let revision = controller.image().revision();
                 let revision = i64::try_from(revision).unwrap_or(i64::MAX);
                 Ok(calls::Registered {

@@ -16,6 +16,7 @@ use wire::cluster::calls::{
 use wire::cluster::{VERSION_MAX, decode};
 
 use super::active::ActiveController;
+use super::ineffective::safeguards_mismatch;
 use crate::rpc::{Dialer, PeerWarnings};
 
 /// The future of a [`PeerBackend`] call.
@@ -50,6 +51,7 @@ pub(crate) struct NodeService {
     /// Whether the node has bootstrapped a cluster and is about to become its first member.
     is_bootstrapping: Cell<bool>,
     rejections: PeerWarnings,
+    mismatches: PeerWarnings,
 }
 
 impl NodeService {
@@ -60,6 +62,7 @@ impl NodeService {
             backend: OnceCell::new(),
             is_bootstrapping: Cell::new(false),
             rejections: PeerWarnings::new("refused another node"),
+            mismatches: PeerWarnings::new("this node's configuration does not match another's"),
         }
     }
 
@@ -224,6 +227,10 @@ impl RpcHandler for calls::Introduction {
         if let Some(difference) = &difference {
             service.rejections.warn(&node, difference.clone());
         }
+        let settings = service.dialer.settings();
+        if let Some(mismatch) = safeguards_mismatch(settings, self.safeguards, node) {
+            service.mismatches.warn(&node, mismatch);
+        }
         let voters = voters.into_iter().map(|node| node.0).collect();
         let Some(active) = service.active.get() else {
             if let Some(difference) = difference {
@@ -252,6 +259,7 @@ impl RpcHandler for calls::Introduction {
             is_known: active.admit_member(member),
             cluster_id: service.dialer.identity().cluster.unwrap_or_default(),
             voters,
+            safeguards: settings.safeguards,
         })
     }
 }

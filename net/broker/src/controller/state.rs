@@ -3,12 +3,13 @@
 use std::cell::{Ref, RefCell};
 use std::sync::Arc;
 
-use controller::image::MIN_INSYNC_REPLICAS;
+use controller::image::{Broker, LEVEL_TERM_IDS, MIN_INSYNC_REPLICAS};
 use controller::{Controller, DecideError, Decision, Image, Record, Request, Settings};
+use quorum::Generations;
 use runtime::Watch;
 use storage::split_records;
-use types::NodeId;
 use types::quorum::{EntryId, Snapshot};
+use types::{NodeId, VoterId};
 
 use super::quorum::StateMachine;
 use crate::config::{NodeConfig, Schema};
@@ -151,6 +152,33 @@ impl StateMachine for Metadata {
         self.leader.set(leader);
         self.has_changes.set(true);
     }
+
+    fn allows_term_ids(&self) -> bool {
+        self.image().level() >= LEVEL_TERM_IDS
+    }
+
+    fn is_older_copy(&self, member: VoterId, generations: Generations) -> bool {
+        later_run(&self.image(), member, generations).is_some()
+    }
+}
+
+/// Returns the registration of a run that a member's data directory has not seen. It proves that
+/// the directory is an older copy.
+pub(crate) fn later_run(
+    image: &Image,
+    member: VoterId,
+    generations: Generations,
+) -> Option<&Broker> {
+    let broker = image.broker(member.node())?;
+    let directory = broker.directories.first()?;
+    // Earlier releases register without recording it in the directory.
+    let latest = if broker.level_max >= LEVEL_TERM_IDS {
+        generations.registered
+    } else {
+        generations.current.saturating_sub(1)
+    };
+    (VoterId::new(member.node(), directory.0) == member && broker.run.generation > latest)
+        .then_some(broker)
 }
 
 /// Creates the empty state machine to which the metadata log is applied.

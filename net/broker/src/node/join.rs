@@ -1,14 +1,16 @@
 //! Startup of a node in a cluster: it listens for other nodes, joins the controller quorum, and
 //! registers its broker.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter};
 
-use controller::image::{Broker, Endpoint, LEVEL_NEWEST};
+use controller::image::{Broker, Endpoint, LEVEL_DEDICATED_CONTROLLERS, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
+use quorum::Generations;
 use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
 use storage::{DataDir, DataDirs, MetadataLog};
 use types::quorum::{LogContent, Membership};
@@ -21,7 +23,7 @@ use super::worker::Worker;
 use crate::controller::{
     ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, MessageQueue, NodeListener,
     NodeService, QuorumDriver, QuorumLinks, ReplicationSink, StartMode, discover_cluster,
-    initial_metadata, introduce, wanted_voters,
+    initial_metadata, introduce, wanted_voters, warn_about_settings, LevelError,
 };
 use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};
@@ -49,6 +51,7 @@ pub(super) struct Joined {
     active: Rc<ActiveController>,
     broker: Rc<BrokerLifecycle>,
     addresses: Addresses,
+    generations: Generations,
     /// Whether the node had no metadata before this start.
     is_new: bool,
     /// Set when the controller has permanently rejected the running broker.
@@ -124,7 +127,11 @@ pub(super) async fn join(
     } else {
         content
     };
-    let controller = start_quorum(shard, &transport, id, (log, content))?;
+    let generations = Generations {
+        current: data.generation(),
+        registered: data.registered_generation().await,
+    };
+    let controller = start_quorum(shard, &transport, (id, generations), (log, content))?;
     let dialer = Rc::clone(&transport.dialer);
     let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
     transport.service.open(Rc::clone(&active));
@@ -164,6 +171,7 @@ pub(super) async fn join(
         active,
         broker: Rc::new(broker),
         addresses,
+        generations,
         is_new: is_blank,
         is_rejected: Rc::new(Watch::new(false)),
     })
@@ -262,12 +270,17 @@ async fn bootstrap_or_join(
 fn start_quorum(
     shard: &Shard,
     transport: &Transport,
-    id: VoterId,
+    (id, generations): (VoterId, Generations),
     log: (MetadataLog, LogContent),
 ) -> Result<Rc<ControllerDriver>, StartError> {
     let tasks = &shard.tasks;
     let outbox = Rc::clone(&transport.outbox);
-    let quorum = QuorumDriver::open(id, log, initial_metadata(&shard.config), Rc::clone(&outbox))?;
+    let quorum = QuorumDriver::open(
+        (id, generations),
+        log,
+        initial_metadata(&shard.config),
+        Rc::clone(&outbox),
+    )?;
     quorum.start(tasks, Rc::clone(&transport.inbox));
     let exited = Rc::new(LocalQueue::new(EXITED_MAX));
     let links = QuorumLinks::new(id, Rc::clone(&transport.dialer), Rc::clone(&exited));
@@ -347,16 +360,27 @@ impl Joined {
     ) -> Result<(), StartError> {
         let shard = &node.shard;
         self.check_role(shard.node())?;
+        self.check_level(shard)?;
         shard
             .tasks
             .spawn(Queue::Latency, Rc::clone(&self.active).run());
         let timeout = shard.config.session_timeout;
-        restored::supersede_later_run(&self.controller, start.data, timeout).await?;
-        let message = RegisterBroker {
+        let is_older_copy =
+            restored::supersede_later_run(&self.controller, start.data, self.generations, timeout)
+                .await?;
+        start.data.first().record_registration().await?;
+        let mut message = RegisterBroker {
             stopped_runs: restored::stopped_runs(start.data).await,
             recent_logs: restored::recent_logs(&self.controller, start.data).await,
             ..self.registration(shard.config.rack.clone(), &start)
         };
+        if is_older_copy {
+            let image = self.controller.image();
+            let outdated = restored::outdated_logs(&image, shard.node(), &message.recent_logs);
+            let lost: BTreeSet<i64> = outdated.into_iter().chain(message.lost_logs).collect();
+            message.unsynced_logs.retain(|log| !lost.contains(log));
+            message.lost_logs = lost.into_iter().collect();
+        }
         let registered = self.broker.register(message.clone());
         with_progress_log(&self.controller, "the broker's registration", registered).await?;
         start.data.set_registration_id(start.run_id);
@@ -377,6 +401,9 @@ impl Joined {
         });
         self.service.set_backend(Box::new(PeerHandler::of(node)));
         shard.register(Rc::clone(&self.broker));
+        let voters = wanted_voters(&self.controller.image(), &self.settings.voter_ids());
+        let warnings = warn_about_settings(Rc::clone(shard), voters.contains(&shard.node()));
+        shard.tasks.spawn(Queue::Background, warnings);
         if self.is_new {
             self.await_voters().await;
         }
@@ -396,6 +423,31 @@ impl Joined {
             return Err(CallError::Refused { reason });
         }
         Ok(())
+    }
+
+    /// Refuses to add a dedicated controller unless the metadata level can rise to the one that keeps
+    /// earlier releases out. The controller checks this too, but it may run such a release.
+    fn check_level(&self, shard: &Shard) -> Result<(), CallError> {
+        let (image, own, level) = (
+            self.controller.image(),
+            shard.node(),
+            LEVEL_DEDICATED_CONTROLLERS,
+        );
+        if shard.config.is_broker()
+            || !(1..level).contains(&image.level())
+            || image
+                .broker(own)
+                .is_some_and(Broker::is_dedicated_controller)
+        {
+            return Ok(());
+        }
+        let error = match image.brokers_below(level).find(|it| it.0 != own) {
+            Some((node, _)) => LevelError::NodeBehind { level, node },
+            None if shard.config.auto_finalizes => return Ok(()),
+            None => LevelError::Manual { level },
+        };
+        let reason = format!("process.roles has no broker: {error}");
+        Err(CallError::Refused { reason })
     }
 
     /// Waits until all intended voters have been promoted. A new cluster starts with a single

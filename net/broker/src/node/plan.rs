@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use runtime::PeerGone;
-use types::ShardId;
+use types::{NodeId, ShardId};
 
 use crate::config::NodeConfig;
 use crate::controller::{ControlError, ExitReason, MetadataError};
@@ -111,6 +111,24 @@ pub enum StartError {
         "the metadata log failed, and without it this node cannot take part in the cluster: {reason}"
     )]
     LeftQuorum { reason: String },
+    #[error(
+        "this controller lacks metadata that node {other} has committed, because a voter was restored from an older \
+         copy: keep the data directories of all nodes, and run `riverrun recover-quorum` on a node that has the \
+         latest metadata (see \"The metadata has diverged\" in docs/cluster.md)"
+    )]
+    RolledBack { other: NodeId },
+    #[error(
+        "the controller, node {controller}, lacks metadata that this node has committed, because a voter was restored \
+         from an older copy or the quorum was recovered twice: keep this node's data directories, which may hold the \
+         only copy of acknowledged records (see \"The metadata has diverged\" in docs/cluster.md)"
+    )]
+    Diverged { controller: NodeId },
+    #[error(
+        "this node has started a new cluster, but node {other} expects it to be a voter of an existing one: if the \
+         voters have lost their data, keep that of the brokers and run `riverrun recover-quorum` on one of them (see \
+         \"The only controller is lost\" in docs/cluster.md); otherwise, correct quorum.voters on node {other}"
+    )]
+    ClusterExists { other: NodeId },
     /// The node has stopped cleanly and must be restarted.
     #[error(
         "the controller quorum was recovered: this node must restart with the recovered metadata"
@@ -131,6 +149,9 @@ impl From<ExitReason> for StartError {
         match exit_reason {
             ExitReason::Failed(reason) => Self::LeftQuorum { reason },
             ExitReason::Recovered => Self::QuorumRecovered,
+            ExitReason::RolledBack { other } => Self::RolledBack { other },
+            ExitReason::Diverged { controller } => Self::Diverged { controller },
+            ExitReason::ClusterExists { other } => Self::ClusterExists { other },
         }
     }
 }

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use controller::{RecoveryTime, snapshot};
 use storage::{DataDirs, MetadataLog};
-use types::quorum::{EntryId, EntryKind, LogContent, Membership};
+use types::quorum::{EntryId, EntryKind, LogContent, Membership, RECOVERY_SHIFT, TermStart};
 use types::{NodeId, VoterId};
 
 use super::plan::StartError;
 use crate::config::NodeConfig;
-use crate::controller::{
-    Metadata, MetadataError, RECOVERY_SHIFT, StateMachine as _, initial_metadata,
-};
+use crate::controller::{Metadata, MetadataError, StateMachine as _, initial_metadata};
 use crate::mutants::{Mutant, is_on};
 
 /// Makes a stopped node the only voter, and returns its ID. All entries in its log are kept,
@@ -39,7 +37,7 @@ fn with_sole_voter(
 ) -> Result<LogContent, MetadataError> {
     metadata.restore(&content.snapshot)?;
     let data = (content.entries.iter()).filter(|entry| entry.kind == EntryKind::Data);
-    for entry in data {
+    for entry in data.filter(|it| TermStart::of_entry(it.id, &it.data).is_none()) {
         metadata.apply(entry.id, &entry.data)?;
     }
     let time = RecoveryTime::new(runtime::wall_clock());

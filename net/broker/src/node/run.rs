@@ -500,7 +500,7 @@ async fn open_controller(
     let log = MetadataLog::open(data.layout(), id).await?;
     // A single member exchanges no messages, so both queues stay empty.
     let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(MESSAGES_MAX)));
-    let quorum = QuorumDriver::open(id, log, metadata, outbox)?;
+    let quorum = QuorumDriver::open((id, quorum::Generations::default()), log, metadata, outbox)?;
     if !quorum.is_self_sufficient() && !is_on(Mutant::LoneMemberWaits) {
         return Err(StartError::NotStandalone);
     }

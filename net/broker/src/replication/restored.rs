@@ -9,12 +9,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::Image;
-use controller::image::{Broker, DirectoryId, Partition};
+use controller::image::{Broker, Partition, ReplicaState};
+use quorum::Generations;
 use storage::{DataDirs, Layout};
-use types::{Incarnation, NodeId, PartitionEpoch};
+use types::{Incarnation, NodeId, PartitionEpoch, VoterId};
 
 use crate::causes::with_causes;
-use crate::controller::ControllerDriver;
+use crate::controller::{ControllerDriver, later_run};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
@@ -115,37 +116,50 @@ pub(crate) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) 
     recent.map(|(log, _)| log.0.cast_signed()).collect()
 }
 
+/// Returns the logs that an older copy reports as lost, so that an election never counts them as
+/// complete. Those that no other replica can replace are left to a comparison of all logs.
+pub(crate) fn outdated_logs(image: &Image, node: NodeId, recent: &[i64]) -> Vec<i64> {
+    let recent: BTreeSet<&i64> = recent.iter().collect();
+    let partitions = image.topics().flat_map(|topic| &topic.partitions);
+    let replaceable = partitions.filter(|partition| {
+        let mut others = partition.replicas.iter().filter(|it| it.node != node);
+        others.any(|it| it.state != ReplicaState::OutOfSync)
+    });
+    let logs = replaceable.filter_map(|it| Some(it.replica(node)?.incarnation.0.cast_signed()));
+    logs.filter(|log| !recent.contains(log)).collect()
+}
+
 /// Raises the first directory's generation above that of the registered run, if the directory is an
-/// older copy.
+/// older copy. Returns whether it is one.
 ///
 /// This waits until the registered run is fenced. If that run stays active, the copy was started
 /// while its original is still running, and the controller rejects it.
 pub(crate) async fn supersede_later_run(
     controller: &ControllerDriver,
     data: &mut DataDirs,
+    generations: Generations,
     session_timeout: Duration,
-) -> Result<(), storage::Error> {
+) -> Result<bool, storage::Error> {
     let deadline = runtime::now().after(session_timeout.saturating_mul(3));
-    let (node, own) = (data.first().node(), data.first().generation());
-    let directory = DirectoryId(data.first().directory_id().0);
+    let own = VoterId::new(data.first().node(), data.first().directory_id().0);
     while runtime::now() < deadline {
         let later = {
             let image = controller.image();
-            let current = image.broker(node);
-            let current = current.filter(|it| it.directories.first() == Some(&directory));
-            let later = current.filter(|it| it.run.generation >= own);
-            later.map(|it| (it.run.generation, it.is_fenced))
+            later_run(&image, own, generations).map(|it| (it.run.generation, it.is_fenced))
         };
         match later {
-            None => break,
-            Some((generation, true)) => {
+            None => return Ok(false),
+            Some((generation, false)) if generation >= generations.current => {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+            Some((generation, _)) => {
                 tracing::warn!(
                     "the data directory is an older copy: its replicas catch up before they can lead"
                 );
-                return data.skip_generations(generation).await;
+                data.skip_generations(generation).await?;
+                break;
             }
-            Some((_, false)) => runtime::sleep(POLL_INTERVAL).await,
         }
     }
-    Ok(())
+    Ok(!mutants::is_on(Mutant::RestoredDiskTrusted))
 }

@@ -27,6 +27,8 @@ pub struct ClusterSettings {
     pub(crate) is_secured: bool,
     /// The number of failed handshakes in a minute after which an address is slowed down.
     pub(crate) failures_max: Option<NonZeroU32>,
+    /// The protections that every node needs, as nodes exchange them.
+    pub(crate) safeguards: i32,
 }
 
 /// The reason why the cluster settings are invalid.
@@ -99,6 +101,7 @@ impl ClusterSettings {
             advertised,
             voters,
             secret: Secret::new(secret),
+            safeguards: config.safeguards(),
             encrypts_records: (config.cluster_encrypts_records)
                 .unwrap_or_else(|| config.security.has_tls_listener()),
             is_secured: config.has_authorizer()
@@ -115,6 +118,7 @@ impl ClusterSettings {
             host: self.advertised.host().to_owned(),
             port: self.advertised.port(),
             voters: self.voter_ids().iter().map(|node| node.0).collect(),
+            safeguards: self.safeguards,
         }
     }
 

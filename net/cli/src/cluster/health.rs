@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use broker::config::OFFSETS_TOPIC;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
-use controller::image::LEVEL_FEATURE;
+use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
 use serde_json::{Value, json};
 use types::NodeId;
 
 use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partition_problems};
+use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
 use crate::output::Report;
@@ -24,6 +25,9 @@ const FAULTS: &str = "riverrun.node.faults";
 /// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
 
+const UPGRADE_WARNING: &str = "warning: at this metadata level, a restored voter can undo changes \
+    unnoticed; run `riverrun cluster upgrade`\n";
+
 /// The result of a health check.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -36,6 +40,8 @@ pub(crate) struct Health {
     /// The brokers whose release keeps the metadata level from rising as far as others allow. That
     /// is normal during an upgrade, so it is not a problem.
     behind: Vec<NodeId>,
+    /// Whether a protection of the data waits for `riverrun cluster upgrade`.
+    needs_upgrade: bool,
     /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
@@ -45,8 +51,8 @@ impl Health {
     pub(crate) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
         let mut health = Self::default();
-        health.check_controller(cluster)?;
         let responsive = health.check_brokers(cluster)?;
+        let members = health.check_quorum(cluster)?;
         // Use a broker that responded, because one that is down stays listed while there is no
         // controller.
         let configs = match responsive {
@@ -54,20 +60,35 @@ impl Health {
             None => Vec::new(),
         };
         health.find_behind(cluster);
+        if members > 1 {
+            health.check_level(cluster);
+        }
         health.check_partitions(cluster, &configs)?;
         health.check_offsets_topic(cluster, &configs);
         Ok(health)
     }
 
-    fn check_controller(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
-        let leader = match Admin::new(cluster).quorum().map(|it| it.leader) {
-            Err(client::Error::UnsupportedApi { .. }) => cluster.metadata().controller,
-            leader => leader?,
-        };
-        if leader.is_none() {
-            self.problems.push(Problem::NoController);
-        }
-        Ok(())
+    /// Checks the controller quorum, and returns the number of its members.
+    fn check_quorum(&mut self, cluster: &mut Cluster) -> Result<usize, Failure> {
+        let down = self.problems.iter().filter_map(|it| match it {
+            Problem::Fenced { node, .. } | Problem::Unreachable { node, .. } => Some(*node),
+            _ => None,
+        });
+        let quorum = QuorumHealth::of(cluster, &down.collect::<Vec<_>>())?;
+        self.problems.splice(..0, quorum.problems);
+        Ok(quorum.members)
+    }
+
+    /// Finds out whether an upgraded cluster still lacks the level that detects every fork.
+    fn check_level(&mut self, cluster: &mut Cluster) {
+        let node = self.responding.first().filter(|_| self.behind.is_empty());
+        let features = node.and_then(|&node| Admin::new(cluster).features(node).ok());
+        let wanted = LEVEL_TERM_IDS.cast_signed();
+        self.needs_upgrade = features.into_iter().flatten().any(|it| {
+            it.name == LEVEL_FEATURE
+                && it.level < Some(wanted)
+                && it.supported.is_some_and(|it| it.1 >= wanted)
+        });
     }
 
     /// Checks every broker, and returns one that responded.
@@ -253,7 +274,8 @@ impl Health {
                 "note: broker {node} runs an older release, which holds back the metadata level\n"
             )
         });
-        let text = notes.chain([text]).collect();
+        let upgrade = self.needs_upgrade.then(|| UPGRADE_WARNING.to_owned());
+        let text = notes.chain(upgrade).chain([text]).collect();
         let problem = |problem: &Problem| {
             let mut document = problem.to_json();
             document["message"] = problem.to_string().into();
@@ -267,6 +289,7 @@ impl Health {
             "partitions": self.partitions,
             "log_directories": self.log_directories,
             "problems": problems,
+            "needs_upgrade": self.needs_upgrade,
             "brokers_behind": self.behind.iter().map(|node| node.0).collect::<Vec<_>>(),
         });
         Report { text, json }

@@ -10,7 +10,9 @@ use types::{ByteCount, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
     /// The cluster has no active controller.
-    NoController,
+    NoController { voters: Vec<NodeId> },
+    /// A voter is down, or does not keep up with the controller.
+    VoterBehind { node: NodeId },
     /// A broker is registered but fenced.
     Fenced { node: NodeId, fault: Option<Fault> },
     /// A node is active, but cannot do all of its work.
@@ -105,7 +107,10 @@ impl Problem {
     pub(crate) fn to_json(&self) -> Value {
         let kind = self.kind();
         match self {
-            Self::NoController => json!({ "kind": kind }),
+            Self::NoController { voters } => {
+                json!({ "kind": kind, "voters": voters.iter().map(|it| it.0).collect::<Vec<_>>() })
+            }
+            Self::VoterBehind { node } => json!({ "kind": kind, "voter": node.0 }),
             Self::Fenced { node, fault: None } => json!({ "kind": kind, "broker": node.0 }),
             Self::Fenced {
                 node,
@@ -150,7 +155,8 @@ impl Problem {
 
     fn kind(&self) -> &'static str {
         match self {
-            Self::NoController => "no_controller",
+            Self::NoController { .. } => "no_controller",
+            Self::VoterBehind { .. } => "voter_behind",
             Self::Fenced { .. } => "broker_fenced",
             Self::NodeFault { .. } => "node_fault",
             Self::Unreachable { .. } => "broker_unreachable",
@@ -170,7 +176,20 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoController => f.write_str("the cluster has no controller"),
+            Self::NoController { voters } if voters.is_empty() => {
+                f.write_str("the cluster has no controller")
+            }
+            Self::NoController { voters } => {
+                let voters: Vec<String> = voters.iter().map(NodeId::to_string).collect();
+                write!(
+                    f,
+                    "the cluster has no controller: it needs a majority of the voters {}",
+                    voters.join(", ")
+                )
+            }
+            Self::VoterBehind { node } => {
+                write!(f, "voter {node} is down or does not follow the controller")
+            }
             Self::Fenced { node, fault } => {
                 write!(f, "broker {node} is not active")?;
                 (fault.as_ref()).map_or(Ok(()), |it| write!(f, ": {}", it.reason))

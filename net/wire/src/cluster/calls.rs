@@ -187,6 +187,8 @@ message! {
         pub port: u16 [0+],
         /// The voters in the sender's configuration, in order.
         pub voters: Vec<i32> [0+],
+        /// A bit for each protection that every node must have, or 0 if they are not reported.
+        pub safeguards: i32 [0+ tag 0],
     }
 }
 
@@ -200,6 +202,8 @@ message! {
         pub cluster_id: [u8; 16] [0+],
         /// The voters in the responding node's configuration, in order.
         pub voters: Vec<i32> [0+],
+        /// A bit for each protection that every node must have, or 0 if they are not reported.
+        pub safeguards: i32 [0+ tag 0],
     }
 }
 

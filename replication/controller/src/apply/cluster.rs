@@ -52,7 +52,7 @@ impl Image {
         for &PartitionChanged { id, ref partition } in changes {
             let current = self.partition(id);
             let current = current.ok_or(ApplyError::UnknownPartition { id })?;
-            if !epochs_follow(current, partition) {
+            if !epochs_follow(self, current, partition) {
                 return Err(ApplyError::PartitionEpochs { id });
             }
             if !partition.check() {
@@ -79,10 +79,11 @@ impl Image {
 }
 
 /// Returns whether the epochs advance correctly. The partition epoch must increase by one. The
-/// leader epoch may increase by one, and must do so if the leader changes.
-fn epochs_follow(current: &Partition, next: &Partition) -> bool {
+/// leader epoch may move to the next one, and must do so if the leader changes.
+fn epochs_follow(image: &Image, current: &Partition, next: &Partition) -> bool {
     let (before, after) = (current.leader_epoch.get(), next.leader_epoch.get());
-    let is_new = before.checked_add(1) == Some(after);
+    let is_new =
+        before < after && image.leader_epoch_after(current.leader_epoch) == next.leader_epoch;
     let is_unchanged = before == after && current.leader == next.leader;
     let count = current.partition_epoch.0.checked_add(1);
     count == Some(next.partition_epoch.0) && (is_new || is_unchanged)

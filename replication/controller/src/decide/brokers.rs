@@ -14,7 +14,10 @@ use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
 use crate::decide::draft::{Context, Draft};
 use crate::error::DecideError;
-use crate::image::{Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_NEWEST};
+use crate::image::{
+    Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_DEDICATED_CONTROLLERS,
+    LEVEL_NEWEST,
+};
 use crate::mutants::{self, Mutant};
 use crate::record::{BrokerChanged, ProducerIdsAllocated, Record};
 use crate::request::{
@@ -62,7 +65,17 @@ pub(crate) fn register(
         is_fenced: registration.is_fenced,
         is_shutting_down: false,
     };
-    if level < LEVEL_CLUSTER && !mutants::is_on(Mutant::LevelIgnored) {
+    let is_new_role = !current.is_some_and(Broker::is_dedicated_controller);
+    if broker.is_dedicated_controller() && is_new_role && level < LEVEL_DEDICATED_CONTROLLERS {
+        let level = LEVEL_DEDICATED_CONTROLLERS;
+        check_level(level, registration)?;
+        if let Some((node, other)) = image.brokers_below(level).find(|it| it.0 != node) {
+            let newest = other.level_max;
+            return Err(DecideError::LevelUnsupportedByBroker { node, newest });
+        }
+        draft.push(Record::LevelRaised { level });
+    }
+    if draft.image().level() < LEVEL_CLUSTER && !mutants::is_on(Mutant::LevelIgnored) {
         if image.brokers().any(|(other, _)| other != node) {
             let (have, want) = (level, LEVEL_CLUSTER);
             return Err(DecideError::LevelTooLow { have, want });

@@ -15,6 +15,7 @@ mod placer;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
 mod reconcile;
+pub(crate) mod rollback;
 #[cfg(test)]
 mod scaling_tests;
 pub(crate) mod security;

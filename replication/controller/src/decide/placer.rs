@@ -223,7 +223,10 @@ impl Group {
 /// Returns the brokers that may receive new replicas.
 pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
     let brokers = image.brokers();
-    brokers.filter(|&(node, it)| !image.is_drained(node) && !it.is_dedicated_controller())
+    let takes_any = crate::mutants::is_on(crate::mutants::Mutant::ControllerGetsReplicas);
+    brokers.filter(move |&(node, it)| {
+        !image.is_drained(node) && (takes_any || !it.is_dedicated_controller())
+    })
 }
 
 /// Shifts leaderships along chains of partitions until no broker leads two more partitions than any

@@ -152,7 +152,7 @@ impl<'a> Change<'a> {
             self.next.leader = self.elect(brokers);
             self.clear_eligible(min_isr);
         }
-        self.finish()
+        self.finish(brokers.image)
     }
 
     /// Chooses the first replica that may lead. Within the ISR, a leader that just restarted is the
@@ -173,9 +173,12 @@ impl<'a> Change<'a> {
     }
 
     /// Bumps the epochs. Returns `None` if nothing has changed.
-    fn finish(mut self) -> Option<Partition> {
+    fn finish(mut self, image: &Image) -> Option<Partition> {
         if self.deposed.is_some() || self.next.leader != self.current.leader {
-            self.next.leader_epoch = self.current.leader_epoch.next();
+            self.next.leader_epoch = image.leader_epoch_after(self.current.leader_epoch);
+            if self.next.unclean_epoch != self.current.unclean_epoch {
+                self.next.unclean_epoch = Some(self.next.leader_epoch);
+            }
         }
         if self.next == *self.current {
             return None;

@@ -48,8 +48,9 @@ pub enum Record {
         /// The epoch of the broker's last registration.
         epoch: BrokerEpoch,
     },
-    /// Raises the initial leader epoch of new partitions above the epochs that deleted ones have
-    /// used.
+    /// Raises the initial leader epoch of new partitions above the epochs that deleted ones, or
+    /// undone changes, have used. From level 6 on, existing partitions skip to it at their next
+    /// election.
     LeaderEpochsSkipped {
         /// The initial leader epoch of partitions created from now on.
         next: LeaderEpoch,

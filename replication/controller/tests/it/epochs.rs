@@ -125,3 +125,56 @@ fn the_first_epoch_only_rises_and_stops_at_its_limit() {
     delete(&mut harness);
     assert_eq!(harness.image().first_leader_epoch(), next);
 }
+
+#[test]
+fn after_a_skip_no_epoch_incarnation_or_producer_id_of_undone_changes_is_reused() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let copy = harness.image().clone();
+    harness.fence(&[1]);
+    harness.create(topic(9, "t1")).unwrap();
+    harness
+        .commit(&Request::AllocateProducerIds(NodeId(2)))
+        .unwrap();
+    let undone = harness.image().clone();
+    assert_eq!(epochs(&harness), [1]);
+
+    harness.controller.restore(copy);
+    harness.commit(&Request::SkipCounters).unwrap();
+    assert_eq!(
+        harness.summary(0),
+        "1@0 1i 2i 3i",
+        "leaders are not disturbed"
+    );
+    let image = harness.image();
+    assert!(image.next_producer_id().0 >= undone.next_producer_id().0);
+    let log = undone.topic_named("t1").unwrap().partitions[0].replicas[0].incarnation;
+    assert!(
+        image.next_incarnation() > log && image.unused_incarnations().any(|it| it.contains(&log))
+    );
+    let first = image.first_leader_epoch().get();
+    assert!(first >= 1_024);
+    harness.fence(&[1]);
+    assert_eq!(epochs(&harness), [first]);
+    harness.fence(&[2]);
+    assert_eq!(epochs(&harness), [first + 1]);
+}
+
+#[test]
+fn below_level_6_an_election_skips_no_epoch() {
+    let mut harness = Harness::empty(Settings::default());
+    for node in 1..=2 {
+        let earlier_release = Registration {
+            level_max: 5,
+            ..registration(node)
+        };
+        harness.register(earlier_release).unwrap();
+    }
+    let new = NewTopic {
+        assignments: vec![(0, vec![NodeId(1), NodeId(2)])],
+        ..topic(1, "t0")
+    };
+    harness.create(new).unwrap();
+    harness.commit(&Request::SkipCounters).unwrap();
+    harness.fence(&[1]);
+    assert_eq!(epochs(&harness), [1]);
+}

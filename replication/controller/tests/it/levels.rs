@@ -1,6 +1,6 @@
 //! Tests that records and requests wait for the metadata level that supports them.
 
-use controller::image::{BrokerEpoch, LEVEL_NEWEST, Run};
+use controller::image::{Broker, BrokerEpoch, Endpoint, LEVEL_NEWEST, Run};
 use controller::request::{BrokerStep, Mode, Registration};
 use controller::{DecideError, Record, Reply, Request, Settings, snapshot};
 use types::NodeId;
@@ -90,4 +90,33 @@ fn the_level_rises_only_as_far_as_all_brokers_support() {
     let node = NodeId(2);
     let refusal = DecideError::LevelUnsupportedByBroker { node, newest: 1 };
     assert_eq!(harness.register(old), Err(refusal));
+}
+
+#[test]
+fn a_dedicated_controller_raises_the_level_and_waits_for_older_releases() {
+    let mut harness = Harness::empty(Settings::default());
+    let older = |node| Registration {
+        level_max: 3,
+        ..registration(node)
+    };
+    harness.register(older(1)).unwrap();
+    let dedicated = || Registration {
+        internal_endpoints: vec![Endpoint {
+            listener: Broker::CONTROLLER_LISTENER.to_owned(),
+            host: "controller".to_owned(),
+            port: 9093,
+        }],
+        ..registration(2)
+    };
+    let refusal = |node| {
+        Err(DecideError::LevelUnsupportedByBroker {
+            node: NodeId(node),
+            newest: 3,
+        })
+    };
+    assert_eq!(harness.register(dedicated()), refusal(1));
+    harness.restart(1);
+    harness.register(dedicated()).unwrap();
+    assert_eq!(harness.image().level(), 5);
+    assert_eq!(harness.register(older(3)), refusal(3));
 }

@@ -1,13 +1,20 @@
-//! Detects that this member's log, or its leader's, has been rolled back.
+//! Detects that this member's log has been rolled back, and keeps such logs from deciding elections.
 
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 use types::quorum::EntryId;
 
 use super::Member;
-use crate::convert::{NO_MEMBER, entry_id};
+use crate::convert::{NO_MEMBER, entry_data, entry_id};
 use crate::error::MessageError;
 use crate::mutants::{Mutant, is_on};
 use crate::vote_guard::log_end;
+
+pub(super) fn is_from_leader(message: &Message) -> bool {
+    matches!(
+        message.get_msg_type(),
+        MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+    )
+}
 
 impl Member {
     /// Checks a leader's message against the local log.
@@ -15,25 +22,14 @@ impl Member {
     /// On an error, the message must not reach raft-rs, which would panic or commit the wrong
     /// entries.
     pub(super) fn check_history(&mut self, message: &Message) -> Result<(), MessageError> {
-        let is_from_leader = matches!(
-            message.get_msg_type(),
-            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
-        );
-        if !is_from_leader || message.term < self.raw.raft.term {
+        if !is_from_leader(message) || message.term < self.raw.raft.term {
             return Ok(());
         }
-        let last = self.last().index;
         if self.membership.is_sole_voter(self.id) && message.term > self.raw.raft.term {
-            // No leader can be elected without the sole voter, so there must be two quorums. The
-            // one that is behind gives way.
-            return Err(if message.commit > last {
-                MessageError::Diverged { index: last }
-            } else {
-                MessageError::Invalid("the leader belongs to another quorum")
-            });
-        }
-        if let Some(index) = self.find_conflict(message) {
-            return Err(MessageError::Diverged { index });
+            // No leader can be elected without the sole voter, so there must be two quorums.
+            return Err(MessageError::Invalid(
+                "the leader belongs to another quorum",
+            ));
         }
         if self.has_lost_entries(message) {
             self.depose_leader(message);
@@ -43,15 +39,19 @@ impl Member {
         Ok(())
     }
 
-    /// Returns the index of an entry that is committed here and that the leader does not have.
-    fn find_conflict(&self, message: &Message) -> Option<u64> {
+    /// Returns whether a leader's entries contradict the local ones. This needs no term IDs, but
+    /// finds only the forks that lie within the message.
+    pub(super) fn has_conflict(&self, message: &Message) -> bool {
+        if message.term < self.raw.raft.term {
+            return false;
+        }
         let log = &self.raw.raft.raft_log;
         let (committed, committed_term) = log.commit_info();
         let snapshot = message.get_snapshot().get_metadata();
         let before = match message.get_msg_type() {
             MessageType::MsgAppend => (message.log_term, message.index),
             MessageType::MsgSnapshot => (snapshot.term, snapshot.index),
-            _ => return None,
+            _ => return false,
         };
         let before = EntryId {
             term: before.0,
@@ -64,7 +64,11 @@ impl Member {
         };
         let sent = std::iter::once(before).chain(message.entries.iter().map(entry_id));
         let mut sent = sent.take_while(|id| id.index <= committed);
-        sent.find(differs).map(|id| id.index)
+        let is_reused = |entry: &Entry| {
+            let own = self.raw.store().entry(entry.index);
+            own.is_some_and(|own| own.term == entry.term && entry_data(own) != entry_data(entry))
+        };
+        sent.any(|id| differs(&id)) || message.entries.iter().any(is_reused)
     }
 
     /// Returns whether acknowledged entries are missing. A heartbeat commits only entries that this

@@ -8,7 +8,7 @@ use types::quorum::{EntryId, EntryKind, LogContent, Snapshot};
 use super::{Member, Unsynced};
 use crate::convert::{
     NO_MEMBER, change_of, entry_data, entry_from_raft, entry_id, entry_kind, hard_state_from_raft,
-    membership_from_raft,
+    membership_from_raft, term_start_of,
 };
 use crate::message;
 use crate::mutants::{Mutant, is_on};
@@ -93,13 +93,15 @@ impl Member {
         let snapshot = ready.snapshot();
         let installs = (!snapshot.is_empty()).then(|| snapshot_end(snapshot));
         if let Some(last) = installs {
-            log.reset_to_snapshot(last);
+            let term_starts = std::mem::take(&mut self.received_term_starts);
+            log.reset_to_snapshot(last, term_starts.clone());
             self.membership = membership_from_raft(snapshot.get_metadata().get_conf_state());
             let content = LogContent {
                 hard_state,
                 snapshot: Snapshot {
                     last,
                     membership: self.membership.clone(),
+                    term_starts,
                     state: snapshot.data.to_vec(),
                 },
                 entries: entries.clone(),
@@ -130,7 +132,8 @@ impl Member {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.snapshots.record_sent(to, self.now);
             }
-            if let (Some(to), Some(bytes)) = (VoterId::from_number(to), message::encode(&message)) {
+            let bytes = message::encode(&message, &self.sender_of(&message));
+            if let (Some(to), Some(bytes)) = (VoterId::from_number(to), bytes) {
                 self.outputs.push(Output::Send(to, bytes));
             }
         }
@@ -142,6 +145,7 @@ impl Member {
         };
         for entry in committed {
             let data = match entry_kind(entry) {
+                EntryKind::Data if term_start_of(entry).is_some() => Vec::new(),
                 EntryKind::Data => entry_data(entry).to_vec(),
                 EntryKind::Membership => {
                     self.apply_membership_change(entry);
@@ -238,10 +242,12 @@ impl Member {
     }
 
     /// Returns whether this member is the leader and has applied all entries from previous terms.
+    /// A sole voter knows that it has them all only once the learners have accepted its log.
     pub(super) fn has_applied_previous_terms(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let next = log.applied + 1;
         self.leads_unsynced()
+            && !self.awaits_learners()
             && (next > log.last_index() || log.match_term(next, self.raw.raft.term))
     }
 
@@ -260,10 +266,14 @@ impl Member {
         EntryId { term, index }
     }
 
-    /// Returns a deterministic pseudo-random number that depends on the member and the term
-    /// (splitmix64).
+    /// Returns a deterministic pseudo-random number that depends on the member and the term.
     pub(super) fn jitter(&self) -> u64 {
-        let mixed = self.id.get() ^ self.raw.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.hash_term(0)
+    }
+
+    /// Mixes a seed with the member and the term (splitmix64).
+    pub(super) fn hash_term(&self, seed: u64) -> u64 {
+        let mixed = seed ^ self.id.get() ^ self.raw.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)

@@ -25,7 +25,14 @@ fn three_voters() -> Membership {
 
 /// Captures messages of every type from a quorum of three voters and a new learner.
 fn messages() -> Vec<(VoterId, VoterId, Vec<u8>)> {
+    [false, true].into_iter().flat_map(capture).collect()
+}
+
+fn capture(has_term_ids: bool) -> Vec<(VoterId, VoterId, Vec<u8>)> {
     let mut cluster = Cluster::new(&three_voters());
+    if has_term_ids {
+        cluster.enable_term_ids();
+    }
     cluster.tick(30);
     let leader = cluster.leader();
     for number in 0..3 {
@@ -83,8 +90,8 @@ fn a_message_for_a_replaced_directory_is_rejected() {
 fn unknown_versions_and_oversized_messages_are_rejected() {
     let mut member = Member::open(voter(1), founded_by(three_voters()));
     let mut message = vec![0; 64];
-    message[0] = 2;
-    let unknown = MessageError::UnknownVersion { found: 2 };
+    message[0] = 3;
+    let unknown = MessageError::UnknownVersion { found: 3 };
     assert_eq!(member.receive(voter(2), &message), Err(unknown));
     let size = MESSAGE_SIZE_MAX.as_usize() + 1;
     let large = MessageError::TooLarge { size };
@@ -93,7 +100,7 @@ fn unknown_versions_and_oversized_messages_are_rejected() {
 
 /// Replaces random fields of a message with edge-case values, and fixes the checksum.
 fn mutate(message: &mut Vec<u8>, to: VoterId, rng: &mut Rng) {
-    let numbers = message.len() / 8;
+    let (numbers, version) = (message.len() / 8, message[0]);
     for _ in 0..rng.within(0..4) {
         let position = rng.pick_of(0..numbers).unwrap() * 8;
         let number = match rng.within(0..6) {
@@ -112,9 +119,9 @@ fn mutate(message: &mut Vec<u8>, to: VoterId, rng: &mut Rng) {
     }
     // Keep the version and the receiver valid, or the message would be rejected immediately.
     // Sometimes change the type.
-    message[0] = 1;
+    message[0] = version;
     if rng.percent(30) {
-        message[1] = u8::try_from(rng.within(1..11)).unwrap();
+        message[1] = u8::try_from(rng.within(1..12)).unwrap();
     }
     if let Some(position) = message.get_mut(8..16) {
         position.copy_from_slice(&to.get().to_le_bytes());

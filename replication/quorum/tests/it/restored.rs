@@ -1,5 +1,7 @@
 //! Tests for members whose log was lost or restored from an older copy.
 
+use std::collections::BTreeSet;
+
 use quorum::{MessageError, Role};
 use types::VoterId;
 use types::quorum::{Entry, EntryId, EntryKind, LogContent, Membership};
@@ -130,19 +132,156 @@ fn voters_that_restart_together_elect_the_most_complete_log() {
     }
 }
 
-#[test]
-fn a_member_reports_committed_entries_that_the_quorum_has_lost() {
-    let (mut cluster, ids @ [leader, restored, lagging]) = started();
-    let copy = commit_on_two(&mut cluster, ids);
-    let index = cluster.disks[&leader].last().index;
+/// Returns the members that have been told to stop with this error.
+fn stopped(cluster: &Cluster, error: MessageError) -> BTreeSet<VoterId> {
+    let errors = cluster.errors.iter().filter(|it| it.1 == error);
+    errors.map(|it| it.0).collect()
+}
+
+fn restart(cluster: &mut Cluster, id: VoterId) {
+    cluster.start(id, cluster.disks[&id].clone());
+}
+
+/// Lets a restored voter and a lagging one elect a leader without the first voter.
+fn fork(cluster: &mut Cluster, [_, restored, lagging]: [VoterId; 3], copy: LogContent) {
     cluster.members.clear();
     cluster.start(restored, copy);
-    cluster.start(lagging, cluster.disks[&lagging].clone());
+    restart(cluster, lagging);
     cluster.tick(SETTLE);
-    cluster.start(leader, cluster.disks[&leader].clone());
+}
+
+#[test]
+fn a_member_reports_committed_entries_that_the_quorum_has_lost() {
+    let (mut cluster, ids @ [leader, ..]) = started();
+    let copy = commit_on_two(&mut cluster, ids);
+    fork(&mut cluster, ids, copy);
+    restart(&mut cluster, leader);
+    cluster.tick(SETTLE);
+    assert_eq!(stopped(&cluster, MessageError::Diverged), [leader].into());
+}
+
+#[test]
+fn a_fork_is_found_whatever_terms_the_two_sides_have_used() {
+    for (elections, is_compacted) in [(0, true), (1, false), (1, true), (4, false), (4, true)] {
+        let (mut cluster, ids @ [third, restored, lagging]) = started();
+        cluster.enable_term_ids();
+        cluster.tick(5);
+        let copy = commit_on_two(&mut cluster, ids);
+        for _ in 0..elections {
+            let leader = cluster.leader();
+            restart(&mut cluster, leader);
+            cluster.tick(SETTLE);
+        }
+        fork(&mut cluster, ids, copy);
+        for _ in 0..10 {
+            commit(&mut cluster, b"kept");
+        }
+        for id in [restored, lagging].into_iter().filter(|_| is_compacted) {
+            let content = cluster.members.get_mut(&id).unwrap().snapshot(Vec::new());
+            cluster.start(id, content);
+        }
+        cluster.tick(SETTLE);
+        let (leader, log) = (cluster.leader(), cluster.disks[&third].entries.clone());
+        restart(&mut cluster, third);
+        cluster.tick(SETTLE);
+        assert_eq!(
+            stopped(&cluster, MessageError::Diverged),
+            [third].into(),
+            "{elections}"
+        );
+        assert_eq!(stopped(&cluster, MessageError::RolledBack), [].into());
+        assert_eq!(
+            (cluster.leader(), &cluster.disks[&third].entries),
+            (leader, &log)
+        );
+        assert!(!cluster.members[&third].is_current());
+    }
+}
+
+#[test]
+fn a_recognized_copy_forms_no_majority_with_a_lagging_voter() {
+    let (mut cluster, ids @ [leader, restored, _]) = started();
+    let copy = commit_on_two(&mut cluster, ids);
+    cluster.older_copies.insert(restored);
+    fork(&mut cluster, ids, copy);
+    assert!(!has_leader(&cluster));
+    restart(&mut cluster, leader);
+    cluster.tick(SETTLE);
+    for id in ids {
+        assert_eq!(cluster.committed[&id], [b"kept"]);
+    }
+}
+
+#[test]
+fn only_an_election_without_all_voters_is_unverified_until_the_first_proposal() {
+    let (mut cluster, [first, second, third]) = started();
+    cluster.enable_term_ids();
+    let is_unverified = |cluster: &Cluster| cluster.members[&cluster.leader()].is_unverified();
+    assert!(!is_unverified(&cluster));
+    cluster.members.clear();
+    restart(&mut cluster, first);
+    restart(&mut cluster, second);
+    cluster.tick(SETTLE);
+    assert!(is_unverified(&cluster));
+    restart(&mut cluster, third);
+    cluster.tick(SETTLE);
+    let leader = cluster.leader();
+    cluster.members.remove(&leader);
+    cluster.tick(SETTLE);
+    assert!(is_unverified(&cluster), "the next leader inherits it");
+    commit(&mut cluster, b"skip");
+    assert!(!is_unverified(&cluster));
+}
+
+#[test]
+fn a_restored_sole_voter_stops_before_it_accepts_a_proposal() {
+    for (has_term_ids, restarts) in [(false, 1), (false, 3), (true, 1), (true, 3)] {
+        let sole = voter(1);
+        let mut cluster = Cluster::new(&Membership {
+            voters: voters([1]),
+            learners: voters([2, 3]),
+            ..Membership::default()
+        });
+        if has_term_ids {
+            cluster.enable_term_ids();
+        }
+        cluster.tick(5);
+        let copy = cluster.disks[&sole].clone();
+        for _ in 0..restarts {
+            restart(&mut cluster, sole);
+            cluster.tick(5);
+            assert!(!cluster.members[&sole].is_unverified());
+            commit(&mut cluster, b"kept");
+        }
+        cluster.start(sole, copy);
+        cluster.tick(5);
+        assert_eq!(stopped(&cluster, MessageError::RolledBack), [sole].into());
+        assert_eq!(stopped(&cluster, MessageError::Diverged), [].into());
+        assert!(!cluster.members[&sole].is_current());
+    }
+}
+
+#[test]
+fn a_leader_stops_if_most_members_contradict_it() {
+    let learners = voters([4, 5, 6]);
+    let mut cluster = Cluster::new(&Membership {
+        voters: voters([1, 2, 3]),
+        learners: learners.clone(),
+        ..Membership::default()
+    });
+    cluster.enable_term_ids();
+    cluster.tick(SETTLE);
+    let mut ids = [1, 2, 3].map(voter);
+    ids.sort_by_key(|&id| id != cluster.leader());
+    let copy = commit_on_two(&mut cluster, ids);
+    fork(&mut cluster, ids, copy);
+    let leader = cluster.leader();
+    learners
+        .into_iter()
+        .for_each(|id| restart(&mut cluster, id));
     cluster.tick(10);
-    let diverged = (leader, MessageError::Diverged { index });
-    assert_eq!(cluster.errors.first(), Some(&diverged));
+    assert_eq!(stopped(&cluster, MessageError::RolledBack), [leader].into());
+    assert_eq!(stopped(&cluster, MessageError::Diverged), [].into());
 }
 
 #[test]

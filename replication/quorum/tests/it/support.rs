@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorum::{Member, MessageError, Output, Role, Write};
+use quorum::{Generations, Member, MessageError, Output, Role, Run, Write};
 use types::VoterId;
 use types::quorum::{LogContent, Membership};
 
@@ -43,6 +43,10 @@ pub(crate) struct Cluster {
     pub(crate) reported: Option<Membership>,
     /// Every message sent, with its sender and receiver.
     pub(crate) sent: Vec<(VoterId, VoterId, Vec<u8>)>,
+    /// The members that everyone recognizes as older copies until they have caught up.
+    pub(crate) older_copies: BTreeSet<VoterId>,
+    has_term_ids: bool,
+    starts: u32,
 }
 
 impl Cluster {
@@ -55,6 +59,9 @@ impl Cluster {
             committed: BTreeMap::new(),
             reported: None,
             sent: Vec::new(),
+            older_copies: BTreeSet::new(),
+            has_term_ids: false,
+            starts: 0,
         };
         for &id in ids {
             cluster.start(id, founded_by(membership.clone()));
@@ -64,9 +71,26 @@ impl Cluster {
 
     /// Starts a member on the given disk, replacing the running one.
     pub(crate) fn start(&mut self, id: VoterId, disk: LogContent) {
-        self.members.insert(id, Member::open(id, disk.clone()));
+        self.starts += 1;
+        let run = Run {
+            seed: self.starts.into(),
+            generations: Generations {
+                current: self.starts,
+                registered: 0,
+            },
+        };
+        let mut member = Member::open(id, disk.clone()).with_run(run);
+        if self.has_term_ids {
+            member.enable_term_ids();
+        }
+        self.members.insert(id, member);
         self.disks.insert(id, disk);
         self.committed.remove(&id);
+    }
+
+    pub(crate) fn enable_term_ids(&mut self) {
+        self.has_term_ids = true;
+        self.members.values_mut().for_each(Member::enable_term_ids);
     }
 
     pub(crate) fn leader(&self) -> VoterId {
@@ -99,7 +123,9 @@ impl Cluster {
                     Output::Send(to, message) => {
                         self.sent.push((id, to, message.clone()));
                         if let Some(receiver) = self.members.get_mut(&to) {
-                            let refused = receiver.receive(id, &message).err();
+                            let refused = receiver
+                                .receive_checked(id, &message, |_| self.older_copies.contains(&id))
+                                .err();
                             self.errors.extend(refused.map(|error| (to, error)));
                             queue.push_back(to);
                         }

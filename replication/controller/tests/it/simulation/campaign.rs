@@ -42,7 +42,11 @@ mod mutants {
     const SEEDS_MAX: u64 = 200;
 
     /// Only the cluster simulator, which has clients and an operator, can detect these.
-    const CLUSTER_ONLY: &[Mutant] = &[Mutant::RecreatedEpochsRestart];
+    const CLUSTER_ONLY: &[Mutant] = &[
+        Mutant::RecreatedEpochsRestart,
+        Mutant::UndoneEpochsReused,
+        Mutant::ControllerGetsReplicas,
+    ];
 
     fn assert_detected(mutant: Mutant) {
         // The chosen mutant is thread-local, so other tests are not affected.

@@ -67,9 +67,12 @@ mod mutants {
     const SEEDS_MAX: u64 = 400;
 
     /// These require a restored disk, which only the cluster simulator provides.
-    const CLUSTER_ONLY: [Mutant; 2] = [
+    const CLUSTER_ONLY: [Mutant; 5] = [
         Mutant::LostEntriesNotReported,
         Mutant::RestoredVoterVotesFreely,
+        Mutant::OlderCopyVotes,
+        Mutant::TermIdsIgnored,
+        Mutant::RolledBackLeaderStays,
     ];
 
     fn assert_detected(mutant: Mutant) {

@@ -251,7 +251,12 @@ impl SimRun {
         };
         if node.process.is_none() {
             node.generation += 1;
-            node.process = Some(Process::new(id, std::mem::take(&mut node.log)));
+            let mut process = Process::new(id, std::mem::take(&mut node.log));
+            // In half of all runs, term IDs begin at some restart, as they do after an upgrade.
+            if self.seed % 2 == 1 && (node.generation > 1 || self.seed % 4 == 1) {
+                process.member.enable_term_ids();
+            }
+            node.process = Some(process);
             let phase = self.network.rng.within(0..25 * MILLISECOND);
             self.network.after(phase, Event::Tick(id, node.generation));
             self.input(id, |_| ());

@@ -1,0 +1,192 @@
+//! Tests in which a voter loses metadata, and of clusters with dedicated controllers.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::replication::{await_condition, start};
+use crate::support::nodes::Nodes;
+
+fn back_up(data: &Path) {
+    let mut copying = Command::new("cp");
+    copying.args(["-a", "--sparse=always"]).arg(data);
+    assert!(
+        copying
+            .arg(data.with_extension("copy"))
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+fn restore(data: &Path) {
+    std::fs::remove_dir_all(data).unwrap();
+    std::fs::rename(data.with_extension("copy"), data).unwrap();
+}
+
+fn consume(nodes: &Nodes, topic: &str) -> String {
+    nodes.run_ok(&format!("consume {topic} --offset beginning --exit"), b"")
+}
+
+/// Lets nodes 1 and 3 commit a topic with a record while node 2 is down. Then restores node 1 and
+/// starts it with node 2.
+fn restart_without_the_latest_voter(nodes: &mut Nodes) {
+    nodes.stop(2);
+    nodes.run_ok("topic create new --replication 2", b"");
+    nodes.run_ok("produce new", b"acknowledged\n");
+    nodes.kill(1);
+    nodes.kill(3);
+    restore(&nodes.data(1));
+    nodes.spawn(1, &[]);
+    nodes.spawn(2, &[]);
+}
+
+#[test]
+fn a_copy_of_a_stopped_voter_waits_for_the_voter_with_the_latest_metadata() {
+    let mut nodes = start("rollbacks-stopped", &[2, 1, 3], "min.insync.replicas=2");
+    nodes.stop(1);
+    back_up(&nodes.data(1));
+    nodes.spawn(1, &[]);
+    nodes.await_log(1, " ready");
+    nodes.await_health();
+    restart_without_the_latest_voter(&mut nodes);
+    // Further starts do not make the copy look current.
+    for _ in 0..2 {
+        nodes.await_log(1, "listening");
+        nodes.kill(1);
+        nodes.spawn(1, &[]);
+    }
+    nodes.await_log(2, "its data directory is an older copy");
+    nodes.await_log(2, "waiting for a majority of the voters");
+    nodes.spawn(3, &[]);
+    (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.await_health();
+    assert_eq!(consume(&nodes, "new"), "acknowledged\n");
+}
+
+#[test]
+fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_changes() {
+    let mut nodes = start("rollbacks-running", &[2, 1, 3], "min.insync.replicas=2");
+    nodes.signal(1, "-STOP");
+    back_up(&nodes.data(1));
+    nodes.signal(1, "-CONT");
+    nodes.await_health();
+    restart_without_the_latest_voter(&mut nodes);
+    (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.await_partition("t", |it| it["leader"].is_number());
+    assert!(nodes.partition("t")["leader_epoch"].as_i64().unwrap() >= 1_024);
+    nodes.spawn(3, &[]);
+    let error = nodes.await_failure(3, "lacks metadata that this node has committed");
+    assert!(
+        error.contains("keep this node's data directories"),
+        "{error}"
+    );
+    assert_eq!(consume(&nodes, "t"), "first\n");
+}
+
+/// Starts a node of a cluster whose first `voters` nodes are listed. Nodes up to `dedicated` are not
+/// brokers.
+fn spawn(nodes: &mut Nodes, id: usize, (voters, dedicated): (usize, usize), own: &[&str]) {
+    let mut settings = settings(nodes, id, voters);
+    settings.extend((id <= dedicated).then(|| "process.roles=controller".to_owned()));
+    settings.extend(own.iter().map(ToString::to_string));
+    nodes.spawn(id, &settings);
+}
+
+fn settings(nodes: &Nodes, id: usize, voters: usize) -> Vec<String> {
+    let all = nodes.voters();
+    let all: Vec<&str> = all.split(',').collect();
+    let (_, address) = all[id - 1].split_once('@').unwrap();
+    vec![
+        format!("quorum.voters={}", all[..voters].join(",")),
+        format!("cluster.listen={address}"),
+        "default.replication.factor=1".to_owned(),
+    ]
+}
+
+#[test]
+fn the_only_controller_stops_after_losing_metadata_and_is_recovered_from_a_broker() {
+    let mut nodes = Nodes::reserve("rollbacks-sole", 3);
+    (1..=3).for_each(|id| spawn(&mut nodes, id, (1, 1), &[]));
+    (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.stop(1);
+    back_up(&nodes.data(1));
+    spawn(&mut nodes, 1, (1, 1), &[]);
+    nodes.run_ok("topic create new --replication 2", b"");
+    nodes.run_ok("produce new", b"acknowledged\n");
+    nodes.await_health();
+
+    nodes.kill(1);
+    restore(&nodes.data(1));
+    spawn(&mut nodes, 1, (1, 1), &[]);
+    let error = nodes.await_failure(1, "this controller lacks metadata");
+    assert!(error.contains("riverrun recover-quorum"), "{error}");
+    std::fs::remove_dir_all(nodes.data(1)).unwrap();
+    spawn(&mut nodes, 1, (1, 1), &[]);
+    let error = nodes.await_failure(1, "has started a new cluster");
+    assert!(error.contains("riverrun recover-quorum"), "{error}");
+
+    nodes.kill(2);
+    let mut recovery = nodes.command("recover-quorum", 2, &settings(&nodes, 2, 1));
+    assert!(
+        recovery
+            .arg("--accept-data-loss")
+            .status()
+            .unwrap()
+            .success()
+    );
+    spawn(&mut nodes, 2, (1, 1), &[]);
+    std::fs::remove_dir_all(nodes.data(1)).unwrap();
+    spawn(&mut nodes, 1, (2, 1), &[]);
+    (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.await_roles(&[(1, "voter"), (2, "voter"), (3, "observer")]);
+    nodes.stop(1);
+    spawn(&mut nodes, 1, (1, 1), &[]);
+    nodes.await_roles(&[(1, "voter"), (2, "observer"), (3, "observer")]);
+    nodes.await_health();
+    assert_eq!(consume(&nodes, "new"), "acknowledged\n");
+}
+
+fn problems(nodes: &Nodes) -> Value {
+    let output = nodes.run("cluster health -o json", b"");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    serde_json::from_slice::<Value>(&output.stdout).unwrap()["problems"].take()
+}
+
+#[test]
+fn health_names_dedicated_controllers_and_nodes_warn_about_settings_without_effect() {
+    let mut nodes = Nodes::reserve("rollbacks-health", 4);
+    spawn(&mut nodes, 1, (3, 3), &["log.retention.ms=-1"]);
+    (2..=3).for_each(|id| spawn(&mut nodes, id, (3, 3), &[]));
+    nodes.await_log(1, "no effect on a dedicated controller");
+    let own = [
+        "min.insync.replicas=2",
+        "auto.leader.rebalance.enable=false",
+        "features.auto.finalize=false",
+    ];
+    spawn(&mut nodes, 4, (3, 3), &own);
+    nodes.await_log(4, "features.auto.finalize=false is not set on node");
+    assert!(
+        nodes
+            .await_log(4, "not a voter")
+            .contains("auto.leader.rebalance.enable")
+    );
+    nodes.await_log(
+        4,
+        "min.insync.replicas of the configuration file has no effect",
+    );
+    nodes.await_roles(&[(1, "voter"), (2, "voter"), (3, "voter"), (4, "observer")]);
+    nodes.await_health();
+
+    nodes.stop(3);
+    let found = problems(&nodes);
+    assert_eq!(
+        (&found[0]["kind"], &found[0]["voter"]),
+        (&json!("voter_behind"), &json!(3))
+    );
+    nodes.kill(2);
+    await_condition("there is no controller", || {
+        problems(&nodes)[0]["voters"] == json!([1, 2, 3])
+    });
+}
