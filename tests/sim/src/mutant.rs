@@ -228,6 +228,20 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
         "restored-voter-votes-freely",
         Mutant::Quorum(Quorum::RestoredVoterVotesFreely),
     ),
+    ("older-copy-votes", Mutant::Quorum(Quorum::OlderCopyVotes)),
+    ("term-ids-ignored", Mutant::Quorum(Quorum::TermIdsIgnored)),
+    (
+        "rolled-back-leader-stays",
+        Mutant::Quorum(Quorum::RolledBackLeaderStays),
+    ),
+    (
+        "undone-epochs-reused",
+        Mutant::Controller(Controller::UndoneEpochsReused),
+    ),
+    (
+        "controller-gets-replicas",
+        Mutant::Controller(Controller::ControllerGetsReplicas),
+    ),
     (
         "demoted-voter-removed",
         Mutant::Broker(Broker::DemotedVoterRemoved),

@@ -579,7 +579,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                     self.refusals.warn(&other, reason.to_owned());
                 }
                 Err(MessageError::Diverged) => {
-                    self.exit(ExitReason::Diverged { controller: other })
+                    self.exit(ExitReason::Diverged { controller: other });
                 }
                 Err(MessageError::RolledBack) => self.exit(ExitReason::RolledBack { other }),
                 Err(error) => {

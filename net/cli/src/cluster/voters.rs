@@ -1,6 +1,6 @@
 //! The checks of `riverrun cluster health` that concern the controller quorum.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::admin::{Quorum, QuorumMember};
 use client::blocking::{Admin, Cluster};
@@ -11,7 +11,6 @@ use crate::failure::Failure;
 
 /// The time that members have to confirm the controller's log. Kafka's fetch twice per second.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(60);
 
 /// The state of the quorum.
 #[derive(Debug, Default)]
@@ -38,13 +37,13 @@ impl QuorumHealth {
             quorum => quorum?,
         };
         let members = first.voters.len() + first.observers.len();
-        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+        let deadline = cluster.now().after(CONFIRMATION_TIMEOUT);
         let mut problems = quorum_problems(&first, &first, reported);
         // A voter that has only just stopped still looks current, so wait for a newer confirmation.
         while matches!(problems.first(), Some(Problem::VoterBehind { .. }))
-            && Instant::now() < deadline
+            && cluster.now() < deadline
         {
-            std::thread::sleep(POLL_INTERVAL);
+            cluster.pause();
             let remaining = quorum_problems(&first, &Admin::new(cluster).quorum()?, reported);
             problems = remaining
                 .into_iter()

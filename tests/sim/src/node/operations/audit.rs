@@ -27,7 +27,8 @@ impl Run<'_> {
             for partition in caller.state.live_partitions() {
                 for node in caller.state.replicas(&partition) {
                     let mut verdict = audit_replica(caller, node, &partition).await;
-                    if verdict.is_err() {
+                    let cleanup = caller.state.topics.borrow()[&partition.topic].plan.cleanup;
+                    if verdict.is_err() && cleanup == Cleanup::Compaction {
                         // A compaction between two fetches can remove a tombstone whose value the
                         // first fetch returned. A real bug fails the second audit too.
                         verdict = audit_replica(caller, node, &partition).await;

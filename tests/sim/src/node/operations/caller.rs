@@ -91,6 +91,21 @@ impl Caller {
         (is_current && found.leader_id > 0).then_some(NodeId(found.leader_id))
     }
 
+    /// Looks up a partition's ISR through a random broker.
+    pub(super) async fn isr(&mut self, partition: &Partition) -> Vec<NodeId> {
+        let request = client::metadata::request(Some(&[&partition.name]), false);
+        let broker = self.any_broker();
+        let response = self.call(broker, &request, REQUEST_TIMEOUT / 3).await;
+        let topics = response.into_iter().flat_map(|it| it.topics);
+        let mut partitions = topics.flat_map(|it| it.partitions);
+        let found = partitions.find(|it| it.partition_index == partition.index);
+        found
+            .into_iter()
+            .flat_map(|it| it.isr_nodes)
+            .map(NodeId)
+            .collect()
+    }
+
     /// Reads from a replica at `from`, or at the log start offset if that is higher. Returns `None`
     /// if the replica is unavailable.
     pub(super) async fn read(

@@ -8,8 +8,9 @@ use runtime::sim::{Crash, DiskImage};
 use storage::LogId;
 use types::NodeId;
 
+use super::fleet::Backup;
 use super::plan::{Cleanup, Step};
-use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
+use super::run::{Checked, Repair, Run};
 use crate::node::script::{FIRST_DIRECTORY, InjectedFault};
 
 /// A segment file on a node's disk.
@@ -111,39 +112,49 @@ impl Run<'_> {
         if !restores.iter().any(|it| self.state.plan.steps.contains(it)) {
             return;
         }
+        let voters = self.voters();
         for node in self.fleet.members() {
             let host = self.fleet.host(node);
             if host.backup.is_none() || self.rng.percent(30) {
-                host.backup = Some(host.broker.node.copy_disk());
+                host.backup = Some(Backup {
+                    disk: host.broker.node.copy_disk(),
+                    starts: Some(host.starts),
+                    voters: voters.clone(),
+                });
             }
         }
     }
 
     /// Waits until the cluster can tolerate the loss of a node's disk, and returns whether it can.
     /// It cannot after a segment was damaged, because the damage persists until it is read.
-    fn can_lose_disk(&mut self, node: NodeId) -> Checked<bool> {
+    fn can_lose_disk(&mut self) -> Checked<bool> {
         if self.state.context.has_damage.get() {
             return Ok(false);
         }
         self.heal()?;
         self.state.operators_paused.set(false);
         self.wait(500)?;
-        let voters = self.voters();
-        self.is_degraded = voters.len() >= 3 || !voters.contains(&node);
-        Ok(self.is_degraded)
+        self.is_degraded = true;
+        Ok(true)
     }
 
     /// Replaces a node's disk with an empty one, with a backup, or with a backup of its metadata
     /// log alone.
     pub(super) fn lose_disk(&mut self, node: NodeId, step: Step) -> Checked {
-        if !self.can_lose_disk(node)? {
+        if !self.can_lose_disk()? {
             return Ok(());
         }
-        let mut has_lagging_node = false;
-        if self.rng.percent(40)
-            && let Some(other) = self.draw_node().filter(|&it| it != node)
-        {
-            has_lagging_node = true;
+        let voters = self.voters();
+        let node = if self.rng.percent(50) {
+            self.rng.pick(&voters)
+        } else {
+            node
+        };
+        let mut lagging = None;
+        if self.rng.percent(50) {
+            lagging = self.draw_node().filter(|&it| it != node);
+        }
+        if let Some(other) = lagging {
             // Take another node down first, so that it lacks data that the lost disk had.
             let (outage, now) = (
                 Duration::from_millis(self.rng.between(100, 2_500)),
@@ -160,27 +171,44 @@ impl Run<'_> {
             self.crash(node);
             self.repair_within(1_000, node, Repair::Start);
         }
-        let host = self.fleet.host(node);
-        let backup = host.backup.clone().unwrap_or_default();
-        let image = match step {
-            Step::RestoreDisk => backup,
-            Step::RestoreMetadata => {
-                let mut image = host.broker.node.copy_disk();
-                image.replace_directory(&Path::new(FIRST_DIRECTORY).join("metadata"), &backup);
-                image
-            }
-            _ => DiskImage::default(),
-        };
-        host.broker.node.restore_disk(&image);
-        host.may_refuse = step != Step::ReplaceDisk;
-        self.trace(&format!("node {node} has lost data: {step:?}"));
-        if has_lagging_node && step != Step::ReplaceDisk {
-            // Committed metadata may now be on a single disk. As docs/cluster.md requires, keep that
-            // node up until the restored one has the metadata again.
-            let has_rejoined = |run: &Self| run.fleet.shards().contains_key(&node);
-            self.wait_until(HEALING_TIMEOUT, has_rejoined)?;
+        if lagging.is_some() && self.rng.percent(60) {
+            self.delay_up_to_date_nodes(&[Some(node), lagging]);
         }
+        let backup = self.fleet.host(node).backup.clone();
+        let backup = backup.filter(|_| step != Step::ReplaceDisk);
+        match &backup {
+            None => self.fleet.replace_disk(node),
+            Some(backup) if step == Step::RestoreMetadata => {
+                self.fleet.replace_metadata(node, &backup.disk)
+            }
+            Some(backup) => self.fleet.handle(node).restore_disk(&backup.disk),
+        }
+        self.trace(&format!("node {node} has lost data: {step:?}"));
+        self.begin_rollback(node, backup.as_ref(), step);
         Ok(())
+    }
+
+    /// Keeps the voters that have the latest metadata down for longer than the others wait for them.
+    /// Sometimes keeps the other nodes that have it down too.
+    fn delay_up_to_date_nodes(&mut self, outdated: &[Option<NodeId>]) {
+        let mut nodes = if self.rng.percent(50) {
+            self.voters()
+        } else {
+            self.fleet.members()
+        };
+        nodes.retain(|&it| !outdated.contains(&Some(it)));
+        for node in nodes {
+            let is_start = |it: &(_, NodeId, Repair)| it.1 == node && matches!(it.2, Repair::Start);
+            if self.repairs.extract_if(.., |it| is_start(it)).count() == 0 {
+                if self.has_fault(node) || !self.fleet.host(node).is_started {
+                    continue;
+                }
+                self.crash(node);
+            }
+            let outage = Duration::from_millis(self.rng.between(1_000, 8_000));
+            self.repairs
+                .push((self.simulation.now().after(outage), node, Repair::Start));
+        }
     }
 
     /// Inverts a byte in a closed segment while its node is down, preferring compacted topics.
@@ -188,7 +216,7 @@ impl Run<'_> {
     /// The node must be down because, like Kafka, a running node sends verified segments without
     /// reading them.
     pub(super) fn damage_segment(&mut self, node: NodeId) -> Checked {
-        if !self.can_lose_disk(node)? {
+        if !self.can_lose_disk()? {
             return Ok(());
         }
         self.crash(node);
@@ -246,7 +274,7 @@ impl Run<'_> {
 
     /// Deletes a segment, or its whole log directory, while its node is down.
     pub(super) fn delete_files(&mut self, node: NodeId) -> Checked {
-        if !self.can_lose_disk(node)? {
+        if !self.can_lose_disk()? {
             return Ok(());
         }
         self.crash(node);

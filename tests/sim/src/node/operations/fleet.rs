@@ -1,6 +1,7 @@
 //! The hosts of the cluster, with their configurations, processes and shards.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 
 use broker::config::NodeConfig;
@@ -11,7 +12,7 @@ use types::{ByteCount, NodeId};
 use super::plan::Plan;
 use super::{logins, security};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
-use crate::node::script::Directories;
+use crate::node::script::{Directories, FIRST_DIRECTORY};
 use crate::node::transactions::group_timeout_ms;
 use crate::rng::Rng;
 
@@ -24,18 +25,28 @@ pub(super) struct Host<'a> {
     pub(super) is_member: bool,
     /// Whether the process was started and has not been stopped or killed since.
     pub(super) is_started: bool,
-    /// Whether the disk was restored from a backup. The node may then refuse to start, in which
-    /// case it gets an empty disk.
-    pub(super) may_refuse: bool,
+    /// The number of times that the node was started.
+    pub(super) starts: u32,
     pub(super) cluster_port: u16,
     pub(super) session_timeout_ms: u64,
     pub(super) replica_lag_ms: u64,
-    pub(super) backup: Option<DiskImage>,
+    pub(super) backup: Option<Backup>,
     /// Cloned to draw the configured sizes, so that they are the same on every start.
     sizes: Rng,
 }
 
+/// A copy of a node's disk.
+#[derive(Clone)]
+pub(super) struct Backup {
+    pub(super) disk: DiskImage,
+    /// [`Host::starts`] at the time, or `None` once the node has had another data directory.
+    pub(super) starts: Option<u32>,
+    pub(super) voters: Vec<NodeId>,
+}
+
 pub(super) struct Fleet<'a> {
+    /// A node that the only listed voter also lists, so that it joins instead of bootstrapping.
+    pub(super) also_listed: Option<NodeId>,
     plan: Plan,
     hosts: BTreeMap<NodeId, Host<'a>>,
 }
@@ -49,7 +60,7 @@ impl<'a> Fleet<'a> {
                 broker: Broker::member(simulation, node, unconfigured),
                 is_member: id <= plan.nodes,
                 is_started: false,
-                may_refuse: false,
+                starts: 0,
                 cluster_port: CLUSTER_PORT,
                 session_timeout_ms: plan.session_timeouts_ms()[0],
                 replica_lag_ms: rng.pick(&[1_000, 3_000]),
@@ -60,6 +71,7 @@ impl<'a> Fleet<'a> {
         };
         let hosts = (1..).zip(hosts(simulation, plan.hosts()));
         Self {
+            also_listed: None,
             plan: plan.clone(),
             hosts: hosts.map(host).collect(),
         }
@@ -75,6 +87,22 @@ impl<'a> Fleet<'a> {
 
     pub(super) fn handle(&self, node: NodeId) -> NodeHandle {
         self.hosts[&node].broker.node.clone()
+    }
+
+    /// Gives a stopped node an empty disk.
+    pub(super) fn replace_disk(&mut self, node: NodeId) {
+        let host = self.host(node);
+        host.broker.node.restore_disk(&DiskImage::default());
+        if let Some(backup) = &mut host.backup {
+            backup.starts = None;
+        }
+    }
+
+    /// Replaces the metadata log of a stopped node with the one on another disk.
+    pub(super) fn replace_metadata(&self, node: NodeId, other: &DiskImage) {
+        let mut disk = self.handle(node).copy_disk();
+        disk.replace_directory(&Path::new(FIRST_DIRECTORY).join("metadata"), other);
+        self.handle(node).restore_disk(&disk);
     }
 
     pub(super) fn select(&self, condition: impl Fn(&Host<'a>) -> bool) -> Vec<NodeId> {
@@ -125,7 +153,15 @@ impl<'a> Fleet<'a> {
         }
         if has_voters {
             let voter = |voter: &NodeId| format!("{voter}@{}", address(&self.hosts[voter]));
-            let voters: Vec<String> = self.listed().iter().map(voter).collect();
+            let mut listed = self.listed();
+            listed.extend(
+                self.also_listed
+                    .filter(|&it| listed == [node] && it != node),
+            );
+            let voters: Vec<String> = listed.iter().map(voter).collect();
+            if !self.plan.is_broker(node) {
+                settings.push("process.roles=controller".to_owned());
+            }
             settings.push(format!("quorum.voters={}", voters.join(",")));
             settings.push(format!("cluster.listen={}", address(host)));
         }

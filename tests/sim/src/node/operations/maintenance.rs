@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use client::admin;
-use runtime::sim::DiskImage;
 use types::NodeId;
 use wire::messages::unregister_broker;
 
@@ -47,7 +46,14 @@ impl Run<'_> {
     /// Drains, stops and unregisters a node. Sometimes skips waiting for the reassignments, or
     /// removing it from the voters first.
     pub(super) fn remove_node(&mut self, node: NodeId) -> Checked {
-        if self.is_degraded || self.fleet.members().len() <= 3 {
+        let plan = &self.state.plan;
+        let members = self.fleet.members().into_iter();
+        if self.is_degraded
+            || members
+                .filter(|&it| it != node && plan.is_broker(it))
+                .count()
+                < 3
+        {
             return self.add_node();
         }
         self.operate(async move |mut operator| operator.drain(node).await)?;
@@ -63,9 +69,9 @@ impl Run<'_> {
         self.stop(node)?;
         self.fleet.host(node).is_member = false;
         self.unregister(node)?;
-        let is_gone = !self.has_replicas(node) && !self.state.brokers().contains(&node);
+        let is_gone = !self.has_replicas(node) && self.state.image.borrow().broker(node).is_none();
         if is_gone && !self.voters().contains(&node) && self.rng.percent(30) {
-            self.fleet.handle(node).restore_disk(&DiskImage::default());
+            self.fleet.replace_disk(node);
         }
         if self.rng.percent(40) {
             self.add_node()?;
@@ -148,6 +154,10 @@ impl Run<'_> {
     /// clients as a standalone node.
     pub(super) fn start_alone(&mut self, node: NodeId) -> Checked {
         self.heal()?;
+        // The only voter needs no other node, and may become a single node again.
+        if self.voters() == [node] {
+            return Ok(());
+        }
         self.stop(node)?;
         self.trace(&format!("node {node} starts without quorum.voters"));
         let config = self.fleet.config(node, false);

@@ -14,6 +14,7 @@
 mod audit;
 mod burst;
 mod caller;
+mod epochs;
 mod faults;
 mod fleet;
 mod ledger;
@@ -23,6 +24,7 @@ mod monitor;
 mod operator;
 mod plan;
 mod recovery;
+mod rollback;
 mod rules;
 mod run;
 mod scenario;

@@ -13,6 +13,7 @@ use controller::Image;
 use controller::image::{self, ReplicaState};
 use types::{LeaderEpoch, Monotonic, NodeId, TopicId, TopicPartition};
 
+use super::epochs::Epochs;
 use super::fleet::Shards;
 use super::ledger::Ledger;
 use super::operator::{ASSIGNED_PREFIX, VALIDATED_CONFIG, VALIDATED_PARTITIONS, VALIDATED_TOPIC};
@@ -42,12 +43,16 @@ pub(super) struct Monitor {
     /// Keyed by topic name and partition, so that an entry outlives the deletion of its topic.
     leaderships: BTreeMap<(String, usize), Leadership>,
     topics_seen: BTreeSet<TopicId>,
-    /// Set during a quorum recovery, while nodes may have diverging metadata logs.
+    pub(super) epochs: Epochs,
+    /// Set during a quorum recovery or a rollback, while nodes may have diverging metadata logs.
     pub(super) is_suspended: bool,
 }
 
 impl Monitor {
     pub(super) fn check(&mut self, state: &State, shards: &Shards, now: Monotonic) {
+        for (&node, of_node) in shards {
+            self.epochs.check(state, node, &of_node[0].image());
+        }
         if self.is_suspended {
             return;
         }
@@ -81,6 +86,17 @@ impl Monitor {
                         &format!("{}-{index} {}", topic.name, describe(partition)),
                     );
                     self.check_epoch(state, topic, index);
+                    if partition
+                        .replicas
+                        .iter()
+                        .any(|it| !state.plan.is_broker(it.node))
+                    {
+                        let what = format!(
+                            "{}-{index} has a replica on a dedicated controller",
+                            topic.name
+                        );
+                        state.violate("roles", what);
+                    }
                 }
             }
             check_options(state, topic, self.topics_seen.insert(topic.id));
@@ -93,6 +109,11 @@ impl Monitor {
                 state.violate("metadata", what);
             }
         }
+    }
+
+    /// Accepts that partitions return to the leaderships that they had before a rollback.
+    pub(super) fn forget_leaderships(&mut self) {
+        self.leaderships.clear();
     }
 
     fn check_epoch(&mut self, state: &State, topic: &image::Topic, index: usize) {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use types::NodeId;
+
 use crate::rng::Rng;
 
 /// The `retention.ms` of topics with time-based retention.
@@ -116,6 +118,8 @@ pub(super) struct Plan {
     /// The initial number of nodes. There is one spare host, unless there are already seven.
     pub(super) nodes: i32,
     pub(super) voters: i32,
+    /// Whether the initial voters are dedicated controllers.
+    pub(super) has_dedicated: bool,
     /// The latency of some links, in each direction.
     pub(super) latency: Duration,
     /// The lowest replication factor and `min.insync.replicas` that operators request.
@@ -133,6 +137,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let nodes = rng.pick(&[3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
+        let mut layout = rng.clone().fork();
         let copies_min = rng.pick(&[1, 2]);
         let destructive = if copies_min == 2 {
             DESTRUCTIVE_STEPS
@@ -158,7 +163,8 @@ impl Plan {
             // With short pauses between batches, a distant follower never quite catches up.
             pause_max_ms: if is_distant && number == 0 { 20 } else { 150 },
         });
-        Self {
+        let mut plan = Self {
+            has_dedicated: layout.percent(25),
             topics: topics.collect(),
             nodes,
             voters: if nodes >= 5 && rng.percent(50) { 5 } else { 3 },
@@ -171,10 +177,21 @@ impl Plan {
             },
             has_group: rng.percent(20),
             actions: (ACTIONS.iter().copied().filter(|_| rng.percent(40))).collect(),
-            // A recovery of the quorum may lose acknowledged changes.
-            has_acls: rng.clone().percent(30) && !steps.contains(&Step::RecoverQuorum),
+            has_acls: rng.clone().percent(30),
             steps,
+        };
+        if layout.percent(if plan.has_dedicated { 50 } else { 15 }) {
+            plan.voters = 1;
         }
+        if plan.has_dedicated {
+            plan.voters = plan.voters.min(3);
+            plan.nodes = plan.voters + nodes.min(4);
+        }
+        plan
+    }
+
+    pub(super) fn is_broker(&self, node: NodeId) -> bool {
+        !self.has_dedicated || node.0 > self.voters
     }
 
     pub(super) fn hosts(&self) -> i32 {
@@ -208,6 +225,14 @@ mod tests {
             assert!(
                 plans.iter().any(|it| it.actions.contains(action)),
                 "{action:?}"
+            );
+        }
+        for layout in [(1, false), (1, true), (3, false), (3, true), (5, false)] {
+            assert!(
+                plans
+                    .iter()
+                    .any(|it| (it.voters, it.has_dedicated) == layout),
+                "{layout:?}"
             );
         }
         let is_destructive = |plan: &&Plan| {

@@ -13,6 +13,7 @@ use types::NodeId;
 use super::plan::Cleanup;
 use super::run::{Checked, HEALING_TIMEOUT, Run};
 use super::workload::init_producer;
+use crate::history::Mark;
 
 impl Run<'_> {
     /// Recovers the quorum on a voter that is either up to date, which loses nothing, or behind.
@@ -20,8 +21,7 @@ impl Run<'_> {
         self.heal()?;
         let voters = self.voters();
         let survivor = self.rng.pick(&voters);
-        // A survivor that is behind may lose records, and with them parts of transactions.
-        let is_behind = voters.len() >= 3 && self.rng.percent(60) && !self.has_transactions;
+        let is_behind = voters.len() >= 3 && self.rng.percent(60);
         if is_behind {
             self.advance_without(survivor)?;
         }
@@ -37,11 +37,7 @@ impl Run<'_> {
         }
         let logs = self.logs_of_live_topics();
         if is_behind {
-            // The operator accepts the loss of records that depended on the lost metadata.
-            for topic in self.state.live_topics() {
-                topic.is_doomed.set(true);
-            }
-            self.end_group();
+            self.accept_loss(self.state.context.mark());
         }
         self.monitor.is_suspended = true;
         self.run_recovery_command(survivor)?;
@@ -53,11 +49,49 @@ impl Run<'_> {
         }
         self.await_one_history(survivor)?;
         self.check_logs_kept(&logs)?;
-        // Earlier backups belong to a different metadata history.
-        for node in self.fleet.members() {
+        self.forget_backups();
+        self.heal()
+    }
+
+    /// Accepts the loss of everything that depended on lost metadata: records, offsets, ACLs, users
+    /// and the atomicity of transactions.
+    pub(super) fn accept_loss(&mut self, since: Mark) {
+        for topic in self.state.live_topics() {
+            topic.is_doomed.set(true);
+        }
+        self.end_group();
+        self.state.rules.borrow_mut().forget_acknowledgements();
+        self.lossy_since.get_or_insert(since);
+    }
+
+    /// Discards the backups, which belong to a different history of the metadata.
+    pub(super) fn forget_backups(&mut self) {
+        for node in self.fleet.select(|_| true) {
             self.fleet.host(node).backup = None;
         }
-        self.heal()
+    }
+
+    /// Checks that every transaction ends once its producer is gone, even if records were lost.
+    pub(super) fn await_closed_transactions(&mut self) -> Checked {
+        let open = |run: &Self| {
+            let is_open = |it: &Rc<broker::partition::Partition>| {
+                let last_stable = it.log().transactional_last_stable();
+                last_stable.is_some_and(|offset| offset < it.high_watermark())
+            };
+            run.fleet.shards().into_iter().find_map(|(node, shards)| {
+                let id = shards
+                    .iter()
+                    .flat_map(|it| it.partitions())
+                    .find(is_open)?
+                    .id();
+                let name = shards[0].topic_name(id.topic);
+                Some(format!("{name}-{} on node {node}", id.partition))
+            })
+        };
+        self.wait_until(HEALING_TIMEOUT, |run| open(run).is_none())?;
+        open(self).map_or(Ok(()), |place| {
+            self.fail("recovery", format!("a transaction stays open in {place}"))
+        })
     }
 
     /// Lets the cluster create topics, elect leaders and assign producer IDs while one voter is
@@ -80,7 +114,7 @@ impl Run<'_> {
         self.quiesce()
     }
 
-    fn run_recovery_command(&mut self, survivor: NodeId) -> Checked {
+    pub(super) fn run_recovery_command(&mut self, survivor: NodeId) -> Checked {
         self.trace(&format!("recover-quorum on node {survivor}"));
         let broker = &self.fleet.host(survivor).broker;
         let (config, handle) = (broker.config(), broker.node.clone());
@@ -102,7 +136,7 @@ impl Run<'_> {
     }
 
     /// Waits until every member has the survivor's metadata, then resumes the monitor.
-    fn await_one_history(&mut self, survivor: NodeId) -> Checked {
+    pub(super) fn await_one_history(&mut self, survivor: NodeId) -> Checked {
         let stragglers = |run: &Self| {
             let shards = run.fleet.shards();
             let agrees = |node: &NodeId| match (shards.get(node), shards.get(&survivor)) {

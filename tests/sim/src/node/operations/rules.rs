@@ -40,6 +40,16 @@ pub(super) struct Rules {
 }
 
 impl Rules {
+    /// Accepts that any change so far may have been undone.
+    pub(super) fn forget_acknowledgements(&mut self) {
+        for entry in &mut self.entries {
+            entry.creation.acknowledged = None;
+            if let Some(deletion) = &mut entry.deletion {
+                deletion.acknowledged = None;
+            }
+        }
+    }
+
     /// Checks a response that shows `shown` out of the first `count` entries. `since` is a time
     /// before which the node must know every change.
     pub(super) fn check(

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use broker::controller::ControllerDriver;
 use broker::controller::wanted_voters;
+use broker::node::StartError;
 use client::admin::ConfigResource;
 use controller::image::{self, DRAINED, ReplicaState};
 use runtime::Mesh;
-use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
+use runtime::sim::{Crash, DiskPlan, NodeHandle, Simulation};
 use types::{Monotonic, NodeId};
 use wire::messages::elect_leaders::ELECTION_UNCLEAN;
 
@@ -19,7 +20,9 @@ use super::caller::Caller;
 use super::fleet::{Fleet, Shards};
 use super::monitor::{Monitor, describe};
 use super::operator::{Operator, THROTTLE};
+use super::rollback::Rollback;
 use super::state::State;
+use crate::history::Mark;
 use crate::rng::Rng;
 
 /// The interval at which the monitor checks the shards.
@@ -60,7 +63,10 @@ pub(super) struct Run<'a> {
     /// Whether a broker that still had replicas was removed since the cluster was last healthy. Its
     /// partitions may then need an unclean election.
     pub(super) needs_election: bool,
-    pub(super) has_transactions: bool,
+    /// The restore of a voter, until that voter has caught up or its effects have been checked.
+    pub(super) rollback: Option<Rollback>,
+    /// The point in the history from which the loss of records has been accepted.
+    pub(super) lossy_since: Option<Mark>,
     clients: Vec<NodeHandle>,
 }
 
@@ -80,7 +86,8 @@ impl<'a> Run<'a> {
             repairs: Vec::new(),
             is_degraded: false,
             needs_election: false,
-            has_transactions: false,
+            rollback: None,
+            lossy_since: None,
             clients: Vec::new(),
         }
     }
@@ -165,29 +172,23 @@ impl<'a> Run<'a> {
             self.exited(node)?;
         }
         let shards = self.fleet.shards();
+        self.watch_rollback(&shards);
         self.update_health(&shards);
         self.monitor.check(&self.state, &shards, now);
         self.state.violation().map_or(Ok(()), |_| Err(Violated))
     }
 
-    /// Handles a node that exited on its own. That is allowed only after its disk was restored or
-    /// the quorum was recovered, and only with an error.
+    /// Handles a node that exited on its own. That is allowed only after a recovery of the quorum or
+    /// a rollback, and only with an error that names the cause.
     fn exited(&mut self, node: NodeId) -> Checked {
-        if self.monitor.is_suspended && self.fleet.host(node).broker.failure().is_some() {
+        let reason = self.fleet.host(node).broker.failure().unwrap_or_default();
+        self.trace(&format!("node {node} has exited: {reason}"));
+        if self.monitor.is_suspended && reason == StartError::QuorumRecovered.to_string() {
             // The real command line restarts the node within the same process.
             self.start(node);
-            return Ok(());
+        } else if !self.record_fork_exit(node, &reason) {
+            return self.fail("nodes", format!("node {node} has exited: {reason}"));
         }
-        let host = self.fleet.host(node);
-        let (reason, may_refuse) = (host.broker.failure(), std::mem::take(&mut host.may_refuse));
-        if !may_refuse || reason.is_none() {
-            return self.fail("nodes", format!("node {node} has exited: {reason:?}"));
-        }
-        self.trace(&format!(
-            "node {node} gets an empty disk, because it has exited: {reason:?}"
-        ));
-        self.fleet.handle(node).restore_disk(&DiskImage::default());
-        self.start(node);
         Ok(())
     }
 
@@ -243,6 +244,7 @@ impl<'a> Run<'a> {
         let host = self.fleet.host(node);
         host.broker.configure(config);
         host.broker.start(shards);
+        host.starts += 1;
         (host.is_member, host.is_started) = (true, true);
     }
 
@@ -282,6 +284,7 @@ impl<'a> Run<'a> {
     /// paused afterwards.
     pub(super) fn heal(&mut self) -> Checked {
         self.quiesce()?;
+        self.resolve_rollback()?;
         let deadline = self.simulation.now().after(HEALING_TIMEOUT);
         while let Some(problem) = self.problem() {
             if self.simulation.now() >= deadline {
@@ -292,9 +295,7 @@ impl<'a> Run<'a> {
         }
         self.trace("the cluster is healthy");
         (self.is_degraded, self.needs_election) = (false, false);
-        for node in self.fleet.members() {
-            self.fleet.host(node).may_refuse = false;
-        }
+        self.fleet.also_listed = None;
         Ok(())
     }
 
@@ -345,7 +346,7 @@ impl<'a> Run<'a> {
 
     /// Returns the nodes that must run: the members, and any removed node that the metadata still
     /// refers to.
-    fn needed(&self) -> BTreeSet<NodeId> {
+    pub(super) fn needed(&self) -> BTreeSet<NodeId> {
         let image = self.state.image.borrow();
         let partitions = image.topics().flat_map(|it| &it.partitions);
         let mut needed: BTreeSet<NodeId> = partitions
@@ -353,7 +354,7 @@ impl<'a> Run<'a> {
             .map(|it| it.node)
             .collect();
         needed.extend(self.fleet.members());
-        needed.extend(self.state.brokers());
+        needed.extend(image.brokers().map(|(node, _)| node));
         needed.extend(self.voters());
         needed
     }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use runtime::sim::{NodeHandle, Simulation};
+use runtime::sim::{Crash, NodeHandle, Simulation};
 use types::NodeId;
 
 use super::fleet::Fleet;
@@ -11,7 +11,7 @@ use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::State;
 use super::{logins, security, workload};
-use crate::history::{Durability, Event};
+use crate::history::{Durability, Event, History, Mark};
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
 use crate::node::group::Group;
@@ -42,7 +42,10 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     if run.execute(transactions).is_err() {
         run.trace("a guarantee is violated");
     }
-    let history = context.take_history();
+    let mut history = context.take_history();
+    if let Some(since) = run.lossy_since {
+        history = excuse_transactions(&history, since);
+    }
     if verbosity == Verbosity::History {
         history.print();
     }
@@ -54,9 +57,23 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     outcome
 }
 
+/// Accepts what the transactional clients have reported after a loss of records, which can break a
+/// transaction apart.
+fn excuse_transactions(history: &History, since: Mark) -> History {
+    let mut excused = History::default();
+    for (mark, event) in history.events() {
+        excused.push(match event {
+            Event::Unexpected(what) if mark >= since && what.starts_with("transactions: ") => {
+                Event::Action(what.clone())
+            }
+            event => event.clone(),
+        });
+    }
+    excused
+}
+
 impl Run<'_> {
     fn execute(&mut self, transactions: Option<Workload>) -> Checked {
-        self.has_transactions = transactions.is_some();
         self.add_latency();
         for node in self.fleet.members() {
             self.start(node);
@@ -78,16 +95,22 @@ impl Run<'_> {
             self.take_backups();
             self.wait(1_200)?;
             self.wait_until(HEALING_TIMEOUT, |run| run.repairs.len() < FAULTS_MAX)?;
+            if self.monitor.is_suspended {
+                self.heal()?;
+            }
             let step = self.rng.pick(&self.state.plan.steps);
             if let Some(node) = self.draw_node() {
                 self.trace(&format!("{step:?}, node {node}"));
                 self.take(step, node)?;
             }
+            if self.monitor.is_suspended {
+                self.heal()?;
+            }
         }
         self.wait(1_000)?;
         self.heal()?;
         if self.state.plan.has_acls {
-            let nodes = self.fleet.shards().into_keys().collect();
+            let nodes = self.state.brokers();
             self.operate(|it| security::audit(it.caller, nodes))?;
         }
         self.audit_configs()?;
@@ -97,9 +120,14 @@ impl Run<'_> {
             "a producer gets no acknowledgement from a healthy cluster",
         )?;
         if let (Some(transactions), Some(copiers)) = (transactions, copiers) {
-            self.await_client(&copiers, "transactions or a group do not finish")?;
-            let audit = self.spawn(async move |_| transactions.audit().await);
-            self.await_client(&audit, "the audit of transactions does not finish")?;
+            if self.lossy_since.is_some() {
+                self.simulation.crash(&copiers, Crash::Process);
+                self.await_closed_transactions()?;
+            } else {
+                self.await_client(&copiers, "transactions or a group do not finish")?;
+                let audit = self.spawn(async move |_| transactions.audit().await);
+                self.await_client(&audit, "the audit of transactions does not finish")?;
+            }
         }
         self.audit()?;
         self.audit_group()
@@ -162,7 +190,9 @@ impl Run<'_> {
     fn start_security(&mut self) {
         if self.state.plan.has_acls {
             self.spawn(|it| security::change(it.caller));
-            for node in self.fleet.select(|_| true) {
+            let mut nodes = self.fleet.select(|_| true);
+            nodes.retain(|&it| self.state.plan.is_broker(it));
+            for node in nodes {
                 self.spawn(|it| security::probe(it.caller, node));
                 self.spawn(|it| logins::probe(it.caller, node));
             }

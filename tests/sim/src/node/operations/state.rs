@@ -59,6 +59,8 @@ pub(super) struct State {
     pub(super) tally: Cell<Tally>,
     producer_ids: RefCell<BTreeSet<i64>>,
     violation: RefCell<Option<Violation>>,
+    /// While metadata may be rolled back, the violations that a rollback would explain.
+    deferred: RefCell<Option<Vec<Violation>>>,
 }
 
 impl State {
@@ -77,6 +79,7 @@ impl State {
             tally: Cell::default(),
             producer_ids: RefCell::default(),
             violation: RefCell::new(None),
+            deferred: RefCell::new(None),
         }
     }
 
@@ -89,9 +92,27 @@ impl State {
 
     /// Records a violation, unless there is an earlier one.
     pub(super) fn violate(&self, checker: &'static str, what: String) {
-        self.violation
-            .borrow_mut()
-            .get_or_insert(Violation { checker, what });
+        let violation = Violation { checker, what };
+        match &mut *self.deferred.borrow_mut() {
+            Some(deferred) if ["records", "ACLs and users"].contains(&checker) => {
+                deferred.push(violation)
+            }
+            _ => drop(self.violation.borrow_mut().get_or_insert(violation)),
+        }
+    }
+
+    /// Holds back reports of lost records, ACLs and users until [`Self::stop_deferring`].
+    pub(super) fn defer_losses(&self) {
+        self.deferred.borrow_mut().get_or_insert_default();
+    }
+
+    pub(super) fn is_deferring(&self) -> bool {
+        self.deferred.borrow().is_some()
+    }
+
+    /// Returns the violations that were held back.
+    pub(super) fn stop_deferring(&self) -> Vec<Violation> {
+        self.deferred.take().unwrap_or_default()
     }
 
     pub(super) fn violation(&self) -> Option<Violation> {
@@ -159,10 +180,8 @@ impl State {
 
     /// Returns the registered brokers, whether or not they are running.
     pub(super) fn brokers(&self) -> Vec<NodeId> {
-        self.image
-            .borrow()
-            .brokers()
-            .map(|(node, _)| node)
-            .collect()
+        let image = self.image.borrow();
+        let nodes = image.brokers().map(|(node, _)| node);
+        nodes.filter(|&it| self.plan.is_broker(it)).collect()
     }
 }

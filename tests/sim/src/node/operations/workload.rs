@@ -197,6 +197,10 @@ impl Producer {
                     leader,
                     Err(format!("Produce failed: {code} {message:?}")),
                 );
+                // After a rollback, the producer goes on writing to what is left of the log.
+                if state.is_deferring() {
+                    self.identity = None;
+                }
             }
         }
         None
