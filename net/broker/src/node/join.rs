@@ -21,9 +21,9 @@ use super::peer_handler::PeerHandler;
 use super::plan::StartError;
 use super::worker::Worker;
 use crate::controller::{
-    ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, MessageQueue, NodeListener,
-    NodeService, QuorumDriver, QuorumLinks, ReplicationSink, StartMode, discover_cluster,
-    initial_metadata, introduce, wanted_voters, warn_about_settings, LevelError,
+    ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, LevelError, MessageQueue,
+    NodeListener, NodeService, QuorumDriver, QuorumLinks, ReplicationSink, StartMode,
+    discover_cluster, initial_metadata, introduce, wanted_voters, warn_about_settings,
 };
 use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};

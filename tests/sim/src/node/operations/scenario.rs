@@ -63,7 +63,7 @@ fn excuse_transactions(history: &History, since: Mark) -> History {
     let mut excused = History::default();
     for (mark, event) in history.events() {
         excused.push(match event {
-            Event::Unexpected(what) if mark >= since && what.starts_with("transactions: ") => {
+            Event::Unexpected(what) if mark >= since && what.starts_with("transactions, at ") => {
                 Event::Action(what.clone())
             }
             event => event.clone(),

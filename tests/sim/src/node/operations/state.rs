@@ -94,7 +94,7 @@ impl State {
     pub(super) fn violate(&self, checker: &'static str, what: String) {
         let violation = Violation { checker, what };
         match &mut *self.deferred.borrow_mut() {
-            Some(deferred) if ["records", "ACLs and users"].contains(&checker) => {
+            Some(deferred) if ["records", "ACLs and users", "logins"].contains(&checker) => {
                 deferred.push(violation)
             }
             _ => drop(self.violation.borrow_mut().get_or_insert(violation)),
