@@ -42,6 +42,8 @@ pub(crate) struct Health {
     behind: Vec<NodeId>,
     /// Whether a protection of the data waits for `riverrun cluster upgrade`.
     needs_upgrade: bool,
+    /// Why the offsets topic cannot be created. That is no problem for a cluster without groups.
+    groups_obstacle: Option<String>,
     /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
@@ -238,11 +240,17 @@ impl Health {
     fn check_offsets_topic(&mut self, cluster: &Cluster, broker: &[Config]) {
         let known = cluster.metadata().topics.get(OFFSETS_TOPIC);
         let replicas = known.and_then(|it| Some(it.partitions.first()?.replicas.len()));
-        let Some(replicas) = replicas else {
-            return;
-        };
         let factor = broker.iter().find(|it| it.name == OFFSETS_FACTOR);
         let factor: Option<usize> = factor.and_then(|it| it.value.as_ref()?.parse().ok());
+        let Some(replicas) = replicas else {
+            // A standalone node ignores the factor.
+            let has_voters = |it: &Config| it.name == "quorum.voters" && it.value.is_some();
+            let factor = factor.filter(|it| *it > self.brokers && broker.iter().any(has_voters));
+            self.groups_obstacle = factor.map(|factor| {
+                format!("consumer groups cannot start, because {OFFSETS_FACTOR} requires {factor} brokers")
+            });
+            return;
+        };
         let wanted = factor.map_or(0, |factor| factor.min(self.brokers));
         if replicas < wanted {
             self.problems.push(Problem::FewReplicas {
@@ -275,14 +283,18 @@ impl Health {
             )
         });
         let upgrade = self.needs_upgrade.then(|| UPGRADE_WARNING.to_owned());
-        let text = notes.chain(upgrade).chain([text]).collect();
+        let groups = self
+            .groups_obstacle
+            .iter()
+            .map(|it| format!("note: {it}\n"));
+        let text = notes.chain(upgrade).chain(groups).chain([text]).collect();
         let problem = |problem: &Problem| {
             let mut document = problem.to_json();
             document["message"] = problem.to_string().into();
             document
         };
         let problems: Vec<_> = self.problems.iter().map(problem).collect();
-        let json = json!({
+        let mut json = json!({
             "healthy": self.problems.is_empty(),
             "brokers": self.brokers,
             "topics": self.topics,
@@ -292,6 +304,9 @@ impl Health {
             "needs_upgrade": self.needs_upgrade,
             "brokers_behind": self.behind.iter().map(|node| node.0).collect::<Vec<_>>(),
         });
+        if let Some(reason) = &self.groups_obstacle {
+            json["groups_unavailable"] = reason.as_str().into();
+        }
         Report { text, json }
     }
 }

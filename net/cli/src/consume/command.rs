@@ -260,10 +260,18 @@ impl<'a> GroupReader<'a> {
     }
 
     fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
+        let mut reported = None;
         while !interrupt.is_requested() && !self.is_done() {
             if let Some(record) = self.consumer.next_record(IDLE_WAIT)? {
                 self.handle_record(&record)?;
                 continue;
+            }
+            // A refusal without a message is a normal part of an election.
+            let reason = (self.consumer.lookup_refusal()).and_then(|it| it.message.as_ref());
+            if let Some(reason) = reason.filter(|it| Some(*it) != reported.as_ref()) {
+                self.printer
+                    .note(&format!("waiting for the group's coordinator: {reason}"));
+                reported = Some(reason.clone());
             }
             self.printer.check_idle(self.consumer.cluster())?;
         }

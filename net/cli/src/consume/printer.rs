@@ -86,6 +86,11 @@ impl<'a> Printer<'a> {
         self.stdout.flush()
     }
 
+    /// Prints a message to standard error.
+    pub(super) fn note(&self, text: &str) {
+        self.progress.note(text);
+    }
+
     /// Resets the idle timer and advances the progress bar by `count`.
     pub(super) fn on_records(&mut self, now: Monotonic, count: u64) {
         self.idle.reset(now);

@@ -234,6 +234,11 @@ impl GroupConsumer {
         Ok(())
     }
 
+    /// Returns why the group has no coordinator, if a broker has said so. The consumer keeps trying.
+    pub fn lookup_refusal(&self) -> Option<&BrokerError> {
+        self.member.lookup_refusal()
+    }
+
     fn assign(&mut self, partitions: Vec<(PartitionKey, Option<Committed>)>) -> Result<(), Error> {
         for ((topic, partition), committed) in partitions {
             let start = committed.map_or(self.start, |it| Start::At(it.offset));

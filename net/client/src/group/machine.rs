@@ -101,6 +101,8 @@ pub struct Member {
     pub(super) in_flight: Option<(RequestId, RequestKind)>,
     pub(super) paused_until: Monotonic,
     pub(super) heartbeat_next: Monotonic,
+    /// The error of the last FindCoordinator response.
+    pub(super) lookup_refusal: Option<BrokerError>,
     request_next: u64,
 }
 
@@ -117,6 +119,7 @@ impl Member {
             assignment: Vec::new(),
             commit: None,
             events: VecDeque::new(),
+            lookup_refusal: None,
             in_flight: None,
             paused_until: Monotonic::ZERO,
             heartbeat_next: Monotonic::ZERO,

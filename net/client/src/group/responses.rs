@@ -14,6 +14,11 @@ use crate::error::{BrokerError, Error};
 use crate::request::RequestId;
 
 impl Member {
+    /// Returns why the member has no coordinator, if a broker has said so. It keeps trying.
+    pub fn lookup_refusal(&self) -> Option<&BrokerError> {
+        self.lookup_refusal.as_ref()
+    }
+
     /// Handles the response to a request. If the response is malformed, returns the error and
     /// treats the request as failed.
     pub fn handle_response(
@@ -41,7 +46,9 @@ impl Member {
         match kind {
             RequestKind::FindCoordinator => {
                 let response = received.decode::<find_coordinator::Request>()?;
-                match admin::coordinator_found(response) {
+                let found = admin::coordinator_found(response);
+                self.lookup_refusal = found.clone().err();
+                match found {
                     Ok(node) => self.coordinator = Some(node),
                     Err(refusal) => self.handle_error(now, refusal),
                 }
