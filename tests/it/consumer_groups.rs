@@ -225,6 +225,31 @@ fn a_partition_is_handed_over_promptly_and_a_crash_causes_no_rebalance() {
 }
 
 #[test]
+fn a_costly_pattern_is_resolved_by_a_job_and_the_log_says_why_its_member_left() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("consumer-job"));
+    let (broker, mut caller) = start(&port, &scratch, &[]);
+    create_topic(&mut caller, "abc", 2);
+    create_topic(&mut caller, "t1", 1);
+    let costly = Heartbeat {
+        subscribed_topic_regex: Some(r"\pL{1,249}".to_owned()),
+        ..join("a")
+    };
+    let mut response = caller.call(&costly, 1);
+    assert_eq!(assigned_count(&response), 0);
+    let (epoch, deadline) = (response.member_epoch, Instant::now() + TIMEOUT);
+    while response.member_epoch == epoch && Instant::now() < deadline {
+        response = caller.call(&stay("a", epoch), 1);
+    }
+    assert_eq!(assigned_count(&response), 2);
+    caller.call(&stay("a", -1), 1);
+    let (_, log) = broker.terminate();
+    let line = log
+        .lines()
+        .find(|it| it.contains("a member left its group"));
+    assert!(line.unwrap().contains("a client requested it"), "{log}");
+}
+
+#[test]
 fn invalid_requests_get_kafkas_error_codes() {
     let (port, scratch) = (Port::reserve(), Scratch::new("consumer-invalid"));
     let (_broker, mut caller) = start(&port, &scratch, &[]);

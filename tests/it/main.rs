@@ -22,6 +22,7 @@ mod control_plane;
 mod directories;
 mod durability;
 mod faults;
+mod group_failures;
 mod groups;
 mod hostile;
 mod kafka_setups;

@@ -26,7 +26,8 @@ pub enum Assignor {
 /// A member as an assignor sees it.
 #[derive(Clone, Debug)]
 pub struct Candidate<'a> {
-    pub topics: BTreeSet<TopicShape>,
+    /// Members that refer to the same set cost no more than one of them.
+    pub topics: &'a BTreeSet<TopicShape>,
     /// Its previous target, which may name partitions that no longer exist.
     pub previous: Option<&'a Partitions>,
 }
@@ -47,17 +48,40 @@ impl Assignor {
 
     /// Returns the partitions of each member, in the order of `members`.
     pub fn assign(self, members: &[Candidate<'_>]) -> Vec<Partitions> {
-        let mut subscribers: BTreeMap<TopicShape, Vec<usize>> = BTreeMap::new();
-        for (index, member) in members.iter().enumerate() {
-            for topic in &member.topics {
-                subscribers.entry(*topic).or_default().push(index);
-            }
-        }
+        let pools = pools(members);
         match self {
-            Self::Uniform => uniform(members, subscribers),
-            Self::Range => range(members.len(), &subscribers),
+            Self::Uniform => uniform(members, &pools),
+            Self::Range => range(members.len(), &pools),
         }
     }
+}
+
+/// Topics that have the same subscribers, by the indexes of those. Usually there is only one entry.
+type Pools = BTreeMap<Vec<usize>, Vec<TopicShape>>;
+
+fn pools(members: &[Candidate<'_>]) -> Pools {
+    let mut sharing: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        let address = std::ptr::from_ref(member.topics);
+        sharing.entry(address).or_default().push(index);
+    }
+    let classes: Vec<Vec<usize>> = sharing.into_values().collect();
+    let mut classes_of: BTreeMap<TopicShape, Vec<usize>> = BTreeMap::new();
+    for (class, indexes) in classes.iter().enumerate() {
+        for topic in members[indexes[0]].topics {
+            classes_of.entry(*topic).or_default().push(class);
+        }
+    }
+    let mut by_classes = Pools::new();
+    for (topic, classes) in classes_of {
+        by_classes.entry(classes).or_default().push(topic);
+    }
+    let pools = by_classes.into_iter().map(|(of, topics)| {
+        let mut members: Vec<usize> = of.iter().flat_map(|it| &classes[*it]).copied().collect();
+        members.sort_unstable();
+        (members, topics)
+    });
+    pools.collect()
 }
 
 fn partitions_of(topic: TopicShape) -> impl Iterator<Item = TopicPartition> {
@@ -69,14 +93,17 @@ fn partitions_of(topic: TopicShape) -> impl Iterator<Item = TopicPartition> {
     })
 }
 
-fn range(count: usize, subscribers: &BTreeMap<TopicShape, Vec<usize>>) -> Vec<Partitions> {
+fn range(count: usize, pools: &Pools) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::new(); count];
-    for (topic, members) in subscribers {
-        let mut partitions = partitions_of(*topic);
-        let share = topic.partition_count / members.len();
-        let extra = topic.partition_count % members.len();
-        for (rank, &member) in members.iter().enumerate() {
-            assigned[member].extend(partitions.by_ref().take(share + usize::from(rank < extra)));
+    for (members, topics) in pools {
+        for topic in topics {
+            let mut partitions = partitions_of(*topic);
+            let share = topic.partition_count / members.len();
+            let extra = topic.partition_count % members.len();
+            for (rank, &member) in members.iter().enumerate().take(topic.partition_count) {
+                let count = share + usize::from(rank < extra);
+                assigned[member].extend(partitions.by_ref().take(count));
+            }
         }
     }
     assigned
@@ -84,18 +111,14 @@ fn range(count: usize, subscribers: &BTreeMap<TopicShape, Vec<usize>>) -> Vec<Pa
 
 /// Keeps what members have, hands out the rest, and then moves partitions until none can go to a
 /// subscriber that has at least two fewer.
-fn uniform(
-    members: &[Candidate<'_>],
-    subscribers: BTreeMap<TopicShape, Vec<usize>>,
-) -> Vec<Partitions> {
-    // Topics with the same subscribers form one pool. Usually there is only one.
-    let mut pools: BTreeMap<Vec<usize>, BTreeMap<TopicId, TopicShape>> = BTreeMap::new();
-    for (topic, members) in subscribers {
-        pools.entry(members).or_default().insert(topic.id, topic);
+fn uniform(members: &[Candidate<'_>], pools: &Pools) -> Vec<Partitions> {
+    let mut owners = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        owners.extend(member.previous.into_iter().flatten().map(|it| (*it, index)));
     }
     let mut loads = vec![0; members.len()];
-    let mut pools: Vec<Pool> = (pools.into_iter())
-        .map(|(subscribers, topics)| Pool::new(members, &subscribers, &topics, &mut loads))
+    let mut pools: Vec<Pool> = (pools.iter())
+        .map(|(subscribers, topics)| Pool::new(subscribers, topics, &owners, &mut loads))
         .collect();
     pools.sort_by_key(|pool| pool.held.len());
     // Each move lowers the sum of the squared loads, so this ends.
@@ -115,24 +138,27 @@ fn uniform(
 
 /// Partitions that can go to the same members.
 struct Pool {
-    free: Partitions,
+    free: Vec<TopicPartition>,
+    /// The partitions of each member. It gives up the last ones first.
     held: BTreeMap<usize, Vec<TopicPartition>>,
 }
 
 impl Pool {
     fn new(
-        members: &[Candidate<'_>],
         subscribers: &[usize],
-        topics: &BTreeMap<TopicId, TopicShape>,
+        topics: &[TopicShape],
+        owners: &BTreeMap<TopicPartition, usize>,
         loads: &mut [usize],
     ) -> Self {
-        let mut free: Partitions = topics.values().flat_map(|it| partitions_of(*it)).collect();
-        let mut held = BTreeMap::new();
-        for &member in subscribers {
-            let previous = members[member].previous.into_iter().flatten().copied();
-            let kept: Vec<_> = previous.filter(|it| free.remove(it)).collect();
+        let mut free = Vec::new();
+        let mut held: BTreeMap<_, _> = subscribers.iter().map(|&it| (it, Vec::new())).collect();
+        for partition in topics.iter().flat_map(|it| partitions_of(*it)) {
+            let kept = owners.get(&partition).and_then(|it| held.get_mut(it));
+            kept.unwrap_or(&mut free).push(partition);
+        }
+        for (&member, kept) in &mut held {
             loads[member] += kept.len();
-            held.insert(member, kept);
+            interleave_topics(kept, member);
         }
         Self { free, held }
     }
@@ -141,26 +167,44 @@ impl Pool {
     fn balance(&mut self, loads: &mut [usize]) -> bool {
         let mut by_load: BTreeSet<(usize, usize)> =
             self.held.keys().map(|&it| (loads[it], it)).collect();
-        let mut has_moved = false;
+        let mut takers = Vec::new();
         while let Some(&(least, taker)) = by_load.first() {
-            let mut partition = self.free.pop_first();
-            if partition.is_none() {
+            if takers.len() == self.free.len() {
                 let mut givers = by_load.iter().rev().take_while(|it| it.0 >= least + 2);
                 let giver = givers.find(|it| !self.held[&it.1].is_empty());
                 let Some(&(most, giver)) = giver else {
                     break;
                 };
-                partition = self.held.get_mut(&giver).and_then(Vec::pop);
+                self.free
+                    .extend(self.held.get_mut(&giver).and_then(Vec::pop));
                 loads[giver] -= 1;
                 by_load.remove(&(most, giver));
                 by_load.insert((most - 1, giver));
             }
-            self.held.entry(taker).or_default().extend(partition);
+            takers.push(taker);
             loads[taker] += 1;
             by_load.remove(&(least, taker));
             by_load.insert((least + 1, taker));
-            has_moved = true;
         }
-        has_moved
+        // The takers alternate, so in this order each gets a share of every topic.
+        self.free.sort_unstable();
+        for (partition, taker) in self.free.drain(..).zip(&takers) {
+            self.held.entry(*taker).or_default().push(partition);
+        }
+        !takers.is_empty()
     }
+}
+
+/// Reorders sorted partitions so that the last ones are of the topics of which the member has the
+/// most. Each member starts with another topic, so that they do not all give up the same one.
+fn interleave_topics(partitions: &mut Vec<TopicPartition>, member: usize) {
+    let topics = || partitions.chunk_by(|left, right| left.topic == right.topic);
+    let count = topics().count();
+    let ranked = topics().enumerate().flat_map(|(index, topic)| {
+        let turn = (index + member) % count;
+        (topic.iter().enumerate()).map(move |(rank, it)| (rank, turn, *it))
+    });
+    let mut ranked: Vec<_> = ranked.collect();
+    ranked.sort_unstable();
+    *partitions = ranked.into_iter().map(|it| it.2).collect();
 }

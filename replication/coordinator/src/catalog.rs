@@ -10,8 +10,11 @@ use crate::assignor::TopicShape;
 use crate::settings::Timing;
 use crate::text::GroupId;
 
+/// The number of changed topics above which all of them are checked instead.
+const CHANGED_TOPICS_MAX: usize = 256;
+
 /// The client on whose behalf a pattern is resolved.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subscriber {
     pub principal: Principal,
     pub address: IpAddr,
@@ -26,13 +29,30 @@ pub enum CatalogChange {
     Everything,
 }
 
+impl CatalogChange {
+    /// Adds a change to those that are pending.
+    pub(crate) fn merge(pending: &mut Option<Self>, change: &Self) {
+        *pending = Some(match (pending.take(), change) {
+            (None, Self::Topics(new)) if new.len() <= CHANGED_TOPICS_MAX => change.clone(),
+            (Some(Self::Topics(mut old)), Self::Topics(new))
+                if old.len() + new.len() <= CHANGED_TOPICS_MAX =>
+            {
+                Arc::make_mut(&mut old).extend(new.iter().cloned());
+                Self::Topics(old)
+            }
+            _ => Self::Everything,
+        });
+    }
+}
+
 /// A view of the current metadata. The caller reports changes with `Coordinator::catalog_changed`.
 pub trait Catalog {
     fn topic(&self, name: &str) -> Option<TopicShape>;
 
     fn topic_name(&self, id: TopicId) -> Option<TopicName>;
 
-    fn topic_names(&self) -> Vec<TopicName>;
+    /// Returns the name that follows `name` in sorted order, or the first one.
+    fn topic_after(&self, name: Option<&TopicName>) -> Option<TopicName>;
 
     /// Returns whether the ACLs let `subscriber` describe a topic.
     fn may_describe(&self, _subscriber: &Subscriber, _topic: &str) -> bool {
@@ -55,7 +75,7 @@ impl Catalog for () {
         None
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
-        Vec::new()
+    fn topic_after(&self, _: Option<&TopicName>) -> Option<TopicName> {
+        None
     }
 }

@@ -1,6 +1,7 @@
 //! The coordinator's state machine. It dispatches requests and timers to the rules, and applies
 //! their writes in order once they are durable.
 
+mod background;
 mod immediate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,10 +9,11 @@ use std::time::Duration;
 
 use types::{Latencies, Offset, ProducerId, TransactionResult};
 
-use crate::catalog::{Catalog, CatalogChange};
-use crate::consumer::ConsumerState;
+use crate::catalog::Catalog;
+use crate::consumer::Job;
 use crate::deleted::TopicsDeleted;
 use crate::error::{AppendFailure, GroupError};
+use crate::event::Event;
 use crate::group::Group;
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentState;
@@ -24,6 +26,10 @@ use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
 use crate::text::GroupId;
 use crate::timers::{TimerKey, Timers};
+use background::Sweep;
+
+/// The maximum number of a group's queued tasks that one call runs.
+const TASKS_MAX: usize = 1_024;
 
 /// The time that an OffsetFetch request for stable offsets waits for open transactions. Their
 /// markers usually arrive sooner than a client would retry.
@@ -54,6 +60,9 @@ pub struct Coordinator<C = ()> {
     /// The OffsetFetch requests that wait for open transactions.
     fetches: BTreeMap<(GroupId, RequestId), OffsetFetch>,
     handovers: Latencies,
+    sweep: Sweep,
+    jobs: Vec<Job>,
+    events: Vec<Event>,
 }
 
 impl Coordinator {
@@ -80,6 +89,9 @@ impl Coordinator {
             catalog: (),
             fetches: BTreeMap::new(),
             handovers: Latencies::default(),
+            sweep: Sweep::default(),
+            jobs: Vec::new(),
+            events: Vec::new(),
             settings,
             persistent,
             is_loaded: false,
@@ -113,6 +125,9 @@ impl<C: Catalog> Coordinator<C> {
             expired_to: self.expired_to,
             fetches: self.fetches,
             handovers: self.handovers,
+            sweep: self.sweep,
+            jobs: self.jobs,
+            events: self.events,
         }
     }
 
@@ -164,26 +179,9 @@ impl<C: Catalog> Coordinator<C> {
         actions
     }
 
-    /// Updates the assignments of the groups that a change of the metadata affects.
-    pub fn catalog_changed(&mut self, now: Now, change: &CatalogChange) -> Vec<Action> {
-        let is_affected = |state: &ConsumerState| match change {
-            CatalogChange::Topics(names) if state.patterns.is_empty() => {
-                names.iter().any(|it| state.is_subscribed_to(it.as_str()))
-            }
-            _ => true,
-        };
-        let groups = self.groups.iter();
-        let affected = groups.filter(|(_, it)| {
-            it.consumer
-                .as_ref()
-                .is_some_and(|it| is_affected(&it.state))
-        });
-        let ids: Vec<GroupId> = affected.map(|(id, _)| id.clone()).collect();
-        let mut actions = Vec::new();
-        for id in &ids {
-            self.admit(now, id, Task::Refresh(change.clone()), &mut actions);
-        }
-        actions
+    /// Returns the events since the last call.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     /// Returns whether the oldest append in flight is a partial update of a group. Later records
@@ -371,40 +369,6 @@ impl<C: Catalog> Coordinator<C> {
         !self.writes.is_empty()
     }
 
-    /// Returns the time at which [`Self::expire`] must be called next.
-    pub fn deadline(&self) -> Option<types::Monotonic> {
-        self.timers.next()
-    }
-
-    /// Runs the timers that are due.
-    pub fn expire(&mut self, now: Now) -> Vec<Action> {
-        let mut actions = Vec::new();
-        // Collect the timers first. One that is set again for the current time then waits for the
-        // next call, so this call always terminates.
-        let mut due = Vec::new();
-        while let Some(key) = self.timers.take_due(now.monotonic) {
-            due.push(key);
-        }
-        for key in due {
-            match &key {
-                TimerKey::Retention => self.expire_offsets(now, &mut actions),
-                TimerKey::Fetch(group, id) => {
-                    let fetch = self.fetches.remove(&(group.clone(), *id));
-                    actions.extend(fetch.map(|fetch| reply((*id, self.fetch(&fetch)))));
-                }
-                TimerKey::Join(group)
-                | TimerKey::Sync(group)
-                | TimerKey::Session(group, _)
-                | TimerKey::Rebalance(group, _)
-                | TimerKey::Refresh(group) => {
-                    let group = group.clone();
-                    self.admit(now, &group, Task::Timer(key), &mut actions);
-                }
-            }
-        }
-        actions
-    }
-
     /// Fails all pending requests with `NOT_COORDINATOR`, because the partition has a new leader.
     ///
     /// Appends in flight may still become durable. The next coordinator finds them in the log.
@@ -462,24 +426,6 @@ impl<C: Catalog> Coordinator<C> {
         }
     }
 
-    /// Expires the offsets of one group and schedules the next group. Checking all groups in one
-    /// call would take too long.
-    fn expire_offsets(&mut self, now: Now, actions: &mut Vec<Action>) {
-        let previous = self.expired_to.take();
-        let Some(id) = self.persistent.group_after(previous.as_ref()).cloned() else {
-            return self.arm_retention(now);
-        };
-        self.admit(now, &id, Task::Expire, actions);
-        self.expired_to = Some(id);
-        self.timers.set(TimerKey::Retention, now.monotonic);
-    }
-
-    fn arm_retention(&mut self, now: Now) {
-        let interval = self.settings.offsets_retention_check_interval;
-        let deadline = now.monotonic.after(interval);
-        self.timers.set(TimerKey::Retention, deadline);
-    }
-
     /// Runs a task now if possible, and queues it otherwise.
     fn admit(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
         if self.queues.can_run(group, &task) {
@@ -501,9 +447,14 @@ impl<C: Catalog> Coordinator<C> {
 
     /// Runs the group's queued tasks until one is blocked.
     fn run_queued(&mut self, now: Now, group: &GroupId, actions: &mut Vec<Action>) {
-        while let Some(task) = self.queues.next(group) {
+        for _ in 0..TASKS_MAX {
+            let Some(task) = self.queues.next(group) else {
+                return;
+            };
             self.run(now, group, task, actions);
         }
+        self.timers
+            .set(TimerKey::Resume(group.clone()), now.monotonic);
     }
 
     fn run(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
@@ -530,8 +481,8 @@ impl<C: Catalog> Coordinator<C> {
                     scope.consumer_heartbeats(beats);
                 });
             }
-            Task::Refresh(change) => {
-                self.in_scope(now, group, actions, |scope| scope.refresh(&change));
+            Task::Planned(plan) => {
+                self.in_scope(now, group, actions, |scope| scope.adopt(*plan));
             }
             Task::Request(request_id, request) if !self.groups.contains_key(group) => {
                 let mut outbox = Outbox::default();
@@ -590,7 +541,7 @@ impl<C: Catalog> Coordinator<C> {
         actions: &mut Vec<Action>,
         rule: impl FnOnce(&mut Scope<'_>),
     ) {
-        let capacity = self.capacity();
+        let mut capacity = self.capacity();
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
@@ -599,7 +550,8 @@ impl<C: Catalog> Coordinator<C> {
             .group(id)
             .expect("an active group has persistent state"); // invariant 1
         let mut outbox = Outbox::default();
-        let size_before = group.size_bytes();
+        let size_before = charged_bytes(group, &self.settings);
+        capacity.limit_to_share(group.size_bytes());
         rule(&mut Scope {
             now,
             settings: &self.settings,
@@ -612,7 +564,8 @@ impl<C: Catalog> Coordinator<C> {
             outbox: &mut outbox,
         });
         // invariant 4
-        self.members_bytes = self.members_bytes - size_before + group.size_bytes();
+        self.members_bytes =
+            self.members_bytes - size_before + charged_bytes(group, &self.settings);
         self.flush_outbox(id, outbox, actions);
     }
 
@@ -622,6 +575,8 @@ impl<C: Catalog> Coordinator<C> {
             request_id,
             response,
         }));
+        self.jobs.extend(outbox.job);
+        self.events.extend(outbox.events);
         for wait in outbox.handovers {
             self.handovers.record(wait);
         }
@@ -661,9 +616,9 @@ impl<C: Catalog> Coordinator<C> {
         let mut outbox = Outbox::default();
         fail_parked(group, GroupError::RebalanceInProgress, &mut outbox);
         actions.extend(outbox.replies.into_iter().map(reply));
-        self.members_bytes -= group.size_bytes();
+        self.members_bytes -= charged_bytes(group, &self.settings);
         *group = Group::from_persistent(persistent);
-        self.members_bytes += group.size_bytes();
+        self.members_bytes += charged_bytes(group, &self.settings);
         self.timers.cancel_group(id);
         self.in_scope(now, id, actions, activate);
     }
@@ -673,11 +628,11 @@ impl<C: Catalog> Coordinator<C> {
         if let Some(persistent) = self.persistent.group(id) {
             if !self.groups.contains_key(id) {
                 let group = Group::from_persistent(persistent);
-                self.members_bytes += group.size_bytes();
+                self.members_bytes += charged_bytes(&group, &self.settings);
                 self.groups.insert(id.clone(), group);
             }
         } else if let Some(group) = self.groups.remove(id) {
-            self.members_bytes -= group.size_bytes();
+            self.members_bytes -= charged_bytes(&group, &self.settings);
             self.timers.cancel_group(id);
         }
     }
@@ -702,6 +657,15 @@ fn reply((request_id, response): (RequestId, Response)) -> Action {
     Action::Reply {
         request_id,
         response,
+    }
+}
+
+/// Returns the memory that counts against the limit. A group of the consumer protocol can outgrow
+/// its share because its topics gain partitions, and that must not keep others from joining.
+fn charged_bytes(group: &Group, settings: &Settings) -> usize {
+    match group.consumer {
+        Some(_) => (group.size_bytes()).min(settings.members_bytes_max.as_usize() / 8 * 7),
+        None => group.size_bytes(),
     }
 }
 

@@ -20,7 +20,9 @@ pub enum GroupError {
     #[error("the group ID is empty")]
     InvalidGroupId,
     /// `INVALID_SESSION_TIMEOUT`.
-    #[error("the session timeout is out of range")]
+    #[error(
+        "the session timeout is outside group.min.session.timeout.ms and group.max.session.timeout.ms"
+    )]
     InvalidSessionTimeout,
     /// `MEMBER_ID_REQUIRED`: the client must rejoin with the ID in the response.
     #[error("the member must join with the ID that it was given")]
@@ -35,16 +37,22 @@ pub enum GroupError {
     #[error("the generation is not the current one")]
     IllegalGeneration,
     /// `INCONSISTENT_GROUP_PROTOCOL`: no protocol is supported by all members.
-    #[error("the group uses another protocol")]
+    #[error("the member has no protocol or assignor in common with the group")]
     InconsistentProtocol,
     /// `REBALANCE_IN_PROGRESS`: the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// `GROUP_MAX_SIZE_REACHED`: the group has too many members or too much member metadata.
-    #[error("the group is full")]
+    #[error(
+        "the group is full: it has group.max.size or group.consumer.max.size members, 100 \
+         patterns, or subscriptions that are too large"
+    )]
     GroupFull,
     /// `POLICY_VIOLATION`: a limit across all groups of this coordinator has been reached.
-    #[error("the coordinator has reached its limit of groups or offsets")]
+    #[error(
+        "the coordinator has reached groups.max, or the group has used its share of \
+         group.members.memory.max.bytes or group.offsets.max"
+    )]
     CoordinatorFull,
     /// `OFFSET_METADATA_TOO_LARGE`.
     #[error("the metadata of the offset is too large")]
@@ -70,21 +78,28 @@ pub enum GroupError {
     /// `UNSUPPORTED_ASSIGNOR`.
     #[error("the assignor is not in group.consumer.assignors")]
     UnsupportedAssignor,
-    /// `INVALID_REGULAR_EXPRESSION`.
-    #[error("the pattern is not a valid RE2 regular expression, or is too large")]
-    InvalidPattern,
     /// `GROUP_ID_NOT_FOUND`: a classic group with members cannot be converted.
-    #[error(
-        "the classic group cannot be converted: group.consumer.migration.policy forbids it, or \
-         the group is too large, is not a group of consumers, or uses a custom assignor"
-    )]
-    CannotUpgrade,
+    #[error("the classic group cannot be converted while it has members: {0}")]
+    CannotUpgrade(Obstacle),
     /// `UNSUPPORTED_VERSION`.
     #[error("members of the consumer protocol must use OffsetCommit version 9 or later")]
     UnsupportedVersion,
     /// `INVALID_PRODUCER_EPOCH`.
     #[error("the producer's transaction has ended")]
     ProducerFenced,
+}
+
+/// What keeps a classic group from changing to the consumer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Obstacle {
+    #[error("group.consumer.migration.policy forbids it")]
+    Policy,
+    #[error("it has more members than group.consumer.max.size")]
+    Size,
+    #[error("its members are not consumers")]
+    NotConsumers,
+    #[error("its assignor stores user data in the assignments, or uses its own encoding")]
+    CustomAssignor,
 }
 
 /// The reason why an append failed.

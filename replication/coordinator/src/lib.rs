@@ -22,7 +22,8 @@
 //! outcomes in the same order with `committed` or `failed`. It calls `expire` when the `deadline`
 //! is reached. After a restart it passes every record of the log to `apply`, and calls `load_next`
 //! until all groups are active. Requests are served only after that. The log may be compacted at
-//! any time.
+//! any time. After each call it takes the new [`Job`]s and [`Event`]s, and it passes every response
+//! through a [`Lease`].
 //!
 //! Invariants:
 //! 1. Only records and transaction markers change the persistent state, and the same log always
@@ -46,7 +47,9 @@ mod consumer;
 mod coordinator;
 mod deleted;
 mod error;
+mod event;
 mod group;
+mod lease;
 pub mod mutants;
 mod pattern;
 mod pending;
@@ -63,10 +66,12 @@ mod timers;
 
 pub use assignor::{Assignor, Candidate, TopicShape};
 pub use catalog::{Catalog, CatalogChange, Subscriber};
-pub use consumer::ConsumerState;
+pub use consumer::{ConsumerState, Job, Plan};
 pub use coordinator::Coordinator;
 pub use deleted::{TopicDeleted, TopicsDeleted};
-pub use error::{AppendFailure, GroupError};
+pub use error::{AppendFailure, GroupError, Obstacle};
+pub use event::{Departure, Event};
+pub use lease::Lease;
 pub use pattern::{InvalidPattern, Pattern};
 pub use pending::PendingOffsets;
 pub use persistent::{PersistentGroup, PersistentState};

@@ -41,5 +41,11 @@ types::mutants! {
         TopicChangeMissedAtLoad,
         /// The conversion to a classic group leaves the members' targets in the log.
         ConversionForgetsTombstone,
+        /// A coordinator that has once been confirmed goes on responding after it is cut off.
+        LeaseNeverEnds,
+        /// All members with the same pattern get the topics that one of them may see.
+        PatternResolvedAsAnother,
+        /// A member moves to its target although that has topics that it no longer subscribes to.
+        DroppedTopicAssigned,
     }
 }

@@ -1,13 +1,21 @@
 //! Regular expressions from clients, in RE2 syntax. A pattern must match a whole name.
 
-use regex::{Regex, RegexBuilder};
+mod translate;
+
+use regex::bytes::{Regex, RegexBuilder};
 
 use crate::text::TEXT_SIZE_MAX;
+use translate::translate;
 
-/// The memory limit of a compiled pattern.
+/// The memory limit of a compiled pattern, and of its cache of states.
 const COMPILED_SIZE_MAX: usize = 1 << 20;
 
-/// A compiled pattern. Matching takes time linear in the length of the name.
+/// The limits of a simple pattern, before and after it is compiled.
+const SIMPLE_LENGTH_MAX: usize = 256;
+const SIMPLE_SIZE_MAX: usize = 4 << 10;
+
+/// A compiled pattern. Matching takes time linear in the length of the name, and at worst also in
+/// the compiled size.
 #[derive(Clone, Debug)]
 pub struct Pattern(Regex);
 
@@ -20,68 +28,61 @@ pub enum InvalidPattern {
     TooLarge,
 }
 
+/// The characters that names can contain. Classes of Unicode are large, and slow to compile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Alphabet {
+    Ascii,
+    Unicode,
+}
+
 impl Pattern {
+    /// Compiles a pattern for any names. This can take too long for a shard.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
-        if text.len() > TEXT_SIZE_MAX {
-            return Err(InvalidPattern::TooLarge);
+        Self::compile(text, Alphabet::Unicode, COMPILED_SIZE_MAX)
+    }
+
+    /// Compiles a pattern for topic names. This can take too long for a shard.
+    pub fn for_topics(text: &str) -> Result<Self, InvalidPattern> {
+        Self::compile(text, Alphabet::Ascii, COMPILED_SIZE_MAX)
+    }
+
+    /// Compiles a pattern for topic names if it is valid, and so small that compiling it and
+    /// matching a name each take less than a millisecond.
+    pub fn simple(text: &str) -> Option<Self> {
+        if text.len() > SIMPLE_LENGTH_MAX || text.contains(r"\p") || text.contains(r"\P") {
+            return None;
         }
-        let translated = translate(text);
-        // Without this check, `a)|(b` would be valid inside the anchors' parentheses.
-        compile(&translated)?;
-        compile(&format!(r"\A(?:{translated})\z")).map(Self)
+        Self::compile(text, Alphabet::Ascii, SIMPLE_SIZE_MAX).ok()
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        self.0.is_match(name)
+        self.0.is_match(name.as_bytes())
     }
-}
 
-fn compile(text: &str) -> Result<Regex, InvalidPattern> {
-    let built = RegexBuilder::new(text)
-        .octal(true)
-        .size_limit(COMPILED_SIZE_MAX)
-        .build();
-    built.map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => InvalidPattern::TooLarge,
-        _ => InvalidPattern::Syntax,
-    })
-}
-
-/// Rewrites what the `regex` crate reads differently from RE2: it lacks `\Q...\E`, which Java's
-/// `Pattern.quote` produces, and its `\d` and `\w` include all of Unicode.
-fn translate(text: &str) -> String {
-    let mut translated = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('\\') {
-        translated.push_str(before);
-        let mut characters = after.chars();
-        let escaped = characters.next();
-        rest = characters.as_str();
-        match escaped {
-            Some('Q') => {
-                let (literal, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
-                translated.push_str(&regex::escape(literal));
-                rest = after;
-            }
-            Some('d') => translated.push_str("[0-9]"),
-            Some('D') => translated.push_str("[^0-9]"),
-            Some('w') => translated.push_str("[0-9A-Za-z_]"),
-            Some('W') => translated.push_str("[^0-9A-Za-z_]"),
-            other => {
-                translated.push('\\');
-                translated.extend(other);
-            }
+    fn compile(text: &str, alphabet: Alphabet, size_max: usize) -> Result<Self, InvalidPattern> {
+        if text.len() > TEXT_SIZE_MAX {
+            return Err(InvalidPattern::TooLarge);
         }
+        let built = RegexBuilder::new(&format!(r"\A(?:{})\z", translate(text, alphabet)?))
+            .unicode(alphabet == Alphabet::Unicode)
+            .size_limit(size_max)
+            .dfa_size_limit(COMPILED_SIZE_MAX)
+            .build();
+        built.map(Self).map_err(|error| match error {
+            regex::Error::CompiledTooBig(_) => InvalidPattern::TooLarge,
+            _ => InvalidPattern::Syntax,
+        })
     }
-    translated + rest
 }
 
 #[cfg(test)]
 mod tests {
+    use rng::Rng;
+
     use super::*;
 
     #[test]
-    fn a_pattern_matches_whole_names() {
+    fn a_pattern_matches_whole_names_as_in_re2() {
         for (pattern, name, matches) in [
             ("a|ab", "ab", true),
             ("a", "ab", false),
@@ -91,18 +92,54 @@ mod tests {
             (r"\Qa.", "a.", true),
             (r"\\Q", r"\Q", true),
             (r"[\w.]{1,249}", "a.b_1", true),
+            (r"a|${tenant}.*", "a", true),
+            ("a{,2}", "a", false),
+            ("[[a]", "a", true),
+            ("[]a]", "a", true),
+            (r"[\w--]+", "a-b", true),
+            (r"[\w-.]+", "a-b.c", true),
+            ("[a-z&&b]", "a", true),
+            ("[a~~a]", "a", true),
+            ("[[:^alpha:]é]+?", "1", true),
+            (r"(?i)(?P<1>a)\x42\103", "Abc", true),
+            (r"\p{^Lu}\PL", "a1", true),
+            (r"\p{Greek}", "a", false),
+            (r"\<a", "a", false),
         ] {
-            let compiled = Pattern::new(pattern).unwrap();
-            assert_eq!(compiled.matches(name), matches, "{pattern} {name}");
+            for compiled in [Pattern::new(pattern), Pattern::for_topics(pattern)] {
+                let found = compiled.map(|it| it.matches(name));
+                assert_eq!(found, Ok(matches), "{pattern} {name}");
+            }
         }
+        assert!(Pattern::for_topics(r"\pL{1,249}").unwrap().matches("ab"));
+        assert!(Pattern::new(r"gr\pLß.").unwrap().matches("größe"));
     }
 
     #[test]
     fn invalid_and_huge_patterns_are_rejected() {
-        for pattern in ["a)|(b", "[", "a\\", "(?=a)"] {
-            assert_eq!(Pattern::new(pattern).err(), Some(InvalidPattern::Syntax));
+        let unbalanced = ["a)|(b", "(a", "[", "[]", "a\\"];
+        let unknown = ["(?=a)", "(?u)a", "a*+", r"(a)\1", "[b-a]", "[[:a:]]", "*a"];
+        for pattern in unbalanced.into_iter().chain(unknown) {
+            let error = Pattern::for_topics(pattern).err();
+            assert_eq!(error, Some(InvalidPattern::Syntax), "{pattern}");
         }
-        let huge = Pattern::new("((a{1000}){1000}){1000}");
+        let huge = Pattern::for_topics("((a{1000}){1000}){1000}");
         assert_eq!(huge.err(), Some(InvalidPattern::TooLarge));
+        assert!(Pattern::simple(r".*(?:team-1\.).*").is_some());
+        assert!(Pattern::simple("(.?){1000}").is_none());
+    }
+
+    #[test]
+    fn random_patterns_match_the_same_topics_in_both_alphabets() {
+        let pieces = r"a B - é [ ] [^ ( ) (?i) { } {2} , * ? | . \ \w \D \Q \E \x4 1 [:upper:] &&";
+        let pieces: Vec<&str> = pieces.split(' ').collect();
+        for seed in 0..500 {
+            let mut rng = Rng::new(seed);
+            let text: String = (0..rng.below(7)).map(|_| rng.choose(&pieces)).collect();
+            let results = [Pattern::new(&text), Pattern::for_topics(&text)].map(|compiled| {
+                compiled.map(|it| ["a", "b", "B", "-", "aa", "a1"].map(|name| it.matches(name)))
+            });
+            assert_eq!(results[0], results[1], "{text}");
+        }
     }
 }

@@ -39,7 +39,7 @@ impl PersistentGroup {
     }
 
     /// Returns the total weight of the group's offsets.
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         let partitions = self.offsets.values().flat_map(BTreeMap::values);
         partitions.map(CommittedOffset::weight).sum()
     }

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::catalog::CatalogChange;
+use crate::consumer::Plan;
 use crate::deleted::TopicsDeleted;
 use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, Stability};
 use crate::text::GroupId;
@@ -19,6 +19,9 @@ use crate::timers::TimerKey;
 
 /// The approximate size limit for the records of the heartbeats that share one write.
 const HEARTBEATS_BYTES_MAX: usize = 512 * 1024;
+
+/// The maximum number of heartbeats that are decided in one call.
+const HEARTBEATS_MAX: usize = 512;
 
 /// The tasks that a write blocks while it is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +42,8 @@ pub(crate) enum Task {
     Expire,
     /// Delete the offsets of deleted topics.
     TopicsDeleted(TopicsDeleted),
-    /// Update the target assignment after a change of the metadata.
-    Refresh(CatalogChange),
+    /// Adopt the result of a job.
+    Planned(Box<Plan>),
 }
 
 impl Task {
@@ -56,7 +59,7 @@ impl Task {
                         ..
                     })
             ),
-            Self::Timer(_) | Self::Refresh(_) => false,
+            Self::Timer(_) | Self::Planned(_) => false,
             Self::Expire | Self::TopicsDeleted(_) => true,
         }
     }
@@ -139,7 +142,7 @@ impl GroupQueues {
         for task in std::mem::take(&mut queue.waiting) {
             match task {
                 Task::Request(id, Request::ConsumerHeartbeat(beat))
-                    if size < HEARTBEATS_BYTES_MAX =>
+                    if size < HEARTBEATS_BYTES_MAX && beats.len() < HEARTBEATS_MAX =>
                 {
                     size += written_bytes(&beat);
                     beats.push((id, beat));

@@ -128,10 +128,12 @@ pub struct ConsumerHeartbeat {
     pub subscriber: Subscriber,
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<BTreeSet<Text>>,
-    /// An empty pattern removes the previous one.
+    /// An empty pattern removes the previous one. The caller has checked that it is valid.
     pub pattern: Option<Text>,
     pub assignor: Option<Text>,
     pub owned: Option<BTreeSet<TopicPartition>>,
+    /// Whether the client also uses the heartbeat interval as the timeout of its heartbeats.
+    pub is_interval_timeout: bool,
 }
 
 /// The producer in whose transaction offsets are committed.
@@ -146,6 +148,8 @@ pub struct Producer {
 pub struct Leave {
     pub group: GroupId,
     pub members: Vec<LeavingMember>,
+    /// The client's explanation, for the log.
+    pub reason: Option<Text>,
 }
 
 /// A member to remove, identified by member ID or only by instance ID.
@@ -253,7 +257,7 @@ pub struct List {
 
 impl Request {
     /// Returns the request's group, or `None` if the request applies to all groups.
-    pub(crate) fn group(&self) -> Option<&GroupId> {
+    pub fn group(&self) -> Option<&GroupId> {
         match self {
             Self::Join(join) => Some(&join.group),
             Self::Sync(sync) => Some(&sync.group),

@@ -240,6 +240,23 @@ pub struct Listed {
 }
 
 impl Response {
+    /// Returns the top-level error.
+    pub fn error(&self) -> Option<GroupError> {
+        match self {
+            Self::Join(it) => it.as_ref().err().map(|it| it.error),
+            Self::Sync(it) => it.as_ref().err().copied(),
+            Self::Heartbeat(it) | Self::DeleteGroup(it) | Self::TopicsDeleted(it) => it.err(),
+            Self::Leave(it) | Self::OffsetCommit(it) | Self::OffsetDelete(it) => {
+                it.as_ref().err().copied()
+            }
+            Self::OffsetFetch(it) => it.as_ref().err().copied(),
+            Self::Describe(it) => it.as_ref().err().copied(),
+            Self::ConsumerHeartbeat(it) => it.as_ref().err().copied(),
+            Self::ConsumerDescribe(it) => it.as_ref().err().copied(),
+            Self::List(it) => it.as_ref().err().copied(),
+        }
+    }
+
     /// Builds a response to `request` with a top-level error.
     pub(crate) fn error_for(request: &Request, error: GroupError) -> Self {
         match request {

@@ -47,6 +47,9 @@ pub struct ConsumerSettings {
     /// The assignors that members may name. The first is the default.
     pub assignors: Vec<Assignor>,
     pub migration: MigrationPolicy,
+    /// The work that the coordinator does on a target assignment before it leaves the rest to a
+    /// job. A unit, such as a partition, takes up to about a microsecond.
+    pub inline_work_max: usize,
 }
 
 /// The settings that each group's configs can override.
@@ -103,6 +106,7 @@ impl Default for Settings {
                 group_max_size: 5_000,
                 assignors: Assignor::ALL.to_vec(),
                 migration: MigrationPolicy::Bidirectional,
+                inline_work_max: 4_096,
             },
         }
     }

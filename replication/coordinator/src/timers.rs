@@ -29,6 +29,25 @@ pub(crate) enum TimerKey {
     Refresh(GroupId),
     /// The end of an OffsetFetch request's wait for open transactions.
     Fetch(GroupId, RequestId),
+    /// The next step of telling the groups of a metadata change.
+    Sweep,
+    /// The continuation of a group's long queue.
+    Resume(GroupId),
+}
+
+impl TimerKey {
+    pub(crate) fn group(&self) -> Option<&GroupId> {
+        match self {
+            Self::Retention | Self::Sweep => None,
+            Self::Join(group)
+            | Self::Sync(group)
+            | Self::Session(group, _)
+            | Self::Rebalance(group, _)
+            | Self::Refresh(group)
+            | Self::Fetch(group, _)
+            | Self::Resume(group) => Some(group),
+        }
+    }
 }
 
 /// All timers of a coordinator.

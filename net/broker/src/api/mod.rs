@@ -13,6 +13,7 @@ mod metrics;
 mod partitions;
 mod quota;
 mod read_only;
+mod software;
 
 pub(crate) use access::{Access, Allowed, Caller, Op, PendingChange, audit, on, op, refusal_text};
 pub(crate) use affinity::Requester;
@@ -29,3 +30,4 @@ pub(crate) use partitions::{
 };
 pub(crate) use quota::{Usage, throttle_ms};
 pub(crate) use read_only::is_read_only;
+pub(crate) use software::is_librdkafka;

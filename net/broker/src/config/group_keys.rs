@@ -38,6 +38,7 @@ pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
             "downgrade" => MigrationPolicy::Downgrade,
             _ => MigrationPolicy::Disabled,
         },
+        ..coordinator::Settings::default().consumer
     }
 }
 

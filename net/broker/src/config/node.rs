@@ -355,13 +355,20 @@ node_keys! {
     groups_max: usize = "groups.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("10000");
     /// The maximum number of committed offsets per partition of `__consumer_offsets`, summed over
-    /// all groups. Every 256 bytes of offset metadata count as one more offset.
+    /// all groups. Every 256 bytes of offset metadata count as one more offset. One group can use
+    /// about four fifths of what the others leave.
     group_offsets_max: usize = "group.offsets.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("1000000");
     /// The maximum memory for the subscription metadata and assignments of group members, per
-    /// partition of `__consumer_offsets`.
+    /// partition of `__consumer_offsets`. One group can use about four fifths of what the others
+    /// leave.
     group_members_memory_max: ByteCount = "group.members.memory.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("33554432");
+    /// How long Metadata responses to librdkafka still list a broker that was fenced, in a cluster
+    /// that uses transactions. Without that, its transactional producers can hang when their group's
+    /// coordinator stops.
+    fenced_broker_listing: Duration = "fenced.broker.listing.ms",
+        Kind::Integer { min: 0, max: COUNT_MAX }, Milliseconds, Some("30000");
     /// The longest `transaction.timeout.ms` that a producer may request. An abandoned transaction
     /// holds up `read_committed` consumers until its timeout.
     transaction_timeout_max: Duration = "transaction.max.timeout.ms",

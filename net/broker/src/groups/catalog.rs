@@ -1,6 +1,7 @@
 //! The coordinator's view of a shard's metadata image.
 
 use std::cell::RefCell;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,14 +13,41 @@ use crate::api::{Caller, on, op};
 use crate::config::{NodeConfig, group_timing};
 
 #[derive(Clone)]
-pub(super) struct ImageCatalog {
-    pub(super) image: Rc<RefCell<Image>>,
+pub(super) struct ImageCatalog<I = Rc<RefCell<Image>>> {
+    pub(super) image: I,
     pub(super) config: Arc<NodeConfig>,
 }
 
-impl Catalog for ImageCatalog {
+impl ImageCatalog {
+    /// Returns a copy for another thread. It shares the topics and ACLs with the image.
+    pub(super) fn snapshot(&self) -> ImageCatalog<Image> {
+        ImageCatalog {
+            image: self.image.borrow().clone(),
+            config: Arc::clone(&self.config),
+        }
+    }
+}
+
+/// The shard's current image, or a copy.
+pub(super) trait ImageSource {
+    fn get(&self) -> impl Deref<Target = Image>;
+}
+
+impl ImageSource for Rc<RefCell<Image>> {
+    fn get(&self) -> impl Deref<Target = Image> {
+        self.borrow()
+    }
+}
+
+impl ImageSource for Image {
+    fn get(&self) -> impl Deref<Target = Self> {
+        self
+    }
+}
+
+impl<I: ImageSource> Catalog for ImageCatalog<I> {
     fn topic(&self, name: &str) -> Option<TopicShape> {
-        let image = self.image.borrow();
+        let image = self.image.get();
         image.topic_named(name).map(|topic| TopicShape {
             id: topic.id,
             partition_count: topic.partitions.len(),
@@ -27,12 +55,16 @@ impl Catalog for ImageCatalog {
     }
 
     fn topic_name(&self, id: TopicId) -> Option<TopicName> {
-        Some(self.image.borrow().topic(id)?.name.clone())
+        Some(self.image.get().topic(id)?.name.clone())
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
-        let image = self.image.borrow();
-        image.topics().map(|topic| topic.name.clone()).collect()
+    fn topic_after(&self, name: Option<&TopicName>) -> Option<TopicName> {
+        let image = self.image.get();
+        let following = image.topics_from(name.map_or("", TopicName::as_str));
+        following
+            .map(|it| &it.name)
+            .find(|it| Some(*it) != name)
+            .cloned()
     }
 
     fn may_describe(&self, subscriber: &Subscriber, topic: &str) -> bool {
@@ -41,11 +73,11 @@ impl Catalog for ImageCatalog {
             subscriber.principal.clone(),
             subscriber.address,
         );
-        caller.permits(&self.image.borrow(), op::Describe, on::Topic(topic))
+        caller.permits(&self.image.get(), op::Describe, on::Topic(topic))
     }
 
     fn timing(&self, group: &GroupId, defaults: Timing) -> Timing {
-        let image = self.image.borrow();
+        let image = self.image.get();
         let configs = image.group_configs(group.as_str());
         configs.map_or(defaults, |configs| group_timing(configs, defaults))
     }

@@ -16,8 +16,8 @@ use super::coordinators::Coordinators;
 use super::error::{code, parse, parse_optional};
 use super::routing::{allowed_group, submit};
 use crate::api::{
-    Allowed, HandlerResult, RequestContext, Requester, affinity, decode, error_text, on, op,
-    outcome, refusal_text, respond, respond_later,
+    Allowed, Caller, HandlerResult, RequestContext, Requester, affinity, decode, error_text,
+    is_librdkafka, on, op, outcome, refusal_text, respond, respond_later,
 };
 use crate::controller::require_level;
 
@@ -39,7 +39,7 @@ pub(crate) async fn consumer_group_heartbeat(
     let shard = context.shard;
     let body: Body = decode(request)?;
     let version = request.version;
-    let (group, beat) = match admit(context, request, &body).await {
+    let (group, beat) = match admit(context, coordinators, request, &body).await {
         Ok(admitted) => admitted,
         Err((code, text)) => {
             return respond(
@@ -70,6 +70,7 @@ pub(crate) async fn consumer_group_heartbeat(
 /// level, because older releases would ignore the group's records.
 async fn admit(
     context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
     body: &Body,
 ) -> Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Rejection> {
@@ -87,9 +88,17 @@ async fn admit(
         return Err((ErrorCode::InvalidRequest, text.to_owned()));
     }
     let beat = Box::new(heartbeat(context, request, body).map_err(explain)?);
+    let refuse = |code, text: String| {
+        coordinators.shared.reasons.warn(&body.group_id, &text);
+        (code, text)
+    };
+    if let Some(pattern) = &beat.pattern {
+        let checked = coordinators.shared.jobs.check_pattern(pattern).await;
+        checked.map_err(|error| refuse(ErrorCode::InvalidRegularExpression, error.to_string()))?;
+    }
     if beat.epoch == JOIN_EPOCH {
         let raised = require_level(context.shard, LEVEL_TRANSACTIONS).await;
-        raised.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error_text(&error)))?;
+        raised.map_err(|error| refuse(ErrorCode::CoordinatorNotAvailable, error_text(&error)))?;
     }
     Ok((group, beat))
 }
@@ -144,16 +153,27 @@ fn heartbeat(
         rack: parse_optional(body.rack_id.as_deref())?,
         client_id: parse(request.client_id.as_str())?,
         client_host: parse(&format!("/{}", address.to_canonical()))?,
-        subscriber: Subscriber {
-            principal: context.session.principal().clone(),
-            address,
-        },
+        subscriber: subscriber(context),
         rebalance_timeout_ms: Some(body.rebalance_timeout_ms).filter(|ms| *ms != -1),
         topics: topics.transpose()?,
         pattern: parse_optional(body.subscribed_topic_regex.as_deref())?,
         assignor: parse_optional(body.server_assignor.as_deref())?,
         owned: body.topic_partitions.as_deref().map(owned),
+        is_interval_timeout: is_librdkafka(context.session),
     })
+}
+
+/// Without an authorizer all clients are the same subscriber, for which a pattern is resolved once.
+fn subscriber(context: &RequestContext<'_>) -> Subscriber {
+    let (principal, address) = if context.shard.config.has_authorizer() {
+        (
+            context.session.principal().clone(),
+            context.session.peer().ip(),
+        )
+    } else {
+        (Caller::NODE.principal, Caller::NODE.address)
+    };
+    Subscriber { principal, address }
 }
 
 fn owned(topics: &[TopicPartitions]) -> Partitions {

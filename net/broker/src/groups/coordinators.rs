@@ -16,16 +16,33 @@ use types::PartitionIndex;
 
 use super::catalog::ImageCatalog;
 use super::driver::CoordinatorDriver;
+use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::metrics::Census;
+use super::reasons::Reasons;
+use super::shared::Shared;
 use crate::config::{NodeConfig, OFFSETS_TOPIC, consumer_settings};
 use crate::partition::{Partition, Role};
+use crate::shard::Shard;
 
 /// The coordinators of one shard, keyed by their partition of `__consumer_offsets`.
-#[derive(Default)]
-pub(crate) struct Coordinators(RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>);
+pub(crate) struct Coordinators {
+    drivers: RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>,
+    pub(super) shared: Rc<Shared>,
+}
 
 impl Coordinators {
+    pub(crate) fn new(shard: &Rc<Shard>) -> Self {
+        Self {
+            drivers: RefCell::default(),
+            shared: Rc::new(Shared {
+                shard: Rc::downgrade(shard),
+                jobs: JobRunner::new(),
+                reasons: Reasons::default(),
+            }),
+        }
+    }
+
     /// Starts or stops the coordinator of a `__consumer_offsets` partition, so that it runs exactly
     /// while this node leads the partition. Other topics are ignored.
     pub(crate) fn follow(
@@ -45,7 +62,12 @@ impl Coordinators {
         }
         let role = partition.role();
         let is_current = |driver: &Rc<CoordinatorDriver>| driver.leads(partition, role);
-        if self.0.borrow().get(&id.partition).is_some_and(is_current) {
+        if self
+            .drivers
+            .borrow()
+            .get(&id.partition)
+            .is_some_and(is_current)
+        {
             return;
         }
         self.resign_partition(id.partition);
@@ -54,8 +76,13 @@ impl Coordinators {
                 image: Rc::clone(image),
                 config: Arc::clone(config),
             };
-            let driver = CoordinatorDriver::start(Rc::clone(partition), catalog, settings(config));
-            self.0.borrow_mut().insert(id.partition, driver);
+            let driver = CoordinatorDriver::start(
+                Rc::clone(partition),
+                catalog,
+                Rc::clone(&self.shared),
+                settings(config),
+            );
+            self.drivers.borrow_mut().insert(id.partition, driver);
         }
     }
 
@@ -63,13 +90,13 @@ impl Coordinators {
     pub(crate) fn forget(&self, partition: &Rc<Partition>) {
         let index = partition.id().partition;
         let is_of = |driver: &Rc<CoordinatorDriver>| driver.is_of(partition);
-        if self.0.borrow().get(&index).is_some_and(is_of) {
+        if self.drivers.borrow().get(&index).is_some_and(is_of) {
             self.resign_partition(index);
         }
     }
 
     fn resign_partition(&self, partition: PartitionIndex) {
-        let driver = self.0.borrow_mut().remove(&partition);
+        let driver = self.drivers.borrow_mut().remove(&partition);
         if let Some(driver) = driver {
             driver.resign();
         }
@@ -77,7 +104,7 @@ impl Coordinators {
 
     /// Stops all coordinators. Pending requests fail with `NOT_COORDINATOR`.
     pub(crate) fn resign(&self) {
-        for driver in std::mem::take(&mut *self.0.borrow_mut()).into_values() {
+        for driver in std::mem::take(&mut *self.drivers.borrow_mut()).into_values() {
             driver.resign();
         }
     }
@@ -91,7 +118,7 @@ impl Coordinators {
         partition: PartitionIndex,
         request: Request,
     ) -> Result<Receiver<Response>, GroupError> {
-        let drivers = self.0.borrow();
+        let drivers = self.drivers.borrow();
         let driver = drivers.get(&partition).ok_or(GroupError::NotCoordinator)?;
         driver.submit(request)
     }
@@ -140,19 +167,19 @@ impl Coordinators {
     }
 
     fn drivers(&self) -> Vec<Rc<CoordinatorDriver>> {
-        self.0.borrow().values().map(Rc::clone).collect()
+        self.drivers.borrow().values().map(Rc::clone).collect()
     }
 
     /// Updates the assignments of the groups that a change of the image affects.
     pub(crate) fn catalog_changed(&self, change: &CatalogChange) {
-        for driver in self.0.borrow().values() {
+        for driver in self.drivers.borrow().values() {
             driver.catalog_changed(change);
         }
     }
 
     /// Deletes the offsets of deleted topics in every coordinator.
     pub(crate) fn forget_topics(&self, deleted: &TopicsDeleted) {
-        for driver in self.0.borrow().values() {
+        for driver in self.drivers.borrow().values() {
             driver.forget_topics(deleted.clone());
         }
     }

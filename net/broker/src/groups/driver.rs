@@ -21,20 +21,23 @@ use std::time::Duration;
 
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Now, Producer,
-    RecordBytes, Request, RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
+    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Job, Now, Producer,
+    RecordBytes, Request, Response, Settings, TopicDeleted, TopicsDeleted,
 };
 use record::Invalid;
-use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
+use runtime::{Queue, Receiver, TaskGroup, Watch};
 use storage::{AppendError, CompactionPause, FirstSequence};
 use transaction::Protocol;
-use types::{Latencies, Marker, Offset, PartitionIndex, TopicId, TopicName};
+use types::{Latencies, Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
 use super::lag::Committed;
 use super::load::{batch, load};
+use super::responses::Responses;
+use super::shared::Shared;
 use crate::alarm::Alarm;
 use crate::causes::with_causes;
+use crate::config::OFFSETS_TOPIC;
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition, Role};
 
 /// The delay before retrying a failed load, if other replicas can repair the log.
@@ -47,7 +50,8 @@ type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
 
 /// A batch that is waiting to be committed.
 enum InFlight {
-    Append(AppendId, Result<AppendedBatch, AppendFailure>),
+    /// Has the time at which the append began.
+    Append(AppendId, Monotonic, Result<AppendedBatch, AppendFailure>),
     Marker(Marker, AppendedBatch),
 }
 
@@ -59,8 +63,8 @@ pub(super) struct CoordinatorDriver {
     /// `None` until the log is loaded, and after resigning.
     coordinator: RefCell<Option<Coordinator>>,
     state: Cell<State>,
-    waiting: RefCell<BTreeMap<RequestId, Sender<Response>>>,
-    request_id_next: Cell<u64>,
+    shared: Rc<Shared>,
+    responses: Responses,
     appending: AsyncQueue<(AppendId, Vec<RecordBytes>, Option<Producer>)>,
     syncing: AsyncQueue<InFlight>,
     /// Whether the most recently completed append succeeded.
@@ -117,16 +121,17 @@ impl CoordinatorDriver {
     pub(super) fn start(
         partition: Rc<Partition>,
         catalog: ImageCatalog,
+        shared: Rc<Shared>,
         settings: Settings,
     ) -> Rc<Self> {
         let driver = Rc::new(Self {
             role: partition.role(),
+            responses: Responses::new(Rc::clone(&partition), Rc::clone(&shared)),
+            shared,
             partition,
             catalog,
             coordinator: RefCell::new(None),
             state: Cell::new(State::Loading),
-            waiting: RefCell::default(),
-            request_id_next: Cell::new(0),
             appending: AsyncQueue::new(),
             syncing: AsyncQueue::new(),
             last_append_ok: Watch::new(true),
@@ -146,7 +151,10 @@ impl CoordinatorDriver {
                     driver.syncing.push(InFlight::Marker(*marker, appended));
                 }
             });
-        let serving = Rc::clone(&driver);
+        let (serving, checking) = (Rc::clone(&driver), Rc::clone(&driver));
+        driver.tasks.spawn(Queue::Latency, async move {
+            checking.responses.check_leadership().await;
+        });
         driver.tasks.spawn(Queue::Throughput, async move {
             serving.load(settings).await;
         });
@@ -173,7 +181,7 @@ impl CoordinatorDriver {
                     Action::Reply {
                         request_id,
                         response,
-                    } => self.reply(request_id, response),
+                    } => self.responses.reply(request_id, response),
                     Action::Append { .. } => {
                         unreachable!("a resigning coordinator does not append")
                     }
@@ -184,6 +192,7 @@ impl CoordinatorDriver {
             let free = runtime::offload(move || drop(coordinator));
             runtime::spawn(Queue::Background, free).detach();
         }
+        self.responses.resign();
         self.tasks.cancel_all();
     }
 
@@ -192,15 +201,20 @@ impl CoordinatorDriver {
         self: &Rc<Self>,
         request: Request,
     ) -> Result<Receiver<Response>, GroupError> {
-        match self.state.get() {
+        let is_loading = match self.state.get() {
+            State::Loading if matches!(request, Request::Heartbeat(_)) => true,
             State::Loading => return Err(GroupError::Loading),
             State::Failed | State::Resigned => return Err(GroupError::NotCoordinator),
-            State::Serving => {}
+            State::Serving => false,
+        };
+        let (request_id, receiver) = self.responses.expect(request.group().cloned());
+        if is_loading {
+            // As in Kafka, classic heartbeats succeed while the coordinator is loading.
+            self.responses
+                .reply(request_id, Response::Heartbeat(Ok(())));
+        } else {
+            self.step(|coordinator, now| coordinator.request(now, request_id, request));
         }
-        let request_id = self.request_id();
-        let (sender, receiver) = oneshot();
-        self.waiting.borrow_mut().insert(request_id, sender);
-        self.step(|coordinator, now| coordinator.request(now, request_id, request));
         Ok(receiver)
     }
 
@@ -253,22 +267,21 @@ impl CoordinatorDriver {
     /// Deletes the committed offsets of deleted topics.
     pub(super) fn forget_topics(self: &Rc<Self>, deleted: TopicsDeleted) {
         // A coordinator that is still loading checks for deleted topics once it has loaded.
-        let (request_id, request) = (self.request_id(), Request::TopicsDeleted(deleted));
+        let (request_id, request) = (self.responses.request_id(), Request::TopicsDeleted(deleted));
         self.step(|coordinator, now| coordinator.request(now, request_id, request));
     }
 
     pub(super) fn catalog_changed(self: &Rc<Self>, change: &CatalogChange) {
-        self.step(|coordinator, now| coordinator.catalog_changed(now, change));
+        self.step(|coordinator, now| {
+            coordinator.catalog_changed(now, change);
+            Vec::new()
+        });
     }
 
     pub(super) fn add_handovers(&self, all: &mut Latencies) {
         if let Some(coordinator) = self.coordinator.borrow().as_ref() {
             all.merge(coordinator.handovers());
         }
-    }
-
-    fn request_id(&self) -> RequestId {
-        RequestId(self.request_id_next.replace(self.request_id_next.get() + 1))
     }
 
     async fn load(self: Rc<Self>, settings: Settings) {
@@ -380,12 +393,16 @@ impl CoordinatorDriver {
             monotonic: runtime::now(),
             wall: runtime::wall_clock(),
         };
-        let (actions, deadline) = {
+        let (actions, jobs, deadline) = {
             let mut coordinator = self.coordinator.borrow_mut();
             let Some(coordinator) = coordinator.as_mut() else {
                 return;
             };
-            (step(coordinator, now), coordinator.deadline())
+            let actions = step(coordinator, now);
+            for event in coordinator.take_events() {
+                self.shared.reasons.event(&event);
+            }
+            (actions, coordinator.take_jobs(), coordinator.deadline())
         };
         for action in actions {
             match action {
@@ -397,17 +414,22 @@ impl CoordinatorDriver {
                 Action::Reply {
                     request_id,
                     response,
-                } => self.reply(request_id, response),
+                } => self.responses.reply(request_id, response),
             }
+        }
+        for job in jobs {
+            self.spawn_job(job);
         }
         self.timer.fire_by(deadline);
     }
 
-    fn reply(&self, request_id: RequestId, response: Response) {
-        if let Some(sender) = self.waiting.borrow_mut().remove(&request_id) {
-            // The client may have disconnected.
-            let _result = sender.send(response).err();
-        }
+    fn spawn_job(self: &Rc<Self>, job: Job) {
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            if let Some(plan) = driver.shared.jobs.run(job, &driver.catalog).await {
+                driver.step(|coordinator, now| coordinator.planned(now, plan));
+            }
+        });
     }
 
     /// Wakes the coordinator at its deadlines.
@@ -419,8 +441,11 @@ impl CoordinatorDriver {
     async fn append_in_order(self: Rc<Self>) {
         loop {
             let (append_id, records, producer) = self.appending.pop().await;
+            let began = runtime::now();
             let appended = self.append(&records, producer).await;
-            self.syncing.push(InFlight::Append(append_id, appended));
+            self.syncing
+                .push(InFlight::Append(append_id, began, appended));
+            runtime::yield_if_due().await;
         }
     }
 
@@ -432,7 +457,7 @@ impl CoordinatorDriver {
         let now = runtime::wall_clock();
         let batch = batch(records, producer, now).map_err(|_| AppendFailure::TooLarge)?;
         let enough = self.partition.check_min_isr();
-        enough.map_err(|error| failure(&error))?;
+        enough.map_err(|error| self.report(&error))?;
         let appended = match producer {
             None => self.partition.append(&batch, now, FirstSequence::Any).await,
             Some(Producer { id, epoch }) => {
@@ -445,7 +470,26 @@ impl CoordinatorDriver {
                     .await
             }
         };
-        appended.map_err(|error| failure(&error))
+        appended.map_err(|error| self.report(&error))
+    }
+
+    /// Maps an append error, and logs it if it keeps groups from working.
+    fn report(&self, error: &AppendRejection) -> AppendFailure {
+        let failure = failure(error);
+        let is_of_one_client = matches!(error, AppendRejection::Transaction(_));
+        if matches!(
+            failure,
+            AppendFailure::Unavailable | AppendFailure::TooLarge
+        ) && !is_of_one_client
+        {
+            let index = self.partition.id().partition.get();
+            let reason = format!(
+                "partition {index} cannot be written: {}",
+                with_causes(error)
+            );
+            self.shared.reasons.unavailable(OFFSETS_TOPIC, &reason);
+        }
+        failure
     }
 
     /// Waits until a batch is committed or has failed.
@@ -467,8 +511,9 @@ impl CoordinatorDriver {
     /// Reports the result of each append to the coordinator (invariants 2 and 3).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
-            let (append_id, appended) = match self.syncing.pop().await {
-                InFlight::Append(append_id, appended) => (append_id, appended),
+            runtime::yield_if_due().await;
+            let (append_id, began, appended) = match self.syncing.pop().await {
+                InFlight::Append(append_id, began, appended) => (append_id, began, appended),
                 InFlight::Marker(marker, appended) => {
                     // This fails only if the leadership or the log is lost, and so do later appends.
                     if self.partition.marker_committed(appended).await.is_ok() {
@@ -483,6 +528,7 @@ impl CoordinatorDriver {
             };
             match committed {
                 Ok(()) => {
+                    self.responses.confirm(began);
                     self.step(|coordinator, now| coordinator.committed(now, append_id));
                     if !self.last_append_ok.get() {
                         // A topic may have been deleted while the log was not writable.

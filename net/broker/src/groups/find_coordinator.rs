@@ -8,6 +8,7 @@ use server::{Request, Session};
 use types::{ErrorCode, NodeId, TopicPartition};
 use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_SHARE, KEY_TRANSACTION};
 
+use super::coordinators::Coordinators;
 use super::error::parse;
 use super::routing::partition_of;
 use crate::admin::auto_create;
@@ -92,12 +93,16 @@ type Failure = (ErrorCode, Option<String>);
 
 /// Checks the key type, and creates its coordinators' topic if necessary.
 async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
-    let unavailable = |reason| (ErrorCode::CoordinatorNotAvailable, Some(reason));
+    let unavailable = |topic, reason| {
+        let coordinators = shard.service::<Coordinators>();
+        coordinators.shared.reasons.unavailable(topic, &reason);
+        (ErrorCode::CoordinatorNotAvailable, Some(reason))
+    };
     let topic = match key_type {
         KEY_GROUP => OFFSETS_TOPIC,
         KEY_TRANSACTION => {
             let raised = require_level(shard, LEVEL_TRANSACTIONS).await;
-            raised.map_err(|error| unavailable(error.to_string()))?;
+            raised.map_err(|error| unavailable(TRANSACTIONS_TOPIC, error.to_string()))?;
             TRANSACTIONS_TOPIC
         }
         _ => return Err((ErrorCode::InvalidRequest, None)),
@@ -109,7 +114,10 @@ async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
         None => Ok(()),
         Some((_, (_, reason))) => {
             let reason = reason.unwrap_or_default();
-            Err(unavailable(format!("{topic} cannot be created: {reason}")))
+            Err(unavailable(
+                topic,
+                format!("{topic} cannot be created: {reason}"),
+            ))
         }
     }
 }
@@ -124,7 +132,17 @@ fn leader(
     let entry = partition.and_then(|id| image.partition(id));
     let leader = entry.and_then(|entry| entry.leader);
     let broker = leader.and_then(|node| Some((node, image.broker(node)?)));
-    let (node, broker) = broker.ok_or((ErrorCode::CoordinatorNotAvailable, None))?;
+    let Some((node, broker)) = broker else {
+        if let Some((id, topic)) = partition.and_then(|id| Some((id, image.topic(id.topic)?))) {
+            let reason = format!("partition {} has no leader", id.partition.get());
+            let coordinators = shard.service::<Coordinators>();
+            coordinators
+                .shared
+                .reasons
+                .unavailable(topic.name.as_str(), &reason);
+        }
+        return Err((ErrorCode::CoordinatorNotAvailable, None));
+    };
     Ok((node, address(shard, session, (node, broker))))
 }
 

@@ -258,13 +258,13 @@ pub(crate) async fn heartbeat(
     affinity::record_group_request(context, request, Requester::Member, pending.owner(shard));
     // The result is already known, so respond without a deferred reply.
     if let PendingResponse::Rejected(error) = pending {
-        return heartbeat_response(heartbeat_code(Err(error)), version);
+        return heartbeat_response(code(error), version);
     }
     Ok(Reply::later(async move {
         let error_code = match pending.response().await {
-            Ok(GroupResponse::Heartbeat(result)) => heartbeat_code(result),
+            Ok(GroupResponse::Heartbeat(result)) => code_of(&result),
             Ok(_) => ErrorCode::UnknownServerError.code(),
-            Err(error) => heartbeat_code(Err(error)),
+            Err(error) => code(error),
         };
         let response = heartbeat::Response {
             error_code,
@@ -283,14 +283,6 @@ fn parse_heartbeat(body: &heartbeat::Request) -> Result<Heartbeat, ErrorCode> {
             body.generation_id,
         )?,
     })
-}
-
-/// As in Kafka, heartbeats succeed while the coordinator is loading.
-fn heartbeat_code(result: Result<(), GroupError>) -> i16 {
-    match result {
-        Err(GroupError::Loading) => 0,
-        result => code_of(&result),
-    }
 }
 
 fn heartbeat_response(error_code: i16, version: i16) -> HandlerResult {
@@ -332,6 +324,9 @@ pub(crate) async fn leave_group(
     let leave = Leave {
         group: GroupId::clone(&group),
         members: leaving,
+        reason: members
+            .iter()
+            .find_map(|it| it.reason.as_ref()?.parse().ok()),
     };
     let pending = submit(shard, coordinators, &group, GroupRequest::Leave(leave)).await;
     Ok(Reply::later(async move {

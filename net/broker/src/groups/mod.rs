@@ -15,6 +15,7 @@ mod coordinators;
 mod driver;
 mod error;
 mod find_coordinator;
+mod jobs;
 mod lag;
 mod lag_monitor;
 mod load;
@@ -22,7 +23,10 @@ mod membership;
 mod metrics;
 mod offset_commit;
 mod offset_fetch;
+mod reasons;
+mod responses;
 mod routing;
+mod shared;
 mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};

@@ -2,9 +2,11 @@
 //! this shard.
 
 mod cluster;
+mod departures;
 mod partitions;
 mod topics;
 
 pub(crate) use cluster::{api_versions, describe_cluster, describe_quorum};
+pub(crate) use departures::Departures;
 pub(crate) use partitions::describe_topic_partitions;
 pub(crate) use topics::metadata;

@@ -13,6 +13,7 @@ use wire::messages::metadata::{
 use wire::messages::topic::TopicRef;
 
 use super::cluster::{brokers, cluster_operations, controller_id};
+use super::departures::Departures;
 use crate::admin::auto_create;
 use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
 use crate::config::is_internal;
@@ -56,9 +57,14 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
         })
         .collect();
     let codes = outcome(topics.iter().map(|topic| topic.error_code));
+    let is_departing = |node| {
+        shard
+            .service::<Departures>()
+            .is_listed(shard, session, node)
+    };
     let response = Response {
         brokers: brokers(shard, session)
-            .filter(|broker| !broker.is_fenced)
+            .filter(|broker| !broker.is_fenced || is_departing(broker.node))
             .map(|broker| Broker {
                 node_id: broker.node.0,
                 host: broker.address.host,

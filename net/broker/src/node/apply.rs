@@ -15,6 +15,7 @@ use types::{NodeId, TopicId, TopicPartition};
 
 use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::groups::Coordinators;
+use crate::metadata::Departures;
 use crate::partition::Partition;
 use crate::replication::{Replicas, announce_offline};
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
@@ -120,6 +121,9 @@ impl<'a> Applier<'a> {
             let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
             self.shard.forget_offline(&gone);
             self.delete_offsets_of(deleted);
+        }
+        if touched.brokers {
+            self.shard.service::<Departures>().update(self.shard);
         }
         let Some(stores) = self.shard.stores() else {
             return;

@@ -8,6 +8,7 @@ use crate::config::Pool;
 use crate::controller::ProducerIds;
 use crate::fetch::FetchManager;
 use crate::groups::Coordinators;
+use crate::metadata::Departures;
 use crate::partition::Partition;
 use crate::replication::{Replicas, ThrottleSchedule};
 use crate::security::Logins;
@@ -31,7 +32,7 @@ pub(super) struct Services {
 impl Services {
     /// Creates the services, and registers those that are looked up.
     pub(super) fn register(shard: &Rc<Shard>) -> Self {
-        let coordinators = Rc::new(Coordinators::default());
+        let coordinators = Rc::new(Coordinators::new(shard));
         let transactions = Rc::new(Transactions::new(shard));
         let producer_ids = Rc::new(ProducerIds::new());
         let on_role_change = {
@@ -58,6 +59,7 @@ impl Services {
         shard.register(Rc::clone(&coordinators));
         shard.register(Rc::clone(&transactions));
         shard.register(Rc::clone(&producer_ids));
+        shard.register(Rc::new(Departures::default()));
         shard.register(Rc::new(Peers::default()));
         shard.register(Rc::new(ThrottleSchedule::new()));
         shard.register(Rc::new(Logins::new(shard)));

@@ -118,7 +118,8 @@ pub(crate) async fn list_transactions(
         ..Default::default()
     };
     let pattern = body.transactional_id_pattern.filter(|it| !it.is_empty());
-    let listed = match pattern.map(|it| Pattern::new(&it)).transpose() {
+    let compile = move || pattern.map(|it| Pattern::new(&it)).transpose();
+    let listed = match runtime::offload(compile).await {
         Ok(pattern) => {
             let limit =
                 || TimestampMs(runtime::wall_clock().0.saturating_sub(body.duration_filter));

@@ -12,6 +12,9 @@ use crate::text::{Blob, Text};
 /// The latest version of both structures.
 const VERSION_MAX: i16 = 3;
 
+/// The assignors that need no user data in assignments. librdkafka copies a member's own data there.
+const BUILT_IN: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 pub(crate) struct Subscribed {
     pub(crate) topics: BTreeSet<Text>,
     pub(crate) owned: Partitions,
@@ -45,8 +48,12 @@ pub(crate) fn subscription(
     Ok(subscribed)
 }
 
-/// Reads an assignment. Fails if it has user data, which only a client's own assignor can produce.
-pub(crate) fn assignment(bytes: &[u8], catalog: &dyn Catalog) -> Result<Partitions, Malformed> {
+/// Reads an assignment that `assignor` has made. Fails if it has user data that members may need.
+pub(crate) fn assignment(
+    bytes: &[u8],
+    assignor: Option<&Text>,
+    catalog: &dyn Catalog,
+) -> Result<Partitions, Malformed> {
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }
@@ -55,6 +62,7 @@ pub(crate) fn assignment(bytes: &[u8], catalog: &dyn Catalog) -> Result<Partitio
     let assigned = partitions(reader, catalog)?;
     match reader.nullable_bytes()? {
         None | Some([]) => Ok(assigned),
+        Some(_) if assignor.is_some_and(|it| BUILT_IN.contains(&it.as_str())) => Ok(assigned),
         Some(_) => Err(Malformed { what: "user data" }),
     }
 }

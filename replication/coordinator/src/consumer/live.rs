@@ -1,32 +1,62 @@
 //! The part of a group that exists only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use types::Monotonic;
 
-use crate::catalog::Subscriber;
+use crate::catalog::{CatalogChange, Subscriber};
+use crate::consumer::resolution::Views;
 use crate::consumer::state::ConsumerState;
-use crate::text::{MemberId, Text};
+use crate::record::{ConsumerRecord, Partitions};
+use crate::text::{InstanceId, MemberId, Text};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ConsumerGroup {
     /// The persistent state with the write in flight already applied.
     pub(crate) state: ConsumerState,
-    /// The client for which each pattern is resolved. A new coordinator learns it from a heartbeat.
-    pub(crate) subscribers: BTreeMap<Text, Subscriber>,
+    /// The client behind each member with a pattern. A new coordinator learns it from a heartbeat.
+    pub(crate) subscribers: BTreeMap<MemberId, Subscriber>,
+    /// The result of the last job for each pattern.
+    pub(crate) views: BTreeMap<Text, Views>,
+    /// Whether `views` lacks topics because of a memory limit.
+    pub(crate) is_truncated: bool,
+    /// What has changed since the last job started.
+    pub(crate) change: Option<CatalogChange>,
+    pub(crate) has_new_subscriber: bool,
+    /// Set while a job runs. Dropping it abandons the job.
+    pub(crate) ticket: Option<Arc<()>>,
+    pub(crate) unwritten: Unwritten,
     /// The time since which a member has waited for partitions of others.
     pub(crate) waiting_since: BTreeMap<MemberId, Monotonic>,
     /// Classic members that have joined, but not yet sent SyncGroup.
     pub(crate) unsynced: BTreeSet<MemberId>,
 }
 
+/// The part of a job's result that is left for later batches.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unwritten {
+    pub(crate) patterns: Vec<ConsumerRecord>,
+    pub(crate) targets: Vec<(MemberId, Option<InstanceId>, Arc<Partitions>)>,
+    /// The assignment epoch, which is written last.
+    pub(crate) epoch: Option<i32>,
+}
+
 impl ConsumerGroup {
     pub(crate) fn new(state: ConsumerState) -> Self {
         Self {
             state,
-            subscribers: BTreeMap::new(),
-            waiting_since: BTreeMap::new(),
-            unsynced: BTreeSet::new(),
+            ..Self::default()
         }
+    }
+
+    pub(crate) fn note_change(&mut self, change: &CatalogChange) {
+        CatalogChange::merge(&mut self.change, change);
+    }
+
+    pub(crate) fn needs_job(&self) -> bool {
+        self.change.is_some()
+            || self.has_new_subscriber
+            || self.state.assignment_epoch() < self.state.group_epoch()
     }
 }

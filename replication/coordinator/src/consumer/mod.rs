@@ -9,10 +9,14 @@
 //! that have become free. The rules are in `rules/consumer`.
 
 pub(crate) mod embedded;
+mod job;
 mod live;
 mod reconcile;
+mod resolution;
 mod state;
 
-pub(crate) use live::ConsumerGroup;
-pub(crate) use reconcile::{STATIC_LEAVE_EPOCH, reconcile};
+pub use job::{Job, Plan};
+pub(crate) use live::{ConsumerGroup, Unwritten};
+pub(crate) use reconcile::{STATIC_LEAVE_EPOCH, is_reconciled, reconcile};
+pub(crate) use resolution::Budget;
 pub use state::ConsumerState;

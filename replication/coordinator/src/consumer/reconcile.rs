@@ -1,5 +1,7 @@
 //! Moves a member towards its target assignment without giving any partition two owners.
 
+use types::TopicId;
+
 use crate::consumer::state::ConsumerState;
 use crate::mutants::{self, Mutant};
 use crate::record::{CurrentAssignment, MemberState, Owned, Partitions};
@@ -8,12 +10,22 @@ use crate::text::MemberId;
 /// The epoch of a static member that has left and whose partitions wait for its successor.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
+/// Returns whether a member has reached the latest target.
+pub(crate) fn is_reconciled(state: &ConsumerState, id: &MemberId) -> bool {
+    let current = state.current(id);
+    current.state == MemberState::Stable && current.epoch == state.assignment_epoch()
+}
+
 /// Returns a member's next assignment, or `None` if it stays the same. `reported` is what the
 /// member says it owns, and confirms nothing if it is `None`.
+///
+/// The target may be older than the member's subscription or permissions. The member gets only the
+/// topics that pass `may_have`, and goes on waiting while its target has others.
 pub(crate) fn reconcile(
     state: &ConsumerState,
     id: &MemberId,
     reported: Option<&Partitions>,
+    may_have: impl Fn(TopicId) -> bool,
 ) -> Option<CurrentAssignment> {
     let current = state.current(id);
     let epoch = state.assignment_epoch();
@@ -21,11 +33,17 @@ pub(crate) fn reconcile(
         Some(reported) => partitions.keys().any(|it| reported.contains(it)),
         None => !partitions.is_empty() && !mutants::is_on(Mutant::NullConfirmsRevocation),
     };
-    let is_done = current.state == MemberState::Stable && current.epoch == epoch;
-    if is_done || holds_any(&current.revoking) {
+    if holds_any(&current.revoking) {
         return None;
     }
-    let target = state.targets.get(id).cloned().unwrap_or_default();
+    let whole = state.targets.get(id).cloned().unwrap_or_default();
+    let mut last = None;
+    let mut is_allowed = |topic| {
+        last.take_if(|(known, _)| *known != topic);
+        last.get_or_insert_with(|| (topic, may_have(topic))).1
+            || mutants::is_on(Mutant::DroppedTopicAssigned)
+    };
+    let target: Partitions = (whole.iter().copied().filter(|it| is_allowed(it.topic))).collect();
     let entries = current.assigned.iter().map(|(&it, &at)| (it, at));
     let (mut assigned, revoking): (Owned, Owned) = entries.partition(|it| target.contains(&it.0));
     let mut next = CurrentAssignment {
@@ -37,7 +55,10 @@ pub(crate) fn reconcile(
         next.state = MemberState::Unrevoked;
         next.revoking = revoking;
     } else {
-        for partition in target.iter() {
+        if target.len() < whole.len() {
+            next.state = MemberState::Unreleased;
+        }
+        for partition in &target {
             if assigned.contains_key(partition) {
                 continue;
             }

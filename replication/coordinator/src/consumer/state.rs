@@ -1,13 +1,15 @@
 //! The latest record of each key of a group, and indexes derived from them.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use types::TopicPartition;
 
+use crate::catalog::CatalogChange;
 use crate::record::{
     ConsumerRecord, CurrentAssignment, GroupEpoch, Matches, MemberState, Partitions, Subscription,
-    TargetEpoch,
+    TargetEpoch, TopicNames, text_bytes,
 };
 use crate::response::GroupState;
 use crate::text::{InstanceId, MemberId, Text};
@@ -26,10 +28,34 @@ pub struct ConsumerState {
     pub(crate) patterns: BTreeMap<Text, Arc<Matches>>,
     /// The number of owners of each partition, including those that are revoking it.
     owners: BTreeMap<TopicPartition, usize>,
-    /// The number of members and patterns that name each topic.
+    /// The number of members that have each list of topics. They share its memory.
+    lists: BTreeMap<List, usize>,
+    /// The number of members that have each pattern.
+    pub(crate) patterns_in_use: BTreeMap<Text, usize>,
+    /// The number of lists and patterns that name each topic.
     topics: BTreeMap<Text, usize>,
     instances: BTreeSet<(InstanceId, MemberId)>,
     size_bytes: usize,
+    matches_bytes: usize,
+}
+
+/// A list of topics that compares to itself in constant time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct List(TopicNames);
+
+impl Ord for List {
+    fn cmp(&self, other: &Self) -> Ordering {
+        if Arc::ptr_eq(&self.0, &other.0) {
+            return Ordering::Equal;
+        }
+        self.0.cmp(&other.0)
+    }
+}
+
+impl PartialOrd for List {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl ConsumerState {
@@ -69,9 +95,32 @@ impl ConsumerState {
         self.owners.contains_key(partition)
     }
 
-    /// Returns the topics that members subscribe to, by name or by pattern.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Text> {
-        self.topics.keys()
+    /// Returns the part of [`Self::size_bytes`] that the topics of patterns take.
+    pub(crate) fn matches_bytes(&self) -> usize {
+        self.matches_bytes
+    }
+
+    /// Returns an equal list that a member already has.
+    pub(crate) fn shared_list(&self, list: &TopicNames) -> Option<&TopicNames> {
+        let found = self.lists.get_key_value(&List(Arc::clone(list)));
+        found.map(|(shared, _)| &shared.0)
+    }
+
+    /// Returns the memory of a member's list, or 0 if others share it.
+    pub(crate) fn unshared_bytes(&self, list: &TopicNames) -> usize {
+        match self.lists.get(&List(Arc::clone(list))) {
+            Some(1) => text_bytes(list.iter()),
+            _ => 0,
+        }
+    }
+
+    pub(crate) fn is_affected_by(&self, change: &CatalogChange) -> bool {
+        match change {
+            CatalogChange::Topics(names) if self.patterns_in_use.is_empty() => {
+                names.iter().any(|it| self.is_subscribed_to(it.as_str()))
+            }
+            _ => !self.members.is_empty(),
+        }
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -108,6 +157,13 @@ impl ConsumerState {
 
     /// Applies a record. Any record is valid in any state.
     pub(crate) fn apply(&mut self, record: &ConsumerRecord) {
+        let mut record = record.clone();
+        if let ConsumerRecord::Member(_, Some(member)) = &mut record
+            && let Some(shared) = self.shared_list(&member.topics)
+            && !Arc::ptr_eq(shared, &member.topics)
+        {
+            Arc::make_mut(member).topics = Arc::clone(shared);
+        }
         let replaced = match record.clone() {
             ConsumerRecord::Epoch(epoch) => return self.epoch = epoch,
             ConsumerRecord::TargetEpoch(epoch) => return self.target_epoch = epoch,
@@ -126,13 +182,23 @@ impl ConsumerState {
         };
         self.size_bytes = self.size_bytes + record.size_bytes() - replaced.size_bytes();
         self.index(&replaced, -1);
-        self.index(record, 1);
+        self.index(&record, 1);
     }
 
     fn index(&mut self, record: &ConsumerRecord, change: isize) {
         match record {
             ConsumerRecord::Member(id, Some(member)) => {
-                count(&mut self.topics, &member.topics, change);
+                let before = self.lists.len();
+                count(&mut self.lists, [&List(Arc::clone(&member.topics))], change);
+                if self.lists.len() != before {
+                    count(&mut self.topics, member.topics.iter(), change);
+                    resize(
+                        &mut self.size_bytes,
+                        text_bytes(member.topics.iter()),
+                        change,
+                    );
+                }
+                count(&mut self.patterns_in_use, &member.pattern, change);
                 if let Some(instance) = &member.instance {
                     let entry = (instance.clone(), id.clone());
                     if change > 0 {
@@ -146,10 +212,21 @@ impl ConsumerState {
                 count(&mut self.owners, current.assigned.keys(), change);
                 count(&mut self.owners, current.revoking.keys(), change);
             }
-            ConsumerRecord::Pattern(_, Some(it)) => count(&mut self.topics, &it.topics, change),
+            ConsumerRecord::Pattern(_, Some(it)) => {
+                count(&mut self.topics, &it.topics, change);
+                resize(&mut self.matches_bytes, text_bytes(&it.topics), change);
+            }
             _ => {}
         }
     }
+}
+
+fn resize(total: &mut usize, size: usize, change: isize) {
+    *total = if change > 0 {
+        *total + size
+    } else {
+        *total - size
+    };
 }
 
 fn put<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Option<V> {

@@ -11,6 +11,9 @@ use crate::text::{Blob, GroupId, InstanceId, MemberId, Protocol, Text};
 
 pub type Partitions = BTreeSet<TopicPartition>;
 
+/// A list of topics, which the members that have the same one share.
+pub type TopicNames = Arc<BTreeSet<Text>>;
+
 /// Partitions, each with the member epoch at which it was assigned.
 pub type Owned = BTreeMap<TopicPartition, i32>;
 
@@ -46,7 +49,7 @@ pub struct Subscription {
     pub rack: Option<Text>,
     pub client_id: Text,
     pub client_host: Text,
-    pub topics: BTreeSet<Text>,
+    pub topics: TopicNames,
     /// Never empty.
     pub pattern: Option<Text>,
     pub rebalance_timeout_ms: i32,
@@ -102,9 +105,10 @@ pub(super) const KINDS: [i16; 6] = [EPOCH, MEMBER, TARGET_EPOCH, TARGET, CURRENT
 const OVERHEAD: usize = 64;
 
 impl Subscription {
+    /// Returns the approximate memory without the list of topics.
     pub(crate) fn size_bytes(&self) -> usize {
         let optional = [&self.rack, &self.pattern, &self.assignor];
-        let texts = optional.into_iter().flatten().chain(&self.topics);
+        let texts = optional.into_iter().flatten();
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
         let protocols = protocols.map(|it| OVERHEAD + it.name.as_str().len() + it.metadata.len());
         text_bytes(texts.chain([&self.client_id, &self.client_host]))
@@ -113,18 +117,11 @@ impl Subscription {
     }
 }
 
-fn text_bytes<'a>(texts: impl IntoIterator<Item = &'a Text>) -> usize {
+pub(crate) fn text_bytes<'a>(texts: impl IntoIterator<Item = &'a Text>) -> usize {
     texts.into_iter().map(|it| it.as_str().len() + 16).sum()
 }
 
 impl ConsumerRecord {
-    /// Returns the record's size in a batch, rounded up.
-    pub(crate) fn written_bytes(&self, group: &GroupId) -> usize {
-        let mut key = Writer::default();
-        let value = self.encode(group, &mut key);
-        OVERHEAD + key.finish().len() + value.map_or(0, |value| value.len())
-    }
-
     /// Returns the approximate memory that the record takes while it is part of the state.
     pub(crate) fn size_bytes(&self) -> usize {
         let size = match self {
@@ -289,7 +286,7 @@ fn read_member(reader: &mut Reader<'_>) -> Result<Subscription, Malformed> {
         rack: read_optional(reader)?,
         client_id: parsed(reader.compact_string()?)?,
         client_host: parsed(reader.compact_string()?)?,
-        topics: read_texts(reader)?,
+        topics: Arc::new(read_texts(reader)?),
         pattern: read_optional::<Text>(reader)?.filter(|it| !it.is_empty()),
         rebalance_timeout_ms: reader.i32()?,
         assignor: read_optional(reader)?,

@@ -15,9 +15,10 @@ mod stored;
 
 pub use bytes::Malformed;
 pub(crate) use consumer::parsed;
+pub(crate) use consumer::text_bytes;
 pub use consumer::{
     ClassicMember, ConsumerRecord, CurrentAssignment, GroupEpoch, Matches, MemberState, Owned,
-    Partitions, Subscription, TargetEpoch,
+    Partitions, Subscription, TargetEpoch, TopicNames,
 };
 pub use group::{GroupMetadata, MemberMetadata};
 pub use offset::{CommittedOffset, Offsets};

@@ -30,6 +30,8 @@ enum Retention {
     SinceCommit,
     /// The time at which the group became empty.
     Since(TimestampMs),
+    /// The time at which the group became empty, or that of the commit if it is later.
+    SinceLater(TimestampMs),
 }
 
 impl Scope<'_> {
@@ -102,6 +104,18 @@ impl Scope<'_> {
     ///
     /// This follows Kafka's `ClassicGroup.offsetExpirationCondition`.
     fn retention(&self) -> Option<Retention> {
+        if let Some(state) = &self.persistent.consumer {
+            // The subscribed topics are certain only once the group's epoch has its assignment. In
+            // an empty group, that was computed when the last member left.
+            let assigned = state
+                .target_epoch
+                .filter(|it| it.epoch >= state.group_epoch())?;
+            return Some(if state.members.is_empty() {
+                Retention::SinceLater(assigned.computed_at)
+            } else {
+                Retention::SinceCommit
+            });
+        }
         if self.group.protocol_type.is_none() {
             return Some(Retention::SinceCommit);
         }
@@ -123,6 +137,7 @@ impl Scope<'_> {
         let since = match retention {
             Retention::SinceCommit => committed.committed_at,
             Retention::Since(since) => since,
+            Retention::SinceLater(since) => since.max(committed.committed_at),
         };
         let kept = self.settings.offsets_retention.as_millis();
         i128::from(now) - i128::from(since.0) >= i128::try_from(kept).unwrap_or(i128::MAX)

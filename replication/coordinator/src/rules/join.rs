@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::group::{JoinWindow, Member, Phase, milliseconds};
 use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
@@ -30,6 +31,7 @@ impl Scope<'_> {
             return self.outbox.write(vec![record], LockScope::Group, resume);
         }
         if !self.accepts_member(&join.member) {
+            self.report_departure(&join.member, Departure::GroupFull);
             self.drop_member(&join.member, GroupError::GroupFull);
             return self.reject_join(request_id, MemberId::default(), GroupError::GroupFull);
         }
@@ -200,6 +202,7 @@ impl Scope<'_> {
     /// Swaps in the new instance of a static member and fences the parked requests of the old one.
     fn install(&mut self, replacement: &Replacement) {
         let Replacement { old, new, join, .. } = replacement;
+        self.report_departure(old, Departure::Replaced);
         let replaced = self.group.replace(old, new, join);
         self.cancel_session(old);
         self.arm_session(new);

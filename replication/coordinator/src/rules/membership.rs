@@ -1,6 +1,7 @@
 //! Heartbeat, LeaveGroup and session timeouts.
 
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::group::Phase;
 use crate::request::{Claim, Leave, LeavingMember, RequestId};
 use crate::response::Response;
@@ -27,7 +28,7 @@ impl Scope<'_> {
     /// Handles LeaveGroup. If the group becomes empty, the response waits until that is durable.
     pub(crate) fn leave(&mut self, request_id: RequestId, leave: &Leave) {
         let members = leave.members.iter();
-        let left: Vec<_> = members.map(|member| self.leave_one(member)).collect();
+        let left: Vec<_> = members.map(|it| self.leave_one(it, leave)).collect();
         if left.iter().any(Result::is_ok) {
             self.on_member_left();
         }
@@ -35,7 +36,7 @@ impl Scope<'_> {
             .reply_when_durable(request_id, Response::Leave(Ok(left)));
     }
 
-    fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
+    fn leave_one(&mut self, leaving: &LeavingMember, leave: &Leave) -> Result<(), GroupError> {
         let id = if leaving.member.is_empty() {
             // An administrator is removing a static member by instance ID.
             let instance = leaving.instance.as_ref();
@@ -48,6 +49,7 @@ impl Scope<'_> {
             }
             leaving.member.clone()
         };
+        self.report_departure(&id, Departure::Requested(leave.reason.clone()));
         self.drop_member(&id, GroupError::UnknownMember);
         Ok(())
     }
@@ -70,6 +72,7 @@ impl Scope<'_> {
         }
         let member = self.group.member(id);
         if member.is_some_and(|member| !member.is_parked()) {
+            self.report_departure(id, Departure::SessionExpired);
             self.drop_member(id, GroupError::UnknownMember);
             match self.group.phase {
                 Phase::Completing | Phase::Stable => self.prepare_rebalance(),

@@ -133,7 +133,10 @@ impl OffsetWriter<'_> {
         outbox: &mut Outbox,
     ) {
         let weight = self.added_weight(persistent, commit);
-        if weight > self.capacity.offsets {
+        // Weighing the group takes linear time, and matters only if the coordinator is nearly full.
+        let is_tight = weight > 0 && self.capacity.offsets < self.settings.offsets_max / 5 + weight;
+        let own = || persistent.weight() + persistent.pending.weight();
+        if is_tight && weight > self.capacity.offsets_share(own()) {
             let error = GroupError::CoordinatorFull;
             return outbox.reply(request_id, Response::OffsetCommit(Err(error)));
         }

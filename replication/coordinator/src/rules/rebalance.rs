@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::group::{JoinWindow, Phase};
 use crate::queues::LockScope;
 use crate::record::Record;
@@ -110,6 +111,7 @@ impl Scope<'_> {
     pub(crate) fn complete_join(&mut self) {
         self.timers.cancel(&self.join_timer());
         for missing in self.group.unjoined_dynamic_members() {
+            self.report_departure(&missing, Departure::NotRejoined);
             self.group.remove(&missing);
             self.cancel_session(&missing);
         }
@@ -145,6 +147,7 @@ impl Scope<'_> {
             return;
         }
         for id in &missing {
+            self.report_departure(id, Departure::NotSynced);
             self.group.remove(id);
             self.cancel_session(id);
         }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::catalog::Catalog;
+use crate::consumer::Job;
+use crate::event::{Departure, Event};
 use crate::group::{Group, milliseconds};
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentGroup;
@@ -36,6 +38,29 @@ pub(crate) struct Capacity {
     pub(crate) members_bytes: usize,
 }
 
+/// The sizes up to which a group may use all of the remaining capacity.
+const SMALL_GROUP_BYTES: usize = 64 << 10;
+const SMALL_GROUP_OFFSETS: usize = 1_000;
+
+impl Capacity {
+    /// Reduces the memory for members to what a group of this size may add.
+    pub(crate) fn limit_to_share(&mut self, size_bytes: usize) {
+        self.members_bytes = share(self.members_bytes, size_bytes, SMALL_GROUP_BYTES);
+    }
+
+    /// Returns the weight of the offsets that a group may add to its `weight`.
+    pub(crate) fn offsets_share(&self, weight: usize) -> usize {
+        share(self.offsets, weight, SMALL_GROUP_OFFSETS)
+    }
+}
+
+/// Returns by how much a group may grow. It must leave a quarter of its own size to others, not
+/// counting the first `small` units, so one group never takes more than about four fifths.
+fn share(free: usize, used: usize, small: usize) -> usize {
+    let total = free.saturating_mul(4).saturating_add(small);
+    (total.saturating_sub(used) / 5).min(free)
+}
+
 /// The capacity that a write in flight will use once it is durable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reservation {
@@ -50,6 +75,8 @@ pub(crate) struct Outbox {
     pub(crate) write: Option<Write>,
     /// The waits of members that have now received their partitions from others.
     pub(crate) handovers: Vec<Duration>,
+    pub(crate) job: Option<Job>,
+    pub(crate) events: Vec<Event>,
 }
 
 /// An append, and the work that depends on it.
@@ -163,7 +190,7 @@ impl Scope<'_> {
             TimerKey::Join(_) => self.on_join_timeout(),
             TimerKey::Sync(_) => self.on_sync_timeout(),
             TimerKey::Session(_, member) => self.on_session_timeout(member),
-            TimerKey::Retention | TimerKey::Fetch(..) => {
+            TimerKey::Retention | TimerKey::Fetch(..) | TimerKey::Sweep | TimerKey::Resume(_) => {
                 unreachable!("these timers do not modify a group")
             }
         }
@@ -189,6 +216,19 @@ impl Scope<'_> {
 
     pub(crate) fn reply(&mut self, request_id: RequestId, response: Response) {
         self.outbox.reply(request_id, response);
+    }
+
+    /// Reports that a member of a classic group is about to leave. Pending members are ignored.
+    pub(crate) fn report_departure(&mut self, id: &MemberId, reason: Departure) {
+        if let Some(member) = self.group.member(id) {
+            self.outbox.events.push(Event::MemberLeft {
+                group: self.id.clone(),
+                member: id.clone(),
+                instance: member.instance.clone(),
+                client_host: member.client_host.clone(),
+                reason,
+            });
+        }
     }
 
     /// Responds to a superseded request, if there is one.

@@ -20,11 +20,11 @@ fn assign(
     topics: &[BTreeSet<TopicShape>],
     previous: &[Partitions],
 ) -> Vec<Partitions> {
-    let candidate = |(index, topics): (usize, &BTreeSet<TopicShape>)| Candidate {
-        topics: topics.clone(),
+    let candidates = topics.iter().enumerate().map(|(index, topics)| Candidate {
+        topics,
         previous: previous.get(index),
-    };
-    let assigned = assignor.assign(&topics.iter().enumerate().map(candidate).collect::<Vec<_>>());
+    });
+    let assigned = assignor.assign(&candidates.collect::<Vec<_>>());
     let subscribed: BTreeSet<_> = topics.iter().flatten().collect();
     let count: usize = subscribed.iter().map(|it| it.partition_count).sum();
     assert_eq!(assigned.iter().flatten().count(), count);
@@ -92,6 +92,23 @@ fn uniform_leaves_no_partition_that_a_less_loaded_subscriber_could_take() {
                         .any(|it| topics.iter().any(|topic| topic.id == it.topic));
                     assert!(!can_take || giver.len() < taker.len() + 2, "seed {seed}");
                 }
+            }
+        }
+    }
+}
+
+#[test]
+fn uniform_spreads_each_topic_however_the_group_grows() {
+    let topics = BTreeSet::from([topic(1, 12), topic(2, 12), topic(3, 12)]);
+    for sizes in [&[1, 2, 3][..], &[1, 4], &[1, 2, 3, 4, 5, 6]] {
+        let mut assigned = Vec::new();
+        for &count in sizes {
+            assigned = assign(Assignor::Uniform, &vec![topics.clone(); count], &assigned);
+        }
+        for partitions in &assigned {
+            for topic in &topics {
+                let count = partitions.iter().filter(|it| it.topic == topic.id).count();
+                assert!(count.abs_diff(12 / assigned.len()) <= 1, "{sizes:?}");
             }
         }
     }

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use coordinator::{
-    Claim, ConsumerHeartbeat, GroupError, MemberUpdate, MigrationPolicy, MissingGroup, Request,
-    Response, Settings, Subscriber, Text,
+    Claim, ConsumerHeartbeat, GroupError, Join, MemberUpdate, MigrationPolicy, MissingGroup,
+    Obstacle, Request, Response, Settings, Subscriber, Text,
 };
 use types::Principal;
 
-use crate::support::{Harness, commit, group, instance, legacy_join, member};
+use crate::support::{
+    Harness, claim, commit, group, instance, legacy_join, member, protocols, sync,
+};
 
 /// Builds a heartbeat. With epoch 0 it subscribes to the topic `t`.
 pub(crate) fn beat(id: &str, epoch: i32) -> ConsumerHeartbeat {
@@ -30,6 +32,7 @@ pub(crate) fn beat(id: &str, epoch: i32) -> ConsumerHeartbeat {
         pattern: None,
         assignor: None,
         owned: (epoch == 0).then(BTreeSet::new),
+        is_interval_timeout: false,
     }
 }
 
@@ -78,13 +81,6 @@ fn invalid_heartbeats_change_nothing() {
                 ..beat("a", 0)
             },
             GroupError::UnsupportedAssignor,
-        ),
-        (
-            ConsumerHeartbeat {
-                pattern: text("a)|(b"),
-                ..beat("a", 0)
-            },
-            GroupError::InvalidPattern,
         ),
     ] {
         assert_eq!(epoch(&mut harness, beat), Err(error));
@@ -159,7 +155,10 @@ fn offsets_outlive_a_change_of_protocol_and_go_with_the_group() {
 
 #[test]
 fn a_classic_group_that_cannot_be_converted_stays_as_it_is() {
-    for migration in [MigrationPolicy::Bidirectional, MigrationPolicy::Downgrade] {
+    for (migration, obstacle) in [
+        (MigrationPolicy::Bidirectional, Obstacle::CustomAssignor),
+        (MigrationPolicy::Downgrade, Obstacle::Policy),
+    ] {
         let mut settings = Settings::default();
         settings.consumer.migration = migration;
         let mut harness = Harness::with(settings);
@@ -172,8 +171,25 @@ fn a_classic_group_that_cannot_be_converted_stays_as_it_is() {
         let before = (harness.state(), harness.log.len());
         assert_eq!(
             epoch(&mut harness, beat("b", 0)),
-            Err(GroupError::CannotUpgrade)
+            Err(GroupError::CannotUpgrade(obstacle))
         );
         assert_eq!((harness.state(), harness.log.len()), before);
+    }
+}
+
+#[test]
+fn user_data_in_an_assignment_blocks_the_conversion_only_with_a_custom_assignor() {
+    let custom = Err(GroupError::CannotUpgrade(Obstacle::CustomAssignor));
+    for (assignor, expected) in [("cooperative-sticky", Ok(2)), ("custom", custom)] {
+        let mut harness = Harness::new();
+        let leader = claim(&harness.join_alone(Join {
+            protocols: protocols(&[assignor]),
+            ..legacy_join("a")
+        }));
+        let mut sync = sync(&leader, &[]);
+        // Version 0, no partitions, and one byte of user data.
+        sync.assignments = vec![(leader.member, [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 7].into())];
+        harness.sync(sync).unwrap();
+        assert_eq!(epoch(&mut harness, beat("b", 0)), expected);
     }
 }

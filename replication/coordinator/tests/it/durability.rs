@@ -13,7 +13,8 @@ use crate::support::{
 #[test]
 fn requests_fail_until_the_log_is_loaded() {
     let mut harness = Harness::new();
-    harness.coordinator = Coordinator::new(Settings::default());
+    harness.coordinator =
+        Coordinator::new(Settings::default()).with_catalog(harness.topics.clone());
     let heartbeat = Heartbeat {
         group: group(),
         claim: non_member(),
@@ -215,6 +216,7 @@ fn resigning_fails_all_pending_requests() {
     // them.
     harness.take_response(committing);
     let fresh = Coordinator::new(Settings::default());
+    let fresh = fresh.with_catalog(harness.topics.clone());
     let resigned = std::mem::replace(&mut harness.coordinator, fresh).resign();
     assert_eq!(resigned.len(), request_ids.len());
 }

@@ -180,6 +180,7 @@ fn an_administrator_removes_members_by_instance_id() {
     let leave = Leave {
         group: group(),
         members,
+        reason: None,
     };
     let unknown = Err(GroupError::UnknownMember);
     let response = harness.call(Request::Leave(leave));

@@ -11,6 +11,7 @@ use coordinator::{
 };
 use types::{Monotonic, PartitionIndex, TimestampMs, TopicId, TopicName};
 
+use crate::consumer_simulation::Topics;
 use crate::log::{Log, finish_load};
 
 pub(crate) const GROUP: &str = "g";
@@ -23,7 +24,8 @@ const WALL_START_MS: i64 = 1_700_000_000_000;
 
 /// Drives a coordinator as the broker does, but with an in-memory log.
 pub(crate) struct Harness {
-    pub(crate) coordinator: Coordinator,
+    pub(crate) coordinator: Coordinator<Topics>,
+    pub(crate) topics: Topics,
     pub(crate) settings: Settings,
     pub(crate) log: Log,
     pub(crate) appends: VecDeque<(AppendId, Vec<RecordBytes>)>,
@@ -38,8 +40,10 @@ impl Harness {
     }
 
     pub(crate) fn with(settings: Settings) -> Self {
+        let topics = Topics::default();
         let mut harness = Self {
-            coordinator: Coordinator::new(settings.clone()),
+            coordinator: Coordinator::new(settings.clone()).with_catalog(topics.clone()),
+            topics,
             settings,
             log: Log::default(),
             appends: VecDeque::new(),
@@ -107,6 +111,21 @@ impl Harness {
         while self.sync_one() {}
     }
 
+    /// Runs all jobs, including those that this starts, and returns their number.
+    pub(crate) fn run_jobs(&mut self) -> usize {
+        let mut count = 0;
+        for mut job in self.coordinator.take_jobs() {
+            let plan = std::iter::repeat_with(|| job.run(&self.topics))
+                .flatten()
+                .next();
+            let actions = self.coordinator.planned(self.now(), plan.unwrap());
+            self.execute(actions);
+            self.sync_log();
+            count += 1 + self.run_jobs();
+        }
+        count
+    }
+
     pub(crate) fn fail_one(&mut self, failure: AppendFailure) {
         let (append_id, _) = self.appends.pop_front().unwrap();
         let actions = self.coordinator.failed(self.now(), append_id, failure);
@@ -161,7 +180,7 @@ impl Harness {
     fn begin(&mut self, coordinator: Coordinator) {
         self.appends.clear();
         self.responses.clear();
-        self.coordinator = coordinator;
+        self.coordinator = coordinator.with_catalog(self.topics.clone());
         let now = self.now();
         let actions = finish_load(&mut self.coordinator, now);
         self.execute(actions);
@@ -421,6 +440,7 @@ pub(crate) fn leave(members: &[(&str, Option<&str>)]) -> Request {
     Request::Leave(Leave {
         group: group(),
         members: members.iter().map(leaving).collect(),
+        reason: None,
     })
 }
 

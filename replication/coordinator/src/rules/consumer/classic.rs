@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::consumer::{embedded, reconcile};
+use crate::consumer::embedded;
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::group::CONSUMER;
 use crate::record::{ClassicMember, MemberState, Subscription};
 use crate::request::{Claim, Join, KnownMember, LeavingMember, Protocol, Sync};
@@ -43,7 +44,7 @@ impl Draft<'_, '_> {
             rack: subscribed.rack,
             client_id: join.client_id.clone(),
             client_host: join.client_host.clone(),
-            topics: subscribed.topics,
+            topics: Arc::new(subscribed.topics),
             rebalance_timeout_ms: join.rebalance_timeout_ms,
             classic: Some(ClassicMember {
                 session_timeout_ms: join.session_timeout_ms,
@@ -121,7 +122,7 @@ impl Draft<'_, '_> {
         let state = &self.group.state;
         let current = state.current(id);
         let can_take_all = || {
-            let next = reconcile(state, id, None);
+            let next = self.next_assignment(id, None);
             next.is_some_and(|next| next.state == MemberState::Stable)
         };
         if current.epoch < state.assignment_epoch()
@@ -135,13 +136,17 @@ impl Draft<'_, '_> {
     }
 
     /// Removes a member of either protocol, because administrators also use LeaveGroup.
-    pub(super) fn classic_leave(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
+    pub(super) fn classic_leave(
+        &mut self,
+        leaving: &LeavingMember,
+        reason: Departure,
+    ) -> Result<(), GroupError> {
         let instance = leaving.instance.as_ref();
         let owner = instance.and_then(|instance| self.group.state.member_named(instance));
         let owner = owner.filter(|_| leaving.member.is_empty());
         let id = owner.unwrap_or(&leaving.member).clone();
         self.member(&id, instance)?;
-        self.remove(&id);
+        self.remove(&id, reason);
         Ok(())
     }
 

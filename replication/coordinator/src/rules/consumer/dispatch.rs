@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use crate::catalog::CatalogChange;
-use crate::consumer::ConsumerGroup;
+use crate::consumer::{ConsumerGroup, Plan};
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
@@ -81,7 +82,10 @@ impl Scope<'_> {
     pub(crate) fn leave_consumer_group(&mut self, request_id: RequestId, leave: &Leave) {
         self.draft(|draft| {
             let members = leave.members.iter();
-            let left = members.map(|it| draft.classic_leave(it)).collect();
+            let reason = Departure::Requested(leave.reason.clone());
+            let left = members
+                .map(|it| draft.classic_leave(it, reason.clone()))
+                .collect();
             draft.reply(request_id, Response::Leave(Ok(left)));
             if draft.has_new_input && !draft.downgrade() {
                 draft.update_target();
@@ -91,11 +95,18 @@ impl Scope<'_> {
 
     pub(crate) fn consumer_timer(&mut self, key: &TimerKey) {
         let (TimerKey::Session(_, member) | TimerKey::Rebalance(_, member)) = key else {
-            return self.refresh(&CatalogChange::Everything);
+            return self.refresh();
         };
         self.draft(|draft| {
             if draft.member(member, None).is_ok() {
-                draft.remove(member);
+                let is_revoking = !draft.group.state.current(member).revoking.is_empty();
+                let reason = match key {
+                    TimerKey::Session(..) => Departure::SessionExpired,
+                    _ if is_revoking => Departure::NotRevoked,
+                    _ if draft.group.unsynced.contains(member) => Departure::NotSynced,
+                    _ => Departure::NotRejoined,
+                };
+                draft.remove(member, reason);
                 if !draft.downgrade() {
                     draft.update_target();
                 }
@@ -103,10 +114,20 @@ impl Scope<'_> {
         });
     }
 
-    /// Brings the target assignment up to date with the topics.
-    pub(crate) fn refresh(&mut self, change: &CatalogChange) {
+    /// Brings the target assignment up to date.
+    fn refresh(&mut self) {
         self.draft(|draft| {
-            draft.resolve_patterns(change);
+            if std::mem::take(&mut draft.group.is_truncated) {
+                draft.group.note_change(&CatalogChange::Everything);
+            }
+            draft.update_target();
+        });
+    }
+
+    /// Stores the result of a job, and starts the next one if the group has changed meanwhile.
+    pub(crate) fn adopt(&mut self, plan: Plan) {
+        self.draft(|draft| {
+            draft.adopt(plan);
             draft.update_target();
         });
     }
@@ -117,6 +138,7 @@ impl Scope<'_> {
             draft.arm_all();
             // Topics may have changed while the group had no coordinator.
             if !mutants::is_on(Mutant::TopicChangeMissedAtLoad) {
+                draft.group.note_change(&CatalogChange::Everything);
                 draft.refresh_after(Duration::ZERO);
             }
         });
@@ -128,6 +150,7 @@ impl Scope<'_> {
             self.group.consumer = Some(Box::new(ConsumerGroup::new((**state).clone())));
             self.draft(|draft| {
                 draft.arm_all();
+                draft.group.note_change(&CatalogChange::Everything);
                 draft.refresh_after(RETRY_INTERVAL);
             });
         }

@@ -1,13 +1,17 @@
 //! One change of a group, from the first record to the write, and the timers of members.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::consumer::{ConsumerGroup, reconcile};
+use crate::consumer::{ConsumerGroup, is_reconciled, reconcile};
 use crate::error::GroupError;
+use crate::event::{Departure, Event};
 use crate::group::milliseconds;
 use crate::mutants::{self, Mutant};
 use crate::queues::LockScope;
-use crate::record::{ConsumerRecord, MemberState, Partitions, Record, Subscription};
+use crate::record::{
+    ConsumerRecord, CurrentAssignment, MemberState, Partitions, Record, Subscription, text_bytes,
+};
 use crate::request::RequestId;
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
@@ -28,6 +32,8 @@ pub(super) struct Draft<'d, 'a> {
     replies: Vec<(RequestId, Response)>,
     /// Whether the members or their subscriptions have changed, which raises the group epoch.
     pub(super) has_new_input: bool,
+    /// The members whose subscription or principal has changed in this draft.
+    pub(super) resubscribed: BTreeSet<MemberId>,
     size_before: usize,
 }
 
@@ -45,6 +51,7 @@ impl Scope<'_> {
             records: Vec::new(),
             replies: Vec::new(),
             has_new_input: false,
+            resubscribed: BTreeSet::new(),
         };
         rule(&mut draft);
         let (records, mut replies) = (draft.records, draft.replies);
@@ -96,17 +103,27 @@ impl Draft<'_, '_> {
         &mut self,
         id: &MemberId,
         known: Option<&MemberId>,
-        new: Subscription,
+        mut new: Subscription,
     ) -> Result<(), GroupError> {
         let old = known.and_then(|known| self.group.state.members.get(known).cloned());
         self.check_limits(old.as_deref(), &new)?;
-        self.has_new_input |= old.as_ref().is_none_or(|old| {
+        if let Some(shared) = self.group.state.shared_list(&new.topics) {
+            new.topics = Arc::clone(shared);
+        }
+        if old.as_ref().is_none_or(|old| {
             (&old.topics, &old.pattern, &old.assignor) != (&new.topics, &new.pattern, &new.assignor)
-        });
+        }) {
+            self.has_new_input = true;
+            self.resubscribed.insert(id.clone());
+        }
+        if new.pattern.is_none() {
+            self.group.subscribers.remove(id);
+        }
         if let Some(known) = known.filter(|known| *known != id) {
             let target = self.group.state.targets.get(known).cloned();
             let mut current = (*self.group.state.current(known)).clone();
             (current.epoch, current.previous_epoch) = (0, 0);
+            self.report_departure(known, Departure::Replaced);
             self.delete(known);
             self.push(ConsumerRecord::Member(id.clone(), Some(Arc::new(new))));
             self.push(ConsumerRecord::Target(id.clone(), target));
@@ -124,16 +141,27 @@ impl Draft<'_, '_> {
     ) -> Result<(), GroupError> {
         let state = &self.group.state;
         let is_full = state.members.len() >= self.scope.settings.consumer.group_max_size;
-        let is_new_pattern = |it: &_| !state.patterns.contains_key(it);
+        let is_new_pattern = |it: &_| !state.patterns_in_use.contains_key(it);
         let adds_pattern = new.pattern.as_ref().is_some_and(is_new_pattern);
-        let pattern_count = state.patterns.len().max(self.group.subscribers.len());
+        // Most heartbeats leave the list as it is, and must not take time for its length.
+        let is_same_list = old.is_some_and(|it| Arc::ptr_eq(&it.topics, &new.topics));
+        let list_bytes = if is_same_list {
+            0
+        } else {
+            text_bytes(new.topics.iter())
+        };
         if (is_full && old.is_none())
-            || (adds_pattern && pattern_count >= PATTERNS_MAX)
-            || new.size_bytes() > SUBSCRIPTION_BYTES_MAX
+            || (adds_pattern && state.patterns_in_use.len() >= PATTERNS_MAX)
+            || new.size_bytes() + list_bytes > SUBSCRIPTION_BYTES_MAX
         {
             return Err(GroupError::GroupFull);
         }
-        let added = (new.size_bytes()).saturating_sub(old.map_or(0, Subscription::size_bytes));
+        let unshared = state.shared_list(&new.topics).map_or(list_bytes, |_| 0);
+        let replaced = old
+            .filter(|_| !is_same_list)
+            .map(|it| state.unshared_bytes(&it.topics));
+        let freed = old.map_or(0, Subscription::size_bytes) + replaced.unwrap_or(0);
+        let added = (new.size_bytes() + unshared).saturating_sub(freed);
         let drafted = state.size_bytes().saturating_sub(self.size_before);
         if added > self.scope.capacity.members_bytes.saturating_sub(drafted) {
             return Err(GroupError::CoordinatorFull);
@@ -142,9 +170,22 @@ impl Draft<'_, '_> {
     }
 
     /// Removes a member and frees its partitions.
-    pub(super) fn remove(&mut self, id: &MemberId) {
+    pub(super) fn remove(&mut self, id: &MemberId, reason: Departure) {
+        self.report_departure(id, reason);
         self.delete(id);
         self.has_new_input = true;
+    }
+
+    pub(super) fn report_departure(&mut self, id: &MemberId, reason: Departure) {
+        if let Some(member) = self.group.state.members.get(id) {
+            self.scope.outbox.events.push(Event::MemberLeft {
+                group: self.scope.id.clone(),
+                member: id.clone(),
+                instance: member.instance.clone(),
+                client_host: member.client_host.clone(),
+                reason,
+            });
+        }
     }
 
     fn delete(&mut self, id: &MemberId) {
@@ -153,13 +194,37 @@ impl Draft<'_, '_> {
         self.push(ConsumerRecord::Member(id.clone(), None));
         self.group.waiting_since.remove(id);
         self.group.unsynced.remove(id);
+        self.group.subscribers.remove(id);
         self.scope.cancel_session(id);
         self.cancel_rebalance(id);
     }
 
+    /// Returns a member's next assignment, or `None` if it stays the same.
+    pub(super) fn next_assignment(
+        &self,
+        id: &MemberId,
+        reported: Option<&Partitions>,
+    ) -> Option<CurrentAssignment> {
+        let (state, catalog) = (&self.group.state, self.scope.catalog);
+        if is_reconciled(state, id) && !self.resubscribed.contains(id) {
+            return None;
+        }
+        let member = state.members.get(id)?;
+        let is_matched = |name: &str| {
+            let matches = member.pattern.as_ref().map(|it| state.patterns.get(it));
+            let subscriber = self.group.subscribers.get(id);
+            matches.is_some_and(|it| it.is_none_or(|it| it.topics.contains(name)))
+                && subscriber.is_none_or(|it| catalog.may_describe(it, name))
+        };
+        reconcile(state, id, reported, |topic| {
+            let name = catalog.topic_name(topic);
+            name.is_none_or(|it| member.topics.contains(it.as_str()) || is_matched(it.as_str()))
+        })
+    }
+
     /// Moves a member towards its target. Returns whether its assignment has changed in any way.
     pub(super) fn advance(&mut self, id: &MemberId, reported: Option<&Partitions>) -> bool {
-        let Some(next) = reconcile(&self.group.state, id, reported) else {
+        let Some(next) = self.next_assignment(id, reported) else {
             return false;
         };
         let now = self.scope.now.monotonic;

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::assignor::Assignor;
-use crate::catalog::CatalogChange;
-use crate::consumer::{STATIC_LEAVE_EPOCH, reconcile};
+use crate::consumer::STATIC_LEAVE_EPOCH;
 use crate::error::GroupError;
+use crate::event::Departure;
 use crate::mutants::{self, Mutant};
-use crate::pattern::Pattern;
 use crate::record::{ConsumerRecord, MemberState, Subscription};
 use crate::request::{ConsumerHeartbeat, RequestId};
 use crate::response::{MemberUpdate, Response};
@@ -18,6 +17,10 @@ use crate::text::MemberId;
 
 /// The shortest heartbeat interval, which a member gets when it starts to wait for a partition.
 const WAITING_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The shortest interval for a client whose heartbeats time out after it. It exceeds the round trip
+/// between continents. Members that wait for their first target also get it.
+const RELAXED_INTERVAL_MIN: Duration = Duration::from_millis(400);
 
 /// A waiting member's interval is its wait so far divided by this. The owner learns of a revocation
 /// within its own interval of 5 s, so a freed partition is usually idle for at most 250 ms.
@@ -30,11 +33,8 @@ pub(crate) fn validate(
 ) -> Option<GroupError> {
     let is_offered =
         |name| Assignor::named(name).is_some_and(|it| settings.assignors.contains(&it));
-    if (beat.assignor.as_ref()).is_some_and(|name| !is_offered(name.as_str())) {
-        return Some(GroupError::UnsupportedAssignor);
-    }
-    let invalid = Pattern::new(beat.pattern.as_ref().filter(|it| !it.is_empty())?.as_str()).err();
-    invalid.map(|_| GroupError::InvalidPattern)
+    let unknown = beat.assignor.as_ref().filter(|it| !is_offered(it.as_str()));
+    unknown.map(|_| GroupError::UnsupportedAssignor)
 }
 
 impl Draft<'_, '_> {
@@ -52,7 +52,7 @@ impl Draft<'_, '_> {
             };
             self.reply(request_id, Response::ConsumerHeartbeat(result));
         }
-        if self.has_new_input && !self.downgrade() {
+        if !(self.has_new_input && self.downgrade()) {
             self.update_target();
         }
         for (request_id, beat) in accepted {
@@ -83,12 +83,15 @@ impl Draft<'_, '_> {
         let (state, durable) = (&self.group.state, self.scope.persistent.consumer.as_ref()?);
         let is_durable = Arc::ptr_eq(durable.currents.get(id)?, state.currents.get(id)?)
             && Arc::ptr_eq(durable.members.get(id)?, &member);
-        let is_resolved = |pattern| self.group.subscribers.contains_key(pattern);
         let is_unchanged = is_durable
             && is_described_by(&member, beat)
-            && member.pattern.as_ref().is_none_or(is_resolved)
-            && reconcile(state, id, beat.owned.as_ref()).is_none();
+            && (member.pattern.is_none() || self.knows_subscriber(beat))
+            && self.next_assignment(id, beat.owned.as_ref()).is_none();
         is_unchanged.then(|| Response::ConsumerHeartbeat(Ok(self.update_for(beat, false))))
+    }
+
+    fn knows_subscriber(&self, beat: &ConsumerHeartbeat) -> bool {
+        self.group.subscribers.get(&beat.member) == Some(&beat.subscriber)
     }
 
     /// Validates a heartbeat that joins or stays, and stores what it says about the member.
@@ -103,14 +106,16 @@ impl Draft<'_, '_> {
         };
         let old = (known.as_ref()).and_then(|it| self.group.state.members.get(it));
         let new = updated(old.map(|it| (**it).clone()).unwrap_or_default(), beat);
-        let pattern = new.pattern.clone();
+        let has_pattern = new.pattern.is_some();
         self.subscribe(id, known.as_ref(), new)?;
         self.group.unsynced.remove(id);
         self.arm_session(id);
-        if let Some(pattern) = pattern.filter(|it| !self.group.subscribers.contains_key(it)) {
-            let subscriber = beat.subscriber.clone();
-            self.group.subscribers.insert(pattern.clone(), subscriber);
-            self.resolve(&pattern, &CatalogChange::Everything);
+        if has_pattern && !self.knows_subscriber(beat) {
+            self.group
+                .subscribers
+                .insert(id.clone(), beat.subscriber.clone());
+            self.group.has_new_subscriber = true;
+            self.resubscribed.insert(id.clone());
         }
         Ok(())
     }
@@ -158,10 +163,11 @@ impl Draft<'_, '_> {
             let mut current = (*self.group.state.current(id)).clone();
             current.epoch = STATIC_LEAVE_EPOCH;
             current.revoking.clear();
+            self.report_departure(id, Departure::Suspended);
             self.cancel_rebalance(id);
             self.push(ConsumerRecord::Current(id.clone(), Some(Arc::new(current))));
         } else {
-            self.remove(id);
+            self.remove(id, Departure::Requested(None));
         }
         Ok(MemberUpdate {
             member: id.clone(),
@@ -182,7 +188,14 @@ impl Draft<'_, '_> {
         if current.state == MemberState::Unreleased {
             let now = self.scope.now.monotonic;
             let since = *self.group.waiting_since.entry(id.clone()).or_insert(now);
-            interval = interval.min(WAITING_INTERVAL_MIN.max(now.since(since) / WAITING_DIVISOR));
+            let shortest = if beat.is_interval_timeout {
+                RELAXED_INTERVAL_MIN
+            } else {
+                WAITING_INTERVAL_MIN
+            };
+            interval = interval.min(shortest.max(now.since(since) / WAITING_DIVISOR));
+        } else if !self.group.state.targets.contains_key(id) {
+            interval = interval.min(RELAXED_INTERVAL_MIN);
         }
         let is_full = beat.rebalance_timeout_ms.is_some()
             && (beat.topics.is_some() || beat.pattern.is_some())
@@ -209,7 +222,7 @@ fn updated(old: Subscription, beat: &ConsumerHeartbeat) -> Subscription {
         rack: beat.rack.clone().or(old.rack),
         client_id: beat.client_id.clone(),
         client_host: beat.client_host.clone(),
-        topics: beat.topics.clone().unwrap_or(old.topics),
+        topics: beat.topics.clone().map_or(old.topics, Arc::new),
         pattern: (beat.pattern.clone().or(old.pattern)).filter(|it| !it.is_empty()),
         rebalance_timeout_ms: (beat.rebalance_timeout_ms).unwrap_or(old.rebalance_timeout_ms),
         assignor: beat.assignor.clone().or(old.assignor),
@@ -223,7 +236,7 @@ fn is_described_by(member: &Subscription, beat: &ConsumerHeartbeat) -> bool {
     (beat.rack.is_none() || beat.rack == member.rack)
         && (beat.assignor.is_none() || beat.assignor == member.assignor)
         && (&beat.client_id, &beat.client_host) == (&member.client_id, &member.client_host)
-        && beat.topics.as_ref().is_none_or(|it| *it == member.topics)
+        && beat.topics.as_ref().is_none_or(|it| *it == *member.topics)
         && (beat.pattern.as_ref()).is_none_or(|it| it.as_str() == pattern)
         && (beat.rebalance_timeout_ms).is_none_or(|it| it == member.rebalance_timeout_ms)
 }

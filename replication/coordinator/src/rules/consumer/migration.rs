@@ -6,7 +6,7 @@ use types::TimestampMs;
 use types::limits::INTERNAL_BATCH_SIZE_MAX;
 
 use crate::consumer::{ConsumerState, embedded};
-use crate::error::GroupError;
+use crate::error::{GroupError, Obstacle};
 use crate::group::CONSUMER;
 use crate::mutants::{self, Mutant};
 use crate::record::{
@@ -42,19 +42,21 @@ impl Scope<'_> {
             return Ok(records);
         }
         let settings = &self.settings.consumer;
-        if !settings.migration.allows_upgrade()
-            || !self.group.uses_consumer_protocol()
-            || self.group.len() > settings.group_max_size
-        {
-            return Err(GroupError::CannotUpgrade);
+        if !settings.migration.allows_upgrade() {
+            return Err(GroupError::CannotUpgrade(Obstacle::Policy));
+        } else if !self.group.uses_consumer_protocol() {
+            return Err(GroupError::CannotUpgrade(Obstacle::NotConsumers));
+        } else if self.group.len() > settings.group_max_size {
+            return Err(GroupError::CannotUpgrade(Obstacle::Size));
         }
+        let assignor = self.group.protocol.as_ref();
         let mut members = Vec::new();
         let mut taken = Partitions::new();
         for (id, member) in self.group.members() {
             let subscribed = embedded::subscription(&member.protocols, self.catalog);
-            let assigned = embedded::assignment(&member.assignment, self.catalog);
+            let assigned = embedded::assignment(&member.assignment, assignor, self.catalog);
             let (Ok(subscribed), Ok(mut assigned)) = (subscribed, assigned) else {
-                return Err(GroupError::CannotUpgrade);
+                return Err(GroupError::CannotUpgrade(Obstacle::CustomAssignor));
             };
             assigned.retain(|it| taken.insert(*it));
             members.push((id, member, subscribed, assigned));
@@ -75,7 +77,7 @@ impl Scope<'_> {
                 rack: subscribed.rack,
                 client_id: member.client_id.clone(),
                 client_host: member.client_host.clone(),
-                topics: subscribed.topics,
+                topics: Arc::new(subscribed.topics),
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
                 classic: Some(ClassicMember {
                     session_timeout_ms: member.session_timeout_ms,

@@ -1,91 +1,52 @@
 //! Keeps the matches of patterns, the group epoch and the target assignment up to date.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::TopicName;
-
-use crate::assignor::{Assignor, Candidate};
-use crate::catalog::{Catalog, CatalogChange};
-use crate::consumer::ConsumerState;
-use crate::pattern::Pattern;
-use crate::record::{ConsumerRecord, GroupEpoch, Matches, Partitions, TargetEpoch};
+use crate::assignor::Assignor;
+use crate::consumer::{Budget, ConsumerState, Job, Plan, Unwritten};
+use crate::event::Event;
+use crate::record::{ConsumerRecord, GroupEpoch, TargetEpoch};
 use crate::rules::consumer::draft::Draft;
 use crate::settings::ConsumerSettings;
-use crate::text::{MemberId, Text};
 use crate::timers::TimerKey;
 
-/// The size at which the rest of a target assignment is left to another batch.
-const TARGET_BYTES_MAX: usize = 1 << 20;
+/// The memory of the records at which the rest of a plan is left to another batch.
+const PLAN_BYTES_MAX: usize = 512 << 10;
+
+/// The delay before patterns that lacked memory are resolved again.
+const TRUNCATED_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Draft<'_, '_> {
-    /// Matches all patterns against the topics that have changed.
-    pub(super) fn resolve_patterns(&mut self, change: &CatalogChange) {
-        let patterns: Vec<Text> = self.group.subscribers.keys().cloned().collect();
-        for pattern in &patterns {
-            self.resolve(pattern, change);
-        }
-    }
-
-    pub(super) fn resolve(&mut self, text: &Text, change: &CatalogChange) {
-        // Compiled patterns are not kept, because clients could fill the memory with them.
-        let compiled = Pattern::new(text.as_str());
-        let (Ok(pattern), Some(subscriber)) = (compiled, self.group.subscribers.get(text)) else {
-            return;
-        };
-        let catalog = self.scope.catalog;
-        let known = self.group.state.patterns.get(text);
-        let (mut topics, names): (_, Vec<TopicName>) = match (change, known) {
-            (CatalogChange::Topics(names), Some(known)) => {
-                (known.topics.clone(), names.iter().cloned().collect())
-            }
-            _ => (BTreeSet::new(), catalog.topic_names()),
-        };
-        for name in names.iter().map(TopicName::as_str) {
-            if !pattern.matches(name) {
-                continue;
-            }
-            if catalog.topic(name).is_some() && catalog.may_describe(subscriber, name) {
-                topics.extend(name.parse::<Text>());
-            } else {
-                topics.remove(name);
-            }
-        }
-        if known.is_none_or(|known| known.topics != topics) {
-            let resolved_at = self.scope.now.wall;
-            let matches = Arc::new(Matches {
-                topics,
-                resolved_at,
-            });
-            self.push(ConsumerRecord::Pattern(text.clone(), Some(matches)));
-            self.has_new_input = true;
-        }
-    }
-
-    /// Raises the group epoch if the assignor's input has changed, and computes the target for it.
+    /// Raises the group epoch if members have changed, and computes a target if one is due. That
+    /// is done within this draft only if it takes little work.
     pub(super) fn update_target(&mut self) {
-        if self.has_new_input {
-            self.drop_unused_patterns();
+        if std::mem::take(&mut self.has_new_input) {
+            let state = &self.group.state;
+            let topics_hash = state.epoch.map_or(0, |it| it.topics_hash);
+            self.set_epoch(state.group_epoch().saturating_add(1), topics_hash);
         }
-        let state = &self.group.state;
-        let topics_hash = topics_hash(state, self.scope.catalog);
-        if self.has_new_input || state.epoch.map(|it| it.topics_hash) != Some(topics_hash) {
-            let epoch = state.group_epoch().saturating_add(1);
-            let epoch = GroupEpoch { epoch, topics_hash };
-            self.push(ConsumerRecord::Epoch(Some(epoch)));
-            self.has_new_input = false;
-        }
-        let state = &self.group.state;
-        if state.assignment_epoch() >= state.group_epoch() {
+        if !self.write_plan() || self.group.ticket.is_some() || !self.group.needs_job() {
             return;
         }
+        let (state, scope) = (&self.group.state, &self.scope);
         let computed_at = state.target_epoch.map_or(0, |it| it.computed_at.0);
-        let age = u64::try_from(self.scope.now.wall.0.saturating_sub(computed_at));
+        let age = u64::try_from(scope.now.wall.0.saturating_sub(computed_at));
         let age = Duration::from_millis(age.unwrap_or(u64::MAX));
         let delay = self.timing().assignment_interval.saturating_sub(age);
-        if !delay.is_zero() || !self.assign() {
-            self.refresh_after(delay);
+        if !delay.is_zero() {
+            return self.refresh_after(delay);
+        }
+        let assignor = preferred_assignor(state, &scope.settings.consumer);
+        let free_bytes = scope.capacity.members_bytes;
+        let mut job = Job::start(scope.id, self.group, assignor, free_bytes, scope.now.wall);
+        let budget = &mut Budget::at_most(scope.settings.consumer.inline_work_max);
+        if let Some(plan) = job.advance(scope.catalog, budget) {
+            self.adopt(plan);
+            self.write_plan();
+        } else {
+            job.pause();
+            self.scope.outbox.job = Some(job);
         }
     }
 
@@ -95,58 +56,93 @@ impl Draft<'_, '_> {
         self.scope.timers.set(key, deadline);
     }
 
-    fn drop_unused_patterns(&mut self) {
-        let members = self.group.state.members.values();
-        let used: BTreeSet<Text> = members.filter_map(|it| it.pattern.clone()).collect();
-        self.group.subscribers.retain(|it, _| used.contains(it));
-        let stored = self.group.state.patterns.keys();
-        let unused: Vec<Text> = stored.filter(|it| !used.contains(*it)).cloned().collect();
-        for pattern in unused {
-            self.push(ConsumerRecord::Pattern(pattern, None));
+    fn set_epoch(&mut self, epoch: i32, topics_hash: i64) {
+        let epoch = Some(GroupEpoch { epoch, topics_hash });
+        if epoch != self.group.state.epoch {
+            self.push(ConsumerRecord::Epoch(epoch));
         }
     }
 
-    /// Writes the targets that have changed. Returns `false` if they do not all fit in this batch.
-    fn assign(&mut self) -> bool {
-        let (state, scope) = (&self.group.state, &self.scope);
-        let mut size = 0;
-        for (id, target) in changed_targets(state, scope.catalog, &scope.settings.consumer) {
-            if size > TARGET_BYTES_MAX {
+    /// Accepts the result of the group's job. Members may have come and gone since it started, and
+    /// the group epoch then stays ahead, so that another job follows.
+    pub(super) fn adopt(&mut self, plan: Plan) {
+        if (self.group.ticket.as_ref()).is_none_or(|it| Arc::as_ptr(it) != plan.ticket.as_ptr()) {
+            return;
+        }
+        if plan.is_truncated {
+            self.refresh_after(TRUNCATED_INTERVAL);
+            if !self.group.is_truncated {
+                let event = Event::TooManyMatches(self.scope.id.clone());
+                self.scope.outbox.events.push(event);
+            }
+        }
+        let group = &mut *self.group;
+        (group.ticket, group.views) = (None, plan.views);
+        group.is_truncated |= plan.is_truncated;
+        let (state, mut targets) = (&group.state, plan.targets);
+        let latest = state.group_epoch();
+        let has_changes = state.epoch.map(|it| it.topics_hash) != Some(plan.topics_hash)
+            || !plan.patterns.is_empty()
+            || !targets.is_empty();
+        let epoch = if state.assignment_epoch() < plan.epoch {
+            Some(plan.epoch)
+        } else if has_changes && latest == plan.epoch {
+            Some(latest.saturating_add(1))
+        } else {
+            targets.clear();
+            None
+        };
+        group.unwritten = Unwritten {
+            patterns: plan.patterns,
+            targets,
+            epoch,
+        };
+        if let Some(epoch) = epoch {
+            self.set_epoch(epoch.max(latest), plan.topics_hash);
+        }
+    }
+
+    /// Writes as much of the adopted plan as fits in this batch, and returns whether that is all.
+    fn write_plan(&mut self) -> bool {
+        let mut size = self.records.len();
+        while let Some(record) = self.next_planned() {
+            let added = record.size_bytes() + 64 + self.scope.id.as_str().len();
+            if size > 0 && size + added > PLAN_BYTES_MAX {
+                self.refresh_after(Duration::ZERO);
                 return false;
             }
-            let record = ConsumerRecord::Target(id, Some(Arc::new(target)));
-            size += record.written_bytes(self.scope.id);
+            size += added;
+            let unwritten = &mut self.group.unwritten;
+            if unwritten.patterns.pop().is_none() {
+                unwritten.targets.pop();
+            }
             self.push(record);
         }
-        self.push(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
-            epoch: self.group.state.group_epoch(),
-            computed_at: self.scope.now.wall,
-        })));
+        if let Some(epoch) = self.group.unwritten.epoch.take() {
+            let computed_at = self.scope.now.wall;
+            let epoch = TargetEpoch { epoch, computed_at };
+            self.push(ConsumerRecord::TargetEpoch(Some(epoch)));
+        }
         true
     }
-}
 
-fn changed_targets(
-    state: &ConsumerState,
-    catalog: &dyn Catalog,
-    settings: &ConsumerSettings,
-) -> Vec<(MemberId, Partitions)> {
-    let mut members: Vec<_> = state.members.iter().collect();
-    // Static members come first, so that they keep their ranges when their member IDs change.
-    members.sort_by_key(|&(_, member)| (member.instance.is_none(), &member.instance));
-    let candidates = members.iter().map(|&(id, member)| {
-        let matches = (member.pattern.as_ref()).and_then(|it| state.patterns.get(it));
-        let names = matches.into_iter().flat_map(|it| &it.topics);
-        let names = names.chain(&member.topics);
-        Candidate {
-            topics: names.filter_map(|it| catalog.topic(it.as_str())).collect(),
-            previous: state.targets.get(id).map(Arc::as_ref),
+    /// Returns the last unwritten record, after dropping the targets of members that have left.
+    fn next_planned(&mut self) -> Option<ConsumerRecord> {
+        let (state, unwritten) = (&self.group.state, &mut self.group.unwritten);
+        if let Some(record) = unwritten.patterns.last() {
+            return Some(record.clone());
         }
-    });
-    let targets = preferred_assignor(state, settings).assign(&candidates.collect::<Vec<_>>());
-    let targets = members.into_iter().map(|(id, _)| id.clone()).zip(targets);
-    let changed = targets.filter(|(id, new)| state.targets.get(id).map(Arc::as_ref) != Some(new));
-    changed.collect()
+        loop {
+            let (id, instance, target) = unwritten.targets.last()?;
+            // A static member's successor takes its place without a new epoch.
+            let successor = instance.as_ref().and_then(|it| state.member_named(it));
+            let id = successor.unwrap_or(id);
+            if state.members.contains_key(id) {
+                return Some(ConsumerRecord::Target(id.clone(), Some(Arc::clone(target))));
+            }
+            unwritten.targets.pop();
+        }
+    }
 }
 
 /// Returns the assignor that most members name, or else the first configured one.
@@ -157,18 +153,4 @@ pub(super) fn preferred_assignor(state: &ConsumerState, settings: &ConsumerSetti
     };
     let assignors = settings.assignors.iter().rev().copied();
     assignors.max_by_key(votes).unwrap_or(Assignor::Uniform)
-}
-
-/// Returns the FNV-1a hash of the subscribed topics that exist, or 0 if there are none.
-fn topics_hash(state: &ConsumerState, catalog: &dyn Catalog) -> i64 {
-    let shapes = state.topics().filter_map(|it| catalog.topic(it.as_str()));
-    let bytes = shapes.flat_map(|it| {
-        let count = it.partition_count as u64;
-        it.id.0.into_iter().chain(count.to_be_bytes())
-    });
-    let hash = bytes.fold(None, |hash: Option<u64>, byte| {
-        let hash = hash.unwrap_or(0xcbf2_9ce4_8422_2325) ^ u64::from(byte);
-        Some(hash.wrapping_mul(0x0100_0000_01b3))
-    });
-    hash.unwrap_or(0).cast_signed()
 }

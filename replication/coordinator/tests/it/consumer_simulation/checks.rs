@@ -2,7 +2,7 @@
 //! well-behaved member is never fenced. `World` checks that replay gives the live state.
 
 use coordinator::record::{MemberState, Partitions};
-use coordinator::{DescribedConsumerGroup, MemberUpdate};
+use coordinator::{Catalog, DescribedConsumerGroup, MemberUpdate};
 
 use super::client::{Client, Kind};
 use super::topics::Topics;
@@ -25,6 +25,25 @@ pub(super) fn state_is_consistent(group: &DescribedConsumerGroup) {
                 current.assigned.keys().eq(member.target.iter()),
                 "{member:?}"
             );
+        }
+    }
+}
+
+/// A member gains only partitions of topics that it subscribes to, however old its target is.
+pub(super) fn gains_are_subscribed(
+    before: &DescribedConsumerGroup,
+    after: &DescribedConsumerGroup,
+    topics: &Topics,
+) {
+    for member in &after.members {
+        let Some(old) = before.members.iter().find(|it| it.member == member.member) else {
+            continue;
+        };
+        let (assigned, subscription) = (member.current.assigned.keys(), &member.subscription);
+        let gained = assigned.filter(|it| !old.current.assigned.contains_key(it));
+        for name in gained.filter_map(|it| topics.topic_name(it.topic)) {
+            let is_named = subscription.topics.contains(name.as_str());
+            assert!(is_named || subscription.pattern.is_some(), "{member:?}");
         }
     }
 }
@@ -60,6 +79,7 @@ pub(super) fn everything_is_read(clients: &[&Client], topics: &Topics) {
         client
             .topics
             .iter()
+            .filter(|name| client.wants(name, topics))
             .flat_map(|name| topics.partitions(name))
             .collect()
     };

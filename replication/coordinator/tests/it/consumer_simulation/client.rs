@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use coordinator::record::Partitions;
 use coordinator::{
-    Blob, Claim, ConsumerHeartbeat, GroupError, Heartbeat, InstanceId, Join, Joined, MemberId,
-    MemberUpdate, Protocol, Request, RequestId, Response, Sync,
+    Blob, Catalog, Claim, ConsumerHeartbeat, GroupError, Heartbeat, InstanceId, Join, Joined,
+    MemberId, MemberUpdate, Protocol, Request, RequestId, Response, Subscriber, Sync,
 };
 use rng::Rng;
-use types::TopicPartition;
+use types::{Principal, TopicPartition};
 
 use super::topics::{NAMES, Topics, number, string};
 use crate::consumer::beat;
@@ -17,6 +17,7 @@ use crate::support::{group, leave, member, modern_join, subscription};
 pub(super) const HEARTBEAT_MS: u64 = 300;
 pub(super) const SESSION_MS: i32 = 6_000;
 const REBALANCE_MS: i32 = 5_000;
+pub(super) const USERS: [&str; 2] = ["alice", "bob"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -45,6 +46,7 @@ pub(super) struct Client {
     /// The topics in the last JoinGroup request. The subscription can change while that waits.
     joined_topics: Vec<&'static str>,
     uses_pattern: bool,
+    subscriber: Subscriber,
     /// The partitions that the client is reading.
     pub(super) owned: Partitions,
     /// Partitions that the client has given up, each with the epoch at which it owned them.
@@ -67,6 +69,10 @@ impl Client {
             topics: Vec::new(),
             joined_topics: Vec::new(),
             uses_pattern: false,
+            subscriber: Subscriber {
+                principal: Principal::user(rng.choose(&USERS)),
+                ..beat("", 0).subscriber
+            },
             owned: Partitions::new(),
             lost: Vec::new(),
             assigned: Partitions::new(),
@@ -87,13 +93,36 @@ impl Client {
     }
 
     pub(super) fn subscribe(&mut self, rng: &mut Rng) {
-        self.uses_pattern = !self.is_classic() && rng.percent(25);
+        self.uses_pattern = !self.is_classic() && rng.percent(50);
         self.topics = NAMES.into_iter().filter(|_| rng.percent(75)).collect();
         if self.uses_pattern {
             self.topics = vec!["a1", "a2"];
         }
         self.reported = None;
         self.step = Step::Join;
+    }
+
+    /// Returns whether the client should read a topic. Only patterns depend on permissions.
+    pub(super) fn wants(&self, name: &str, topics: &Topics) -> bool {
+        self.topics.contains(&name)
+            && (!self.uses_pattern || topics.may_describe(&self.subscriber, name))
+    }
+
+    /// Returns a heartbeat that changes nothing.
+    pub(super) fn plain_heartbeat(&self) -> Request {
+        if self.is_classic() {
+            let (group, claim) = (group(), self.claim());
+            return Request::Heartbeat(Heartbeat { group, claim });
+        }
+        Request::ConsumerHeartbeat(Box::new(self.beat(self.epoch)))
+    }
+
+    fn beat(&self, epoch: i32) -> ConsumerHeartbeat {
+        ConsumerHeartbeat {
+            instance: self.instance.clone(),
+            subscriber: self.subscriber.clone(),
+            ..beat(self.id.as_str(), epoch)
+        }
     }
 
     /// A classic leader rejoins when it sees that topics have changed.
@@ -113,12 +142,8 @@ impl Client {
         if self.is_classic() {
             return leave(&[(self.id.as_str(), None)]);
         }
-        let mut beat = beat(
-            self.id.as_str(),
-            if self.instance.is_some() { -2 } else { -1 },
-        );
-        beat.instance.clone_from(&self.instance);
-        Request::ConsumerHeartbeat(Box::new(beat))
+        let epoch = if self.instance.is_some() { -2 } else { -1 };
+        Request::ConsumerHeartbeat(Box::new(self.beat(epoch)))
     }
 
     pub(super) fn request(&mut self, rng: &mut Rng, topics: &Topics) -> Request {
@@ -165,8 +190,7 @@ impl Client {
             self.lost.extend(revoked.map(|it| (*it, self.epoch)));
             self.owned.clone_from(&self.assigned);
         }
-        let mut beat = beat(self.id.as_str(), self.epoch);
-        beat.instance.clone_from(&self.instance);
+        let mut beat = self.beat(self.epoch);
         if self.reported.is_none() {
             let names = self.topics.iter().filter(|_| !self.uses_pattern);
             beat.topics = Some(names.map(|it| it.parse().unwrap()).collect());

@@ -1,13 +1,16 @@
 //! A deterministic simulation of one group whose members use both protocols.
 //!
 //! Members are static or dynamic. They lose responses, revoke late or never, change their
-//! subscriptions, and restart with the other protocol. Topics grow, vanish and return. Appends fail,
-//! the log is compacted, and the coordinator is replaced. `checks` lists what must hold.
+//! subscriptions, and restart with the other protocol. Topics grow, vanish and return, and users
+//! gain and lose access to them. Jobs are slow, appends fail, the log is compacted, and the
+//! coordinator is replaced while members can still reach it. `checks` lists what must hold.
 
 mod checks;
 mod client;
+mod isolation;
 mod topics;
 mod world;
 
+pub(crate) use topics::Topics;
 #[cfg(feature = "mutants")]
 pub(crate) use world::run;

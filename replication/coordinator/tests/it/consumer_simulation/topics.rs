@@ -1,11 +1,12 @@
 //! The simulated cluster's topics, and the classic consumers' encoding of partitions.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use coordinator::record::Partitions;
-use coordinator::{Catalog, TopicShape};
+use coordinator::{Catalog, Subscriber, TopicShape};
 use types::{TopicId, TopicName, TopicPartition};
 
 use crate::support::{partition, topic};
@@ -13,27 +14,57 @@ use crate::support::{partition, topic};
 pub(super) const NAMES: [&str; 3] = ["a1", "a2", "b"];
 
 #[derive(Clone, Default)]
-pub(super) struct Topics(pub(super) Rc<RefCell<BTreeMap<&'static str, TopicShape>>>);
+pub(crate) struct Topics {
+    pub(super) shapes: Rc<RefCell<BTreeMap<TopicName, TopicShape>>>,
+    /// Each user and a topic that it may not describe.
+    denials: Rc<RefCell<BTreeSet<(String, String)>>>,
+}
 
 impl Catalog for Topics {
     fn topic(&self, name: &str) -> Option<TopicShape> {
-        self.0.borrow().get(name).copied()
+        self.shapes.borrow().get(name).copied()
     }
 
     fn topic_name(&self, id: TopicId) -> Option<TopicName> {
-        let topics = self.0.borrow();
-        topics
-            .iter()
-            .find(|(_, it)| it.id == id)
-            .map(|(name, _)| topic(name))
+        let shapes = self.shapes.borrow();
+        Some(shapes.iter().find(|(_, it)| it.id == id)?.0.clone())
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
-        self.0.borrow().keys().map(|name| topic(name)).collect()
+    fn topic_after(&self, name: Option<&TopicName>) -> Option<TopicName> {
+        let following = (
+            name.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let shapes = self.shapes.borrow();
+        Some(shapes.range::<TopicName, _>(following).next()?.0.clone())
+    }
+
+    fn may_describe(&self, subscriber: &Subscriber, topic: &str) -> bool {
+        let denial = (subscriber.principal.name().to_owned(), topic.to_owned());
+        !self.denials.borrow().contains(&denial)
     }
 }
 
 impl Topics {
+    pub(crate) fn create(&self, name: &str, partition_count: usize) {
+        let mut shapes = self.shapes.borrow_mut();
+        let id = TopicId((shapes.len() as u128 + 1).to_be_bytes());
+        shapes.insert(
+            topic(name),
+            TopicShape {
+                id,
+                partition_count,
+            },
+        );
+    }
+
+    pub(crate) fn toggle_denial(&self, user: &str, topic: &str) {
+        let (mut denials, denial) = (self.denials.borrow_mut(), (user.into(), topic.into()));
+        if !denials.remove(&denial) {
+            denials.insert(denial);
+        }
+    }
+
     pub(super) fn partitions(&self, name: &str) -> Vec<TopicPartition> {
         let Some(shape) = self.topic(name) else {
             return Vec::new();

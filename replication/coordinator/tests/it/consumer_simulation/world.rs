@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use coordinator::{
     Action, AppendFailure, AppendId, Catalog, CatalogChange, Coordinator, DescribedConsumerGroup,
-    GroupError, Now, RecordBytes, Request, RequestId, Response, Settings, TopicShape,
+    GroupError, Job, Lease, Now, RecordBytes, Request, RequestId, Response, Settings, TopicShape,
 };
 use rng::Rng;
 use types::{Monotonic, TimestampMs, TopicId};
 
 use super::checks;
-use super::client::{Client, HEARTBEAT_MS, Kind, SESSION_MS};
+use super::client::{Client, HEARTBEAT_MS, Kind, SESSION_MS, USERS};
+use super::isolation::Isolated;
 use super::topics::{NAMES, Topics};
 use crate::log::{Log, finish_load};
 use crate::support::{commit, group, instance, topic};
@@ -28,6 +29,13 @@ struct World {
     settings: Settings,
     topics: Topics,
     coordinator: Coordinator<Topics>,
+    lease: Lease,
+    /// The time at which the current check of the leadership began.
+    check: Option<Monotonic>,
+    isolated: Option<Isolated>,
+    jobs: Vec<Job>,
+    /// The durable state after the previous step of this coordinator.
+    described: Option<DescribedConsumerGroup>,
     log: Log,
     appends: VecDeque<(AppendId, Vec<RecordBytes>)>,
     clients: [Option<Client>; 4],
@@ -64,13 +72,20 @@ impl World {
         settings.consumer.timing.heartbeat_interval = Duration::from_millis(HEARTBEAT_MS);
         settings.consumer.timing.session_timeout =
             Duration::from_millis(SESSION_MS.unsigned_abs().into());
+        let mut rng = Rng::new(seed);
+        settings.consumer.inline_work_max = rng.choose(&[0, 0, 300, 4_096]);
         let topics = Topics::default();
         let mut world = Self {
-            rng: Rng::new(seed),
+            rng,
             ms: 0,
             coordinator: Coordinator::new(settings.clone()).with_catalog(topics.clone()),
             settings,
             topics,
+            lease: Lease::default(),
+            check: None,
+            isolated: None,
+            jobs: Vec::new(),
+            described: None,
             log: Log::default(),
             appends: VecDeque::new(),
             clients: Default::default(),
@@ -110,8 +125,12 @@ impl World {
 
     fn tick(&mut self) {
         self.ms += TICK_MS;
-        let actions = self.coordinator.expire(self.now());
-        self.execute(actions);
+        while self.coordinator.deadline() <= Some(self.now().monotonic) {
+            let actions = self.coordinator.expire(self.now());
+            self.execute(actions);
+        }
+        self.check_leadership();
+        self.run_jobs();
         for index in 0..self.clients.len() {
             if let Some(client) = &mut self.clients[index]
                 && client.in_flight.is_none()
@@ -135,6 +154,43 @@ impl World {
                 self.coordinator.committed(self.now(), append_id)
             };
             self.execute(actions);
+        }
+    }
+
+    /// Completes the check of the previous tick and begins the next. The predecessor's all fail.
+    fn check_leadership(&mut self) {
+        let now = self.now();
+        let released = match self.check.take() {
+            Some(_) if self.is_faulty && self.rng.percent(10) => self.lease.doubt(now.monotonic),
+            Some(began) => self.lease.confirm(began),
+            None => Vec::new(),
+        };
+        for (id, response) in released {
+            self.deliver(id, response);
+        }
+        let clients: Vec<_> = self.clients.iter().flatten().collect();
+        checks::readers_are_exclusive(&clients, self.described.as_ref());
+        self.check = self.lease.is_awaited().then_some(now.monotonic);
+        self.isolated
+            .take_if(|it| now.monotonic.since(it.replaced_at).as_secs() >= 4);
+        if let Some(isolated) = &mut self.isolated
+            && let Some(client) = &self.clients[self.rng.below(self.clients.len())]
+        {
+            isolated.probe(now, client.plain_heartbeat());
+        }
+    }
+
+    /// Runs some jobs, even if they are abandoned or belong to a predecessor.
+    fn run_jobs(&mut self) {
+        self.jobs.extend(self.coordinator.take_jobs());
+        for mut job in std::mem::take(&mut self.jobs) {
+            let plan = self.rng.percent(20).then(|| job.run(&self.topics));
+            if let Some(plan) = plan.flatten() {
+                let actions = self.coordinator.planned(self.now(), plan);
+                self.execute(actions);
+            } else {
+                self.jobs.push(job);
+            }
         }
     }
 
@@ -175,8 +231,19 @@ impl World {
                     request_id,
                     response,
                 } => {
-                    assert!(self.unanswered.remove(&request_id), "a second response");
-                    self.deliver(request_id, response, described.as_ref());
+                    if let Response::ConsumerHeartbeat(Ok(update)) = &response
+                        && self
+                            .clients
+                            .iter()
+                            .flatten()
+                            .any(|it| it.in_flight == Some(request_id))
+                    {
+                        checks::update_is_durable(update, described.as_ref().unwrap());
+                    }
+                    let now = self.now().monotonic;
+                    if let Some(response) = self.lease.admit(now, request_id, response) {
+                        self.deliver(request_id, response);
+                    }
                 }
             }
         }
@@ -187,22 +254,19 @@ impl World {
         assert!(stored.is_none_or(|it| it.metadata.is_none() || it.consumer.is_none()));
         self.conversions += usize::from(self.was_consumer != described.is_some());
         self.was_consumer = described.is_some();
+        if let (Some(before), Some(after)) = (&self.described, &described) {
+            checks::gains_are_subscribed(before, after, &self.topics);
+        }
+        self.described = described;
     }
 
-    fn deliver(
-        &mut self,
-        id: RequestId,
-        response: Response,
-        group: Option<&DescribedConsumerGroup>,
-    ) {
+    fn deliver(&mut self, id: RequestId, response: Response) {
+        assert!(self.unanswered.remove(&id), "a second response");
         let mut clients = self.clients.iter_mut().flatten();
         let Some(client) = clients.find(|it| it.in_flight == Some(id)) else {
             return;
         };
         client.in_flight = None;
-        if let Response::ConsumerHeartbeat(Ok(update)) = &response {
-            checks::update_is_durable(update, group.unwrap());
-        }
         if self.is_faulty && self.rng.percent(8) {
             client.fail(GroupError::NotAvailable);
         } else {
@@ -221,8 +285,7 @@ impl World {
             }
             9 | 10 => {
                 let change = self.change_topic();
-                let actions = self.coordinator.catalog_changed(self.now(), &change);
-                self.execute(actions);
+                self.coordinator.catalog_changed(self.now(), &change);
             }
             11 => self.replace_coordinator(),
             12 | 13 => {
@@ -230,6 +293,12 @@ impl World {
                 self.log.compact(end, end);
             }
             14..=30 => self.commit_lost_partition(index),
+            31 | 32 => {
+                let (user, name) = (self.rng.choose(&USERS), self.rng.choose(&NAMES));
+                self.topics.toggle_denial(user, name);
+                self.coordinator
+                    .catalog_changed(self.now(), &CatalogChange::Everything);
+            }
             _ => {}
         }
     }
@@ -258,7 +327,7 @@ impl World {
     fn change_topic(&mut self) -> CatalogChange {
         let name = self.rng.choose(&NAMES);
         let has_classic = self.clients.iter().flatten().any(Client::is_classic);
-        let mut topics = self.topics.0.borrow_mut();
+        let mut topics = self.topics.shapes.borrow_mut();
         // Classic members know topics only by name, and cannot tell that one was replaced.
         if self.rng.percent(25) && !has_classic && self.was_consumer {
             topics.remove(name);
@@ -267,7 +336,7 @@ impl World {
                 id: TopicId(self.rng.bytes()),
                 partition_count: 0,
             };
-            topics.entry(name).or_insert(new).partition_count += 1 + self.rng.below(2);
+            topics.entry(topic(name)).or_insert(new).partition_count += 1 + self.rng.below(2);
         }
         drop(topics);
         self.notice_topics();
@@ -286,18 +355,28 @@ impl World {
         assert_eq!(replayed.persistent(), self.coordinator.persistent());
         let actions = self.coordinator.resign();
         self.execute(actions);
+        for (id, response) in self.lease.resign() {
+            self.deliver(id, response);
+        }
         assert!(self.unanswered.is_empty());
         // Some of the appends in flight have reached the log.
         let durable = self.rng.below(self.appends.len() + 1);
         for record in self.appends.drain(..).take(durable).flat_map(|it| it.1) {
             self.log.push(record);
         }
-        self.coordinator = self
+        let successor = self
             .log
             .load(&self.settings)
             .with_catalog(self.topics.clone());
         let now = self.now();
+        self.isolated = Some(Isolated {
+            coordinator: std::mem::replace(&mut self.coordinator, successor),
+            lease: std::mem::take(&mut self.lease),
+            replaced_at: now.monotonic,
+        });
+        self.check = None;
         let actions = finish_load(&mut self.coordinator, now);
+        self.described = self.describe();
         self.execute(actions);
         self.notice_topics();
     }

@@ -225,6 +225,7 @@ impl Member {
                 member: self.id.clone(),
                 instance: self.claim().instance,
             }],
+            reason: None,
         })
     }
 
