@@ -52,6 +52,8 @@ types::mutants! {
         FollowersNotProbed,
         /// A node that refuses a partition keeps the clients that ask it for the leader.
         StaleMetadataKeepsClients,
+        /// A node that refuses a partition names itself as its leader in the error response.
+        StaleLeaderHinted,
         /// A leader whose disk is slow keeps its partitions.
         SlowLeaderStays,
         /// A leader whose disk is slow hands over even if its followers are just as slow.

@@ -179,6 +179,10 @@ const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
         "stale-metadata-keeps-clients",
         Mutant::Broker(Broker::StaleMetadataKeepsClients),
     ),
+    (
+        "stale-leader-hinted",
+        Mutant::Broker(Broker::StaleLeaderHinted),
+    ),
     ("slow-leader-stays", Mutant::Broker(Broker::SlowLeaderStays)),
     (
         "follower-disks-ignored",

@@ -10,25 +10,32 @@ use wire::messages::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use wire::messages::topic::TopicRef;
 
 use super::partitions::resolve;
+use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// Collects the leaders that one response refers to.
 pub(crate) struct LeaderHints<'a> {
+    shard: &'a Shard,
     image: &'a Image,
     leaders: BTreeSet<NodeId>,
 }
 
 impl<'a> LeaderHints<'a> {
-    pub(crate) fn new(image: &'a Image) -> Self {
+    pub(crate) fn new(shard: &'a Shard, image: &'a Image) -> Self {
         Self {
+            shard,
             image,
             leaders: BTreeSet::new(),
         }
     }
 
     /// Returns the current leader of a partition that was rejected here, or the default value if it
-    /// has no leader.
+    /// has no leader or this node may not know it. librdkafka follows a hint instead of asking for
+    /// metadata, so a stale one would keep it here.
     pub(crate) fn of(&mut self, topic: &TopicRef<'_>, partition: i32) -> LeaderIdAndEpoch {
+        if self.shard.vitals().turns_clients_away() && !is_on(Mutant::StaleLeaderHinted) {
+            return LeaderIdAndEpoch::default();
+        }
         let entry = resolve(self.image, topic).ok().and_then(|topic| {
             let index = PartitionIndex::new(partition)?;
             topic.partition(index)

@@ -301,7 +301,7 @@ fn build_response(
     let mut entries = Vec::with_capacity(gathered.outcomes.len());
     let mut sessions = manager.sessions.borrow_mut();
     let image = shard.image();
-    let mut leaders = LeaderHints::new(&image);
+    let mut leaders = LeaderHints::new(shard, &image);
     // The last read may have found records that were written after the end of the session.
     let has_expired = session.has_expired();
     let outcomes = gathered

@@ -405,7 +405,7 @@ fn add_current_leaders(
         return Vec::new();
     }
     let image = shard.image();
-    let mut leaders = LeaderHints::new(&image);
+    let mut leaders = LeaderHints::new(shard, &image);
     let mut outcomes = outcomes.iter_mut();
     for topic in view.topics() {
         for (partition, outcome) in topic.partitions.zip(&mut outcomes) {

@@ -223,7 +223,7 @@ fn add_current_leaders(
     response: &mut produce::Response,
 ) {
     let image = shard.image();
-    let mut leaders = LeaderHints::new(&image);
+    let mut leaders = LeaderHints::new(shard, &image);
     for (topic, topic_response) in view.topics().zip(&mut response.responses) {
         for partition in &mut topic_response.partition_responses {
             partition.current_leader = leaders.of(&topic.topic, partition.index);

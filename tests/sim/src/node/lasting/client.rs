@@ -1,7 +1,7 @@
 //! A producer and a consumer of one partition, which find its leader as Kafka's clients do.
 //!
-//! They wait 30 s for a response, and ask for metadata on the connection that they have. Only when
-//! that is lost do they try another broker.
+//! They wait 30 s for a response, follow the leader hints in errors, and otherwise ask for metadata
+//! on the connection that they have. Only when that is lost do they try another broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
 use types::{Monotonic, TopicId};
 use wire::Call;
+use wire::messages::leader::LeaderIdAndEpoch;
 use wire::messages::{fetch, produce};
 
 use crate::history::{RecordId, StreamId};
@@ -61,6 +62,22 @@ struct Route {
     is_leader: bool,
 }
 
+impl Route {
+    /// Switches to a leader, unless there is none or a later one is known.
+    fn update(&mut self, leader_id: i32, leader_epoch: i32) {
+        if leader_epoch < self.leader_epoch {
+            return;
+        }
+        self.leader_epoch = leader_epoch;
+        if let Ok(leader) = usize::try_from(leader_id - 1) {
+            if std::mem::replace(&mut self.broker, leader) != leader {
+                self.link = None;
+            }
+            self.is_leader = true;
+        }
+    }
+}
+
 impl Client {
     /// Writes numbered records, one at a time, until the run finishes.
     pub(super) async fn produce(mut self, load: Load) {
@@ -81,7 +98,10 @@ impl Client {
             };
             let response = self.call_leader(&mut route, &request).await;
             let result = &response.responses[0].partition_responses[0];
-            if self.accept(&mut route, result.error_code).await {
+            if self
+                .accept(&mut route, result.error_code, &result.current_leader)
+                .await
+            {
                 let now = runtime::now();
                 self.trace.borrow_mut().successes.push(now);
                 (self.trace.borrow_mut().records).insert(result.base_offset, (number, now));
@@ -113,7 +133,10 @@ impl Client {
             };
             let response = self.call_leader(&mut route, &request).await;
             let result = &response.responses[0].partitions[0];
-            if !self.accept(&mut route, result.error_code).await {
+            if !self
+                .accept(&mut route, result.error_code, &result.current_leader)
+                .await
+            {
                 continue;
             }
             let (mut trace, now) = (self.trace.borrow_mut(), runtime::now());
@@ -126,14 +149,16 @@ impl Client {
         }
     }
 
-    /// Returns whether a request succeeded. If not, backs off and forgets the leader.
-    async fn accept(&mut self, route: &mut Route, code: i16) -> bool {
+    /// Returns whether a request succeeded. If not, backs off and follows the response's hint or
+    /// forgets the leader.
+    async fn accept(&mut self, route: &mut Route, code: i16, hint: &LeaderIdAndEpoch) -> bool {
         if code != 0 {
             if !is_transient(code) {
                 let (partition, error) = (self.partition, error_name(code));
                 (self.context).unexpected(format!("partition {partition}: {error}"));
             }
             self.back_off(route).await;
+            route.update(hint.leader_id, hint.leader_epoch);
         }
         code == 0
     }
@@ -170,15 +195,8 @@ impl Client {
         };
         let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
         let found = partitions.find(|it| it.partition_index == self.partition);
-        let Some(found) = found.filter(|it| it.leader_epoch >= route.leader_epoch) else {
-            return;
-        };
-        route.leader_epoch = found.leader_epoch;
-        if let Ok(leader) = usize::try_from(found.leader_id - 1) {
-            if std::mem::replace(&mut route.broker, leader) != leader {
-                route.link = None;
-            }
-            route.is_leader = true;
+        if let Some(found) = found {
+            route.update(found.leader_id, found.leader_epoch);
         }
     }
 
