@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::ops::Deref;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use super::file_threads::Pool;
+use super::sys;
 
 /// A file descriptor whose drop never waits for the disk.
 ///
@@ -20,6 +22,11 @@ pub(super) struct Descriptor {
 
 impl Descriptor {
     pub(super) fn new(file: fs::File, pool: Arc<Pool>, is_writable: bool) -> Self {
+        // An update of the access time waits for the file system's journal, so even a read from
+        // the page cache would block the shard while the disk hangs.
+        if let Err(error) = sys::skip_access_times(file.as_fd()) {
+            tracing::debug!(%error, "reads of a file update its access time");
+        }
         let file = Some(file);
         Self {
             file,

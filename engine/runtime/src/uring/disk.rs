@@ -9,7 +9,7 @@
     reason = "io_uring accesses buffers whose lifetime this module guarantees"
 )]
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use io_uring::squeue::Entry;
+use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode};
 use types::ByteCount;
@@ -51,6 +51,8 @@ pub(super) struct DiskRing {
     /// completions that have already been posted.
     eventfd: OwnedFd,
     operations: RefCell<Operations>,
+    /// The flags of every entry.
+    flags: Cell<Flags>,
 }
 
 /// The operations in flight.
@@ -94,6 +96,7 @@ impl DiskRing {
             ring: RefCell::new(ring),
             eventfd,
             operations: RefCell::default(),
+            flags: Cell::new(Flags::empty()),
         })
     }
 
@@ -102,8 +105,15 @@ impl DiskRing {
         self.eventfd.as_fd()
     }
 
-    /// Allows enough kernel workers that those of hung directories cannot use up the limit.
-    pub(super) fn allow_workers_for(&self, directories: usize) {
+    /// Keeps a hung directory from stopping the operations of the others.
+    ///
+    /// The kernel normally starts an operation on the submitting thread, where ext4 can wait for
+    /// its journal to update the modification time. With several directories, kernel workers start
+    /// all operations instead, and each directory adds to their limit.
+    pub(super) fn isolate(&self, directories: usize) {
+        if directories > 1 {
+            self.flags.set(Flags::ASYNC);
+        }
         let factor = u32::try_from(directories).unwrap_or(1);
         let limits = RING_WORKERS_MAX.map(|limit| limit.saturating_mul(factor));
         if let Err(error) = sys::ring_workers_max(self.ring.borrow().as_raw_fd(), limits) {
@@ -188,7 +198,7 @@ impl DiskRing {
             let user_data = u64::try_from(key).expect("usize fits in u64");
             operations
                 .unsubmitted
-                .push_back(entry.clone().user_data(user_data));
+                .push_back(entry.clone().flags(self.flags.get()).user_data(user_data));
             operations.in_flight += 1;
             key
         };

@@ -386,6 +386,17 @@ pub(super) fn is_on_tmpfs(fd: BorrowedFd<'_>) -> io::Result<bool> {
     Ok(i128::from(stat.f_type) == i128::from(libc::TMPFS_MAGIC))
 }
 
+/// Stops reads through a descriptor from updating the file's access time. Only the file's owner may
+/// do this.
+pub(super) fn skip_access_times(file: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: no pointers are passed.
+    let flags = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETFL) };
+    check(flags.into())?;
+    // SAFETY: no pointers are passed.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags | libc::O_NOATIME) };
+    check(result.into()).map(drop)
+}
+
 /// Disables readahead on a descriptor, so that reads cache only the requested pages.
 pub(super) fn disable_readahead(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: no pointers are passed.

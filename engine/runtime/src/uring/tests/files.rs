@@ -315,3 +315,19 @@ fn blocked_operations_in_one_directory_delay_nothing_else() {
         assert!(crate::exists(&pipe).await.unwrap(), "the threads recover");
     });
 }
+
+/// An update of the access time would block the shard while the file system's journal hangs.
+#[test]
+fn reads_leave_the_access_time_unchanged() {
+    on_shard("access_time", |dir| async move {
+        let path = dir.join("file");
+        let file = write_pattern(&path, 8192).await;
+        let long_ago = std::fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH);
+        let plain = std::fs::File::open(&path).unwrap();
+        plain.set_times(long_ago).unwrap();
+        file.read_at(0, 4096).await.unwrap();
+        file.reader().read_at(0, 4096).await.unwrap();
+        let accessed = plain.metadata().unwrap().accessed().unwrap();
+        assert_eq!(accessed, std::time::UNIX_EPOCH);
+    });
+}
