@@ -194,6 +194,9 @@ impl Verifier {
                 "is not trusted: its issuer {issuer:?} is not in the trust store, or an intermediate \
                  certificate is missing"
             ),
+            Error::EndEntityUsedAsCa => {
+                "is not trusted: a certificate in its chain is not an authority".to_owned()
+            }
             Error::CaUsedAsEndEntity => "is that of an authority; reissue it with \
                 basicConstraints=CA:FALSE, or add it to the trust store"
                 .to_owned(),

@@ -478,8 +478,8 @@ fn certificates_are_judged_as_java_judges_them() {
         ("sha512", "sha512", ""),
         ("of_alice", "alice", "is not an authority"),
         ("of_signer", "signer", "is not an authority"),
-        ("of_leaf", "sha512", "is not trusted"),
-        ("of_leaf", "p384", "EndEntityUsedAsCa"),
+        ("of_leaf", "sha512", "is not an authority"),
+        ("of_leaf", "p384", "is not an authority"),
         ("plain", "p384", ""),
         ("plain_forged", "p384", "was not signed by"),
         (
