@@ -135,18 +135,17 @@ fn a_large_assignment_is_left_to_a_job_and_written_in_several_batches() {
         assert_eq!(update.assignment.unwrap().len(), 0);
         assert_eq!(update.interval.as_millis(), 400);
     }
-    // The first job knows only `a`, and the second serves both members that have joined since.
-    assert_eq!(harness.run_jobs(), 2);
-    let mut targets = || match harness.call(Request::ConsumerDescribe(group())) {
+    let describe = |harness: &mut Harness| match harness.call(Request::ConsumerDescribe(group())) {
         Response::ConsumerDescribe(Ok(it)) => it,
         other => panic!("{other:?}"),
     };
-    assert_eq!(targets().assignment_epoch, 2);
-    harness.advance(0);
-    let Response::ConsumerDescribe(Ok(done)) = harness.call(Request::ConsumerDescribe(group()))
-    else {
-        panic!("no group");
-    };
+    // The first job knows only `a`, and the second serves both members that have joined since.
+    for epoch in [1, 2] {
+        assert_eq!(harness.run_jobs(), 1);
+        assert_eq!(describe(&mut harness).assignment_epoch, epoch);
+        harness.advance(0);
+    }
+    let done = describe(&mut harness);
     assert_eq!(done.assignment_epoch, 4);
     assert!(done.members.iter().all(|it| it.target.len() == 8_000));
 }

@@ -46,6 +46,8 @@ pub(super) struct Client {
     /// The topics in the last JoinGroup request. The subscription can change while that waits.
     joined_topics: Vec<&'static str>,
     uses_pattern: bool,
+    /// Whether the next heartbeat drops all topics, to which the one after it subscribes again.
+    pub(super) pauses: bool,
     subscriber: Subscriber,
     /// The partitions that the client is reading.
     pub(super) owned: Partitions,
@@ -69,6 +71,7 @@ impl Client {
             topics: Vec::new(),
             joined_topics: Vec::new(),
             uses_pattern: false,
+            pauses: false,
             subscriber: Subscriber {
                 principal: Principal::user(rng.choose(&USERS)),
                 ..beat("", 0).subscriber
@@ -200,6 +203,10 @@ impl Client {
         if self.reported.as_ref() != Some(&self.owned) {
             self.reported = Some(self.owned.clone());
             beat.owned = Some(self.owned.clone());
+        }
+        if std::mem::take(&mut self.pauses) {
+            (beat.topics, beat.pattern) = (Some([].into()), "".parse().ok());
+            self.reported = None;
         }
         beat
     }

@@ -60,6 +60,10 @@ pub(crate) fn run(seed: u64) -> usize {
     world.change_topic();
     world.replace_coordinator();
     world.heal();
+    if world.rng.percent(50) {
+        world.roll_to_consumer_protocol();
+        world.heal();
+    }
     world.conversions
 }
 
@@ -293,11 +297,14 @@ impl World {
                 self.log.compact(end, end);
             }
             14..=30 => self.commit_lost_partition(index),
+            33..=35 => {
+                if let Some(client) = &mut self.clients[index] {
+                    client.pauses = true;
+                }
+            }
             31 | 32 => {
-                let (user, name) = (self.rng.choose(&USERS), self.rng.choose(&NAMES));
-                self.topics.toggle_denial(user, name);
-                self.coordinator
-                    .catalog_changed(self.now(), &CatalogChange::Everything);
+                let name = self.rng.choose(&NAMES);
+                self.change_permission(name);
             }
             _ => {}
         }
@@ -322,6 +329,29 @@ impl World {
         let instance = (index == 0).then(|| instance("static"));
         self.clients[index] =
             (self.rng.percent(85)).then(|| Client::new(&mut self.rng, kind, instance));
+    }
+
+    /// Ends with users that see different topics, and a client that keeps a topic it has dropped.
+    fn roll_to_consumer_protocol(&mut self) {
+        for (index, kind) in [(1, Kind::Stuck), (2, Kind::Consumer), (3, Kind::Consumer)] {
+            if let Some(client) = self.clients[index].take() {
+                self.send(client.leave());
+            }
+            self.clients[index] = Some(Client::new(&mut self.rng, kind, None));
+        }
+        self.change_permission("a1");
+        for _ in 0..60 {
+            self.tick();
+        }
+        if let Some(client) = &mut self.clients[1] {
+            client.subscribe(&mut self.rng);
+        }
+    }
+
+    fn change_permission(&mut self, name: &str) {
+        self.topics.toggle_denial(self.rng.choose(&USERS), name);
+        let change = CatalogChange::Everything;
+        self.coordinator.catalog_changed(self.now(), &change);
     }
 
     fn change_topic(&mut self) -> CatalogChange {
