@@ -9,8 +9,8 @@ use crate::replication::{await_condition, caller, code, list_offset, record, sta
 use crate::support::nodes::Nodes;
 
 /// Copies node 2's data, and then has node 1 acknowledge a second record. Kills all nodes, restores
-/// the copy on node 2, and restarts node 1 last.
-fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)) {
+/// the copy on node 2, and restarts all but node 1.
+fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)) -> Nodes {
     let mut nodes = start(name, &[1, 2], "min.insync.replicas=2");
     let (data, copy) = (nodes.data(2), nodes.data(2).with_extension("copy"));
     suspend(&mut nodes);
@@ -29,15 +29,10 @@ fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)
     std::fs::rename(&copy, &data).unwrap();
     nodes.spawn(3, &[]);
     nodes.spawn(2, &[]);
-    nodes.await_log(2, " ready");
-    nodes.await_partition("t", |it| it["leader"] != 1);
-    assert_eq!(nodes.partition("t")["leader"], json!(null));
-    // A clean shutdown does not make the copy trustworthy.
-    nodes.stop(2);
-    nodes.spawn(2, &[]);
-    nodes.await_log(2, " ready");
-    assert_eq!(nodes.partition("t")["leader"], json!(null));
+    nodes
+}
 
+fn assert_complete_with_node_1(mut nodes: Nodes) {
     nodes.spawn(1, &[]);
     nodes.await_health();
     let read = nodes.run_ok("consume t --offset beginning --exit", b"");
@@ -50,7 +45,16 @@ fn restoring_a_copy_of_a_running_node_loses_no_record() {
         |nodes: &mut Nodes| nodes.signal(2, "-STOP"),
         |nodes: &mut Nodes| nodes.signal(2, "-CONT"),
     );
-    restore("restores-running", pause, resume);
+    let mut nodes = restore("restores-running", pause, resume);
+    nodes.await_log(2, " ready");
+    nodes.await_partition("t", |it| it["leader"] != 1);
+    assert_eq!(nodes.partition("t")["leader"], json!(null));
+    // A clean shutdown does not make the copy trustworthy.
+    nodes.stop(2);
+    nodes.spawn(2, &[]);
+    nodes.await_log(2, " ready");
+    assert_eq!(nodes.partition("t")["leader"], json!(null));
+    assert_complete_with_node_1(nodes);
 }
 
 #[test]
@@ -59,7 +63,10 @@ fn restoring_a_copy_of_a_stopped_node_loses_no_record() {
         nodes.spawn(2, &[]);
         nodes.await_log(2, " ready");
     };
-    restore("restores-stopped", |nodes| nodes.stop(2), start);
+    let nodes = restore("restores-stopped", |nodes| nodes.stop(2), start);
+    // Node 3 has seen a later run of node 2, so the two do not even elect a controller.
+    nodes.await_log(3, "its data directory is an older copy");
+    assert_complete_with_node_1(nodes);
 }
 
 #[test]
