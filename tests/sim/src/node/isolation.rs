@@ -161,7 +161,12 @@ impl Target {
             .call(context, &self.write(&self.healthy, 5_000))
             .await?;
         self.expect_success(&written, &self.healthy);
-        let read = link.call(context, &self.read()).await?;
+        // A new batch is still in memory, where slow readers can be in its way.
+        let first = &self.healthy[..1];
+        let written = link.call(context, &self.write(first, 5_000)).await?;
+        self.expect_success(&written, first);
+        let offset = written.responses[0].partition_responses[0].base_offset;
+        let read = link.call(context, &self.read(offset)).await?;
         let partitions = read.responses.iter().flat_map(|it| &it.partitions);
         let size: usize = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
         if size < RECORDS_SIZE {
@@ -172,7 +177,7 @@ impl Target {
 
     async fn read_slowly(self: Rc<Self>, mut rng: Rng) {
         let mut link = Link::dial_until_connected(&self.context, &mut rng, i16::MAX).await;
-        if link.send(&self.context, &self.read()).await.is_ok() {
+        if link.send(&self.context, &self.read(0)).await.is_ok() {
             link.discard_slowly(SLOW_STEP).await;
         }
     }
@@ -245,8 +250,8 @@ impl Target {
         }
     }
 
-    /// Returns a request for the first batch of a healthy partition.
-    fn read(&self) -> fetch::Request {
+    /// Returns a request for one batch of the first healthy partition.
+    fn read(&self, fetch_offset: i64) -> fetch::Request {
         fetch::Request {
             min_bytes: 1,
             max_bytes: 1,
@@ -255,6 +260,7 @@ impl Target {
                 topic_id: self.id,
                 partitions: vec![fetch::Partition {
                     partition: self.healthy[0],
+                    fetch_offset,
                     partition_max_bytes: 1,
                     ..fetch::Partition::default()
                 }],
