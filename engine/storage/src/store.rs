@@ -320,11 +320,11 @@ impl ShardStore {
             let Err(error) = run_growth(&growing, &ring).await;
             growing.fail("journal growth", &error);
         }));
-        let aborted = limit_aborted(Rc::clone(shared));
-        tasks.push(runtime::spawn(Queue::Throughput, aborted));
         let limited = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {
-            let _never = limited.files.close_idle_on_exhaustion().await;
+            // Both are idle until their limit is reached.
+            let files = limited.files.close_idle_on_exhaustion();
+            let _never = runtime::race(files, limit_aborted(Rc::clone(&limited))).await;
         }));
         let watched = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {

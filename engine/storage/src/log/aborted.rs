@@ -1,5 +1,6 @@
 //! Keeps the aborted transactions of a store within their memory, by closing segments early.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,12 +13,11 @@ use crate::shared::Shared;
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// Whenever too many aborted transactions are in no file, writes those of the log with the most.
-/// Runs until the store closes or goes offline.
-pub(crate) async fn limit_aborted(shared: Rc<Shared>) {
+pub(crate) async fn limit_aborted(shared: Rc<Shared>) -> Infallible {
     loop {
         let largest = shared.aborted.until_exceeded().await;
         if shared.is_closing() || shared.check_online().is_err() {
-            return;
+            return std::future::pending().await;
         }
         let core = largest.and_then(|log| shared.log(log));
         let log = Log::new(core.expect("every counted log exists"), Rc::clone(&shared));

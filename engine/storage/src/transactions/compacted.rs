@@ -78,7 +78,7 @@ impl CompactedPrefix {
         }
     }
 
-    /// Takes the batches before the last gap out of the transactions that are open at the log's end.
+    /// Takes the batches before the last gap out of the transactions that are still open.
     pub(crate) fn finish(&self, transactions: &mut Transactions) {
         if mutants::is_on(Mutant::CompactedTransactionReopened) {
             return;
