@@ -135,10 +135,6 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         "last-stable-guessed",
         Mutant::Storage(Storage::LastStableGuessed),
     ),
-    (
-        "compacted-transaction-reopened",
-        Mutant::Storage(Storage::CompactedTransactionReopened),
-    ),
 ];
 
 /// The mutants that only cluster runs catch.
@@ -411,6 +407,7 @@ mod tests {
             Storage::TruncatedMarkerStillEnds,
             Storage::AbortedKeyMapped,
             Storage::TransactionNotSynced,
+            Storage::CompactedTransactionReopened,
         ];
         assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));

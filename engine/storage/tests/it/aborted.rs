@@ -1,6 +1,6 @@
 //! The lists of aborted transactions follow repairs and compaction, and stay within their memory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -119,32 +119,34 @@ both_backends!(
 
 both_backends!(
     a_restored_batch_whose_marker_is_gone_opens_no_transaction,
-    |dir| async move {
-        let mut node = open(&dir).await;
-        let leader = node.log(1);
-        plain(&leader, "a").await;
-        write(&leader, 1, "superseded").await;
-        for key in ["b", "c", "superseded"] {
-            plain(&leader, key).await;
-        }
-        end(&leader, 1, 0, Commit).await;
-        end(&leader, 2, 0, Commit).await;
-        drop(leader);
-        node.log(0).set_tombstones_removed(offset(6));
-        copy(&node, [0, 2, 3, 4, 6]).await;
-        node = damage_and_repair(&dir, node).await;
-        assert_eq!(node.log(0).positions().last_stable, offset(7));
-        node.close().await;
-        remove_files(&dir, |name| name.contains("snapshot")).await;
-        let node = open(&dir).await;
-        assert_eq!(
-            keys(&node.log(0), 0).await,
-            ["a", "superseded", "b", "c", "superseded"]
-        );
-        assert_eq!(node.log(0).positions().last_stable, offset(7));
-        node.close().await;
-    }
+    check_removed_marker
 );
+
+pub(crate) async fn check_removed_marker(dir: PathBuf) {
+    let mut node = open(&dir).await;
+    let leader = node.log(1);
+    plain(&leader, "a").await;
+    write(&leader, 1, "superseded").await;
+    for key in ["b", "c", "superseded"] {
+        plain(&leader, key).await;
+    }
+    end(&leader, 1, 0, Commit).await;
+    end(&leader, 2, 0, Commit).await;
+    drop(leader);
+    node.log(0).set_tombstones_removed(offset(6));
+    copy(&node, [0, 2, 3, 4, 6]).await;
+    node = damage_and_repair(&dir, node).await;
+    assert_eq!(node.log(0).positions().last_stable, offset(7));
+    node.close().await;
+    remove_files(&dir, |name| name.contains("snapshot")).await;
+    let node = open(&dir).await;
+    assert_eq!(
+        keys(&node.log(0), 0).await,
+        ["a", "superseded", "b", "c", "superseded"]
+    );
+    assert_eq!(node.log(0).positions().last_stable, offset(7));
+    node.close().await;
+}
 
 both_backends!(
     a_transaction_below_a_stale_removal_offset_stays_open,
@@ -174,6 +176,7 @@ both_backends!(
             if key == 30 {
                 write(&log, 1, "aborted").await;
                 end(&log, 1, 0, Abort).await;
+                write(&log, 1, "committed").await;
                 end(&log, 1, 0, Commit).await;
             }
         }

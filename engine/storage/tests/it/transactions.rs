@@ -474,7 +474,7 @@ mod mutants {
     #[test]
     fn each_is_caught() {
         let histories: fn() = || on_sim("histories", check_histories);
-        let cases: [(Mutant, fn()); 6] = [
+        let cases: [(Mutant, fn()); 7] = [
             (Mutant::StableBeforeMarkerCommitted, histories),
             (Mutant::MissingSummaryIsEmpty, histories),
             (Mutant::TruncatedMarkerStillEnds, histories),
@@ -485,6 +485,9 @@ mod mutants {
                 on_sim("compaction", check_compaction)
             }),
             (Mutant::TransactionNotSynced, || on_sim("sync", check_sync)),
+            (Mutant::CompactedTransactionReopened, || {
+                on_sim("reopened", crate::aborted::check_removed_marker)
+            }),
         ];
         for (mutant, check) in cases {
             let run = std::thread::spawn(move || {
