@@ -228,7 +228,6 @@ impl Process {
             cluster,
             config: Arc::clone(config),
             listen: (config.listen.iter())
-                .filter(|_| config.is_broker())
                 .map(|it| ([0, 0, 0, 0], it.address.port()).into())
                 .collect(),
             admin: None,

@@ -168,6 +168,10 @@ impl<'a> Fleet<'a> {
         let mut config = draw_config(Directories::One, &settings, &mut host.sizes.clone());
         config.journal_size_max = ByteCount::mib(1);
         config.offsets_partitions = 1;
+        // The command line does the same for a dedicated controller.
+        if !config.is_broker() {
+            config.listen.clear();
+        }
         config
     }
 }
