@@ -65,7 +65,8 @@ def kill_in_every_state(nodes: Nodes) -> None:
 def begin(nodes: Nodes, name: str, topic: str) -> subprocess.Popen[str]:
     """Starts a producer that writes its name, and commits when its input ends."""
     options = ["--transactional-id", name, "--transaction-timeout", "10m", "-b", nodes.bootstrap]
-    process = subprocess.Popen([nodes.riverrun, "produce", topic, *options], stdin=subprocess.PIPE, text=True)
+    command = [nodes.riverrun, "produce", topic, *options, "-o", "json"]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True)
     print(name, file=process.stdin, flush=True)
     until(lambda: name in nodes.run("consume", topic, "--exit").stdout.split(), f"{name} has written")
     return process
