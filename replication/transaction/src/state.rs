@@ -21,8 +21,8 @@ pub struct Transaction {
     pub protocol: Protocol,
     /// The partitions of an ongoing transaction.
     pub partitions: Partitions,
-    /// How the transaction ends. In the phases `Empty` and `Ongoing`, only earlier releases wrote one:
-    /// that of the previous transaction, which the record *carries*.
+    /// How the transaction ends. In the phases `Empty` and `Ongoing`, only earlier releases wrote
+    /// one: that of the previous transaction, which the record *carries*.
     pub decision: Option<Decision>,
     pub started: Option<TimestampMs>,
     pub updated: TimestampMs,

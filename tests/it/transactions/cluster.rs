@@ -63,11 +63,9 @@ fn a_new_coordinator_needs_neither_the_previous_partitions_nor_a_new_connection(
     let mut nodes = start("txn-inherited");
     let addresses = [1, 2, 3].map(|id| nodes.client_port(id).address());
     let mut producers = PROTOCOLS.map(|it| Producer::start(&addresses, &format!("{it:?}"), it));
-    let min_isr = nodes.run_ok(
-        "config get --topic __transaction_state min.insync.replicas",
-        b"",
-    );
-    assert_eq!(min_isr.trim(), "2");
+    let configs = nodes.run_ok("config get --topic __transaction_state -o json", b"");
+    let configs: serde_json::Value = serde_json::from_str(&configs).unwrap();
+    assert_eq!(configs["configs"]["min.insync.replicas"]["value"], "2");
 
     // Partition 0 goes offline together with the coordinator.
     let victim = coordinator(&nodes);

@@ -254,7 +254,7 @@ impl Harness {
         for action in actions {
             match action {
                 Action::Append(record) | Action::AppendComplete(record) => {
-                    self.uncommitted.push_back(record)
+                    self.uncommitted.push_back(record);
                 }
                 Action::WriteMarkers {
                     marker, partitions, ..

@@ -139,7 +139,7 @@ impl Partition {
         view
     }
 
-    /// Appends a batch or refuses it. If it needs a confirmation, returns the number of the request.
+    /// Appends a batch or refuses it. If it needs a confirmation, returns the request's number.
     pub(super) fn produce(&mut self, net: &mut Network, batch: Batch) -> Option<u64> {
         let (producer, _) = batch.identity();
         if self

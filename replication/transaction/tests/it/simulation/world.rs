@@ -119,7 +119,7 @@ impl World {
                 coordinators.request(net, node, request, by);
             }
             Event::Doubted(node, request, attempt) => self.repeat_end(node, request, attempt),
-            Event::Response(caller, outcome) => return self.respond(caller, outcome),
+            Event::Response(caller, outcome) => return self.respond(&caller, outcome),
             Event::Produce(batch) => self.produce(batch),
             Event::Produced(attempt, sequence, result) => {
                 let client = &mut self.clients[attempt.client];
@@ -195,8 +195,8 @@ impl World {
         self.net.send_internal(Event::Request(node, request, by));
     }
 
-    fn respond(&mut self, caller: Caller, outcome: Outcome) -> Result<(), Violation> {
-        match caller {
+    fn respond(&mut self, caller: &Caller, outcome: Outcome) -> Result<(), Violation> {
+        match *caller {
             Caller::Client(attempt) if self.clients[attempt.client].is_current(attempt) => {
                 self.clients[attempt.client].receive(&mut self.net, &mut self.history, outcome)
             }
