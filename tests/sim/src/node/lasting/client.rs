@@ -83,20 +83,21 @@ impl Client {
     pub(super) async fn produce(mut self, load: Load) {
         let (mut route, mut number) = (Route::default(), 0);
         while !self.context.is_finishing() {
-            let request = produce::Request {
+            let (topic_id, index) = (self.topic, self.partition);
+            let request = move |_| produce::Request {
                 transactional_id: None,
                 acks: load.acks,
                 timeout_ms: 25_000,
                 topic_data: vec![produce::TopicData {
                     name: TOPIC.to_owned(),
-                    topic_id: self.topic,
+                    topic_id,
                     partition_data: vec![produce::PartitionData {
-                        index: self.partition,
+                        index,
                         records: Some(batch(number, load.record_size)),
                     }],
                 }],
             };
-            let response = self.call_leader(&mut route, &request).await;
+            let response = self.call_leader(&mut route, request).await;
             let result = &response.responses[0].partition_responses[0];
             if self
                 .accept(&mut route, result.error_code, &result.current_leader)
@@ -115,15 +116,17 @@ impl Client {
     pub(super) async fn consume(mut self) {
         let (mut route, mut next) = (Route::default(), 0);
         loop {
-            let request = fetch::Request {
+            let (topic_id, partition) = (self.topic, self.partition);
+            let request = move |current_leader_epoch| fetch::Request {
                 max_wait_ms: 500,
                 min_bytes: 1,
                 max_bytes: 2_000_000,
                 topics: vec![fetch::Topic {
                     topic: TOPIC.to_owned(),
-                    topic_id: self.topic,
+                    topic_id,
                     partitions: vec![fetch::Partition {
-                        partition: self.partition,
+                        partition,
+                        current_leader_epoch,
                         fetch_offset: next,
                         partition_max_bytes: 1_000_000,
                         ..fetch::Partition::default()
@@ -131,7 +134,7 @@ impl Client {
                 }],
                 ..fetch::Request::default()
             };
-            let response = self.call_leader(&mut route, &request).await;
+            let response = self.call_leader(&mut route, request).await;
             let result = &response.responses[0].partitions[0];
             if !self
                 .accept(&mut route, result.error_code, &result.current_leader)
@@ -170,13 +173,19 @@ impl Client {
     }
 
     /// Sends a request to the broker that the metadata names as the leader, until it responds.
-    async fn call_leader<C: Call>(&mut self, route: &mut Route, request: &C) -> C::Response {
+    /// `request` builds it from the leader epoch.
+    async fn call_leader<C: Call>(
+        &mut self,
+        route: &mut Route,
+        request: impl Fn(i32) -> C,
+    ) -> C::Response {
         loop {
             if !route.is_leader {
                 self.find_leader(route).await;
             }
+            let request = request(route.leader_epoch);
             if route.is_leader
-                && let Some(response) = self.call(route, request).await
+                && let Some(response) = self.call(route, &request).await
             {
                 return response;
             }

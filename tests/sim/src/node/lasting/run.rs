@@ -166,7 +166,8 @@ impl Run<'_> {
     fn leader_epochs(&self) -> Vec<LeaderEpoch> {
         let witness = self.witness().expect("the witness has no fault");
         let image = witness.image();
-        let partitions = image.topics().flat_map(|it| &it.partitions);
+        let topic = image.topic_named(TOPIC).into_iter();
+        let partitions = topic.flat_map(|it| &it.partitions);
         partitions.map(|it| it.leader_epoch).collect()
     }
 
