@@ -89,6 +89,8 @@ pub struct DiskMonitor {
     /// Whether the leaders handed over because of the pending write.
     has_handed_over: bool,
     streak: Option<Streak>,
+    /// The last time that the disk was found to be slower than the others.
+    behind_at: Monotonic,
 }
 
 impl DiskMonitor {
@@ -103,6 +105,7 @@ impl DiskMonitor {
             longest: (Duration::ZERO, now),
             has_handed_over: false,
             streak: None,
+            behind_at: now,
         }
     }
 
@@ -200,7 +203,8 @@ impl DiskMonitor {
     fn check_slow(&mut self, factor: Option<u32>, is_lagging: bool, now: Monotonic) -> bool {
         if factor.is_some_and(|it| it < SLOW_FACTOR) {
             self.streak = None;
-            if self.condition == DiskCondition::Slow {
+            // Followers look slow for a moment when they leave for the next leader.
+            if self.condition == DiskCondition::Slow && now.since(self.behind_at) >= SLOW_FOR {
                 self.condition = DiskCondition::Healthy;
             }
             return false;
@@ -224,6 +228,7 @@ impl DiskMonitor {
             return false;
         }
         self.condition = self.condition.max(DiskCondition::Slow);
+        self.behind_at = now;
         // Each handover needs a current comparison, or two slow nodes would trade partitions.
         factor.is_some()
     }

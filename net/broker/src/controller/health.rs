@@ -163,10 +163,10 @@ impl BrokerHealth {
             staleness: quorum.staleness(),
             is_withdrawn: response.is_fenced && (self.wants_fence() || self.cannot_persist()),
         });
-        // A controller waits for its own shards and its own disk, so it could fence no one. Two
-        // voters cannot elect one of them without the other.
+        // A controller waits for its own shards and its own disk in every decision. Two voters
+        // cannot elect one of them without the other.
         let cannot_lead = self.vitals.hung_shard().is_some()
-            || (self.cannot_persist() && self.controller.leader() == Some(node));
+            || (self.disk(0) != DiskCondition::Healthy && self.controller.leader() == Some(node));
         quorum.abstain(cannot_lead && quorum.status().voters.len() > 2);
 
         let own = self.fault();

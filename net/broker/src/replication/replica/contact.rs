@@ -37,7 +37,7 @@ impl Contact {
         is_due
     }
 
-    /// Returns whether the silence has lasted for `timeout`, with enough time to respond to a probe.
+    /// Returns whether the silence has lasted for `timeout`, and a probe has had its time.
     fn is_lost(self, timeout: Duration, now: Monotonic) -> bool {
         let is_unanswered = |at| now.since(at) >= timeout / 2;
         now.since(self.at) >= timeout && self.probed_at.is_some_and(is_unanswered)
