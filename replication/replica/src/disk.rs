@@ -88,6 +88,8 @@ pub struct DiskMonitor {
     longest: (Duration, Monotonic),
     /// Whether the leaders handed over because of the pending write.
     has_handed_over: bool,
+    /// Whether the leaders have handed over since the disk was last healthy.
+    is_outlier: bool,
     streak: Option<Streak>,
     /// The last time that the disk was found to be slower than the others.
     behind_at: Monotonic,
@@ -104,6 +106,7 @@ impl DiskMonitor {
             last_slow: (Duration::ZERO, now),
             longest: (Duration::ZERO, now),
             has_handed_over: false,
+            is_outlier: false,
             streak: None,
             behind_at: now,
         }
@@ -111,6 +114,11 @@ impl DiskMonitor {
 
     pub fn condition(&self) -> DiskCondition {
         self.condition
+    }
+
+    /// Returns whether the disk is known to be worse than those of other nodes.
+    pub fn is_outlier(&self) -> bool {
+        self.is_outlier && self.condition != DiskCondition::Healthy
     }
 
     /// Takes a sample, and returns whether the leaders on this disk should hand over now. Call this
@@ -122,6 +130,7 @@ impl DiskMonitor {
         peers: impl FnOnce() -> Peers,
     ) -> bool {
         self.advance(sample, now);
+        self.is_outlier = self.is_outlier();
         if self.waited < SLOW_LATENCY_MIN {
             return false;
         }
@@ -132,6 +141,7 @@ impl DiskMonitor {
         let is_slow = self.check_slow(factor, peers.is_lagging, now);
         let is_hung = self.check_hung(factor, now);
         self.has_handed_over |= is_hung;
+        self.is_outlier |= is_hung || is_slow;
         is_hung || is_slow
     }
 
@@ -163,15 +173,20 @@ impl DiskMonitor {
     }
 
     fn end_write(&mut self, now: Monotonic) {
-        // A hang must not make the next one harder to detect.
-        let was_hang = std::mem::take(&mut self.has_handed_over);
+        let has_handed_over = std::mem::take(&mut self.has_handed_over);
         if self.waited < SLOW_LATENCY_MIN {
             return;
+        }
+        // An outlier stays hung until it recovers, so that its node does not come and go.
+        if self.condition == DiskCondition::Hung && !self.is_outlier {
+            self.condition = DiskCondition::Healthy;
         }
         self.last_slow.0 = self.waited;
         if let Some(streak) = &mut self.streak {
             streak.writes = streak.writes.saturating_add(1);
         }
+        // A single hang must not make the next one harder to detect.
+        let was_hang = has_handed_over && self.streak.is_none_or(|it| it.writes < 2);
         if !was_hang && self.waited >= self.longest(now) {
             self.longest = (self.waited, now);
         }

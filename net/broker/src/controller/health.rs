@@ -166,7 +166,7 @@ impl BrokerHealth {
         // A controller waits for its own shards and its own disk in every decision. Two voters
         // cannot elect one of them without the other.
         let cannot_lead = self.vitals.hung_shard().is_some()
-            || (self.disk(0) != DiskCondition::Healthy && self.controller.leader() == Some(node));
+            || (self.vitals.is_outlier(0) && self.controller.leader() == Some(node));
         quorum.abstain(cannot_lead && quorum.status().voters.len() > 2);
 
         let own = self.fault();

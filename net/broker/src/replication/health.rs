@@ -53,6 +53,7 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
         let is_behind = monitor.observe(sample, runtime::now(), peers)
             && !(is_on(Mutant::SlowLeaderStays) && monitor.condition() == DiskCondition::Slow);
         vitals.set_disk(own, monitor.condition());
+        vitals.set_outlier(own, monitor.is_outlier());
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
         if (is_behind || stays_full) && resigning.is_empty() {
@@ -66,6 +67,7 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
         }
     }
     vitals.set_disk(own, DiskCondition::Healthy);
+    vitals.set_outlier(own, false);
 }
 
 /// Makes the shard's replicas refuse clients while they are cut off. Never returns.

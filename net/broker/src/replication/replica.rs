@@ -97,8 +97,9 @@ pub(super) struct ReplicaDriver {
     is_loaded: Cell<bool>,
     /// Whether a log operation that must run to completion is in progress.
     is_busy: Cell<bool>,
-    /// Set when the metadata changes while the driver is busy.
-    metadata_changed: Watch<()>,
+    /// Ends the wait for a log that cannot accept records. The value counts the demands to fetch
+    /// again, and each change of the metadata notifies it too.
+    interruptions: Watch<u64>,
     contact: Cell<Contact>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
@@ -127,7 +128,7 @@ impl ReplicaDriver {
             machine: RefCell::new(Machine::Waiting),
             is_loaded: Cell::new(false),
             is_busy: Cell::new(false),
-            metadata_changed: Watch::new(()),
+            interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
@@ -237,7 +238,7 @@ impl ReplicaDriver {
 
     fn update_role(&self) {
         if !self.is_loaded.get() || self.is_busy.get() {
-            self.metadata_changed.set(());
+            self.interruptions.update(|_| ());
             return; // Invariant 1.
         }
         let now = runtime::now();
@@ -618,7 +619,7 @@ impl ReplicaDriver {
                     // The disk may hang. A new role cannot wait for it, because this node may
                     // have to lead and then resign.
                     let mut writable = pin!(self.log().until_writable());
-                    let mut woken = pin!(race(&mut writable, self.epoch_ended()));
+                    let mut woken = pin!(race(&mut writable, self.interrupted()));
                     match race(&mut woken, records.overdue()).await {
                         Either::Left(Either::Left(Ok(()))) => {}
                         Either::Left(woken) => return !matches!(woken, Either::Left(Err(_))),
@@ -655,15 +656,17 @@ impl ReplicaDriver {
         }
     }
 
-    /// Waits until the metadata has a later leader epoch than the follower.
-    async fn epoch_ended(&self) {
+    /// Waits until the metadata has a later leader epoch than the follower, or the leader needs a
+    /// sign of life.
+    async fn interrupted(&self) {
         let followed = match &*self.machine.borrow() {
             Machine::Follower(follower) => Some(follower.leader_epoch()),
             Machine::Waiting | Machine::Leader(_) => None,
         };
         let current = || self.state_of(self.node).map(|(epoch, _)| epoch);
-        let has_ended = |(): &()| current() != followed;
-        self.metadata_changed.wait_until(has_ended).await;
+        let seen = self.interruptions.get();
+        let is_due = |&count: &u64| count != seen || current() != followed;
+        self.interruptions.wait_until(is_due).await;
     }
 
     /// Truncates or restarts the log to match the leader of `epoch`.

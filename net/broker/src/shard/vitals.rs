@@ -84,6 +84,7 @@ struct StoreVitals {
     written: AtomicU64,
     is_slow: AtomicBool,
     is_hung: AtomicBool,
+    is_outlier: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -176,6 +177,16 @@ impl Vitals {
         let store = &self.shards[store.0.index()].stores[store.1];
         (store.is_slow).store(condition == DiskCondition::Slow, Relaxed);
         (store.is_hung).store(condition == DiskCondition::Hung, Relaxed);
+    }
+
+    pub(crate) fn set_outlier(&self, store: (ShardId, usize), is_outlier: bool) {
+        let store = &self.shards[store.0.index()].stores[store.1];
+        store.is_outlier.store(is_outlier, Relaxed);
+    }
+
+    /// Returns whether a data directory is known to be worse than those of other nodes.
+    pub(crate) fn is_outlier(&self, directory: usize) -> bool {
+        self.stores(directory).any(|it| it.is_outlier.load(Relaxed))
     }
 
     /// Returns the worst condition that any shard sees in a data directory.

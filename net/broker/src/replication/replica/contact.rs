@@ -56,9 +56,14 @@ impl ReplicaDriver {
         let leads = matches!(*self.machine.borrow(), Machine::Leader(_));
         if !standing.is_doubtful(timeout) {
             contact.probed_at = None;
-        } else if contact.probe(timeout, now) && leads && !is_on(Mutant::FollowersNotProbed) {
-            self.sent_marks.borrow_mut().clear();
-            self.drive();
+        } else if contact.probe(timeout, now) && !is_on(Mutant::FollowersNotProbed) {
+            if leads {
+                self.sent_marks.borrow_mut().clear();
+                self.drive();
+            } else {
+                // A follower that waits for its disk would otherwise look as if it had left.
+                self.interruptions.update(|count| *count += 1);
+            }
         }
         self.contact.set(contact);
         let is_isolated = standing.staleness >= timeout
