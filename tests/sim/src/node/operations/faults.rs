@@ -113,7 +113,10 @@ impl Run<'_> {
             return;
         }
         let voters = self.voters();
-        for node in self.fleet.members() {
+        let mut nodes = self.fleet.members();
+        // A disk on which no node has become ready is as good as an empty one.
+        nodes.retain(|it| self.monitor.epochs.revisions.contains_key(it));
+        for node in nodes {
             let host = self.fleet.host(node);
             if host.backup.is_none() || self.rng.percent(30) {
                 host.backup = Some(Backup {

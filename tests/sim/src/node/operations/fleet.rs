@@ -105,6 +105,21 @@ impl<'a> Fleet<'a> {
         self.handle(node).restore_disk(&disk);
     }
 
+    /// Moves the files out of a stopped node's `metadata/`, and keeps that directory.
+    pub(super) fn clear_metadata(&self, node: NodeId) {
+        let (handle, directory) = (
+            self.handle(node),
+            Path::new(FIRST_DIRECTORY).join("metadata"),
+        );
+        let mut disk = handle.copy_disk();
+        for (path, _) in handle.files() {
+            if path.starts_with(&directory) {
+                disk.replace_directory(&path, &DiskImage::default());
+            }
+        }
+        handle.restore_disk(&disk);
+    }
+
     pub(super) fn select(&self, condition: impl Fn(&Host<'a>) -> bool) -> Vec<NodeId> {
         self.hosts()
             .filter(|(_, host)| condition(host))

@@ -72,6 +72,7 @@ impl Run<'_> {
         let is_gone = !self.has_replicas(node) && self.state.image.borrow().broker(node).is_none();
         if is_gone && !self.voters().contains(&node) && self.rng.percent(30) {
             self.fleet.replace_disk(node);
+            self.monitor.epochs.forget(node);
         }
         if self.rng.percent(40) {
             self.add_node()?;

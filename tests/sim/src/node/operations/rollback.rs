@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use runtime::sim::{Crash, DiskImage};
+use runtime::sim::Crash;
 use types::{Monotonic, NodeId};
 
 use super::caller::Caller;
@@ -210,7 +210,7 @@ impl Run<'_> {
             if exit == Exit::Diverged || is_alone {
                 diverged.extend((exit == Exit::Diverged).then_some(node));
                 self.fleet.also_listed = self.fleet.members().into_iter().find(|&it| it != node);
-                self.fleet.replace_metadata(node, &DiskImage::default());
+                self.fleet.clear_metadata(node);
                 self.start(node);
             } else {
                 must_recover = true;
@@ -233,7 +233,7 @@ impl Run<'_> {
             }
         }
         self.run_recovery_command(survivor)?;
-        self.fleet.replace_metadata(node, &DiskImage::default());
+        self.fleet.clear_metadata(node);
         self.fleet.also_listed = Some(survivor);
         self.start(survivor);
         for member in self.fleet.select(|it| it.is_member && !it.is_started) {
