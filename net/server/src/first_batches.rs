@@ -29,7 +29,7 @@ pub struct FirstBatches(BTreeMap<u64, First>);
 struct First {
     sequence: Sequence,
     received: Monotonic,
-    /// The first batch that came behind it.
+    /// The latest batch that came behind it.
     follower: Option<Sequence>,
 }
 
@@ -81,7 +81,7 @@ impl FirstBatches {
             && !is_retry
             && received.since(first.received) < IN_FLIGHT_MAX;
         if is_behind {
-            first.follower.get_or_insert(sequence);
+            first.follower = Some(sequence);
         } else {
             self.0.remove(&key);
         }
@@ -166,6 +166,14 @@ mod tests {
             assert_eq!(behind, [true, true, false]);
             assert!(batches.is_empty());
         }
+    }
+
+    #[test]
+    fn a_client_that_returns_from_another_leader_is_held_back_only_once() {
+        let mut batches = after(5);
+        let behind =
+            [6, 7, 10, 11, 10].map(|it| batches.is_behind(&topic("a"), 0, sequence(it), NOW));
+        assert_eq!(behind, [true, true, true, true, false]);
     }
 
     #[test]
