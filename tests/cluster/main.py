@@ -23,7 +23,7 @@ from cluster import Cluster, Unavailable, until
 from faults import KINDS, STALLING, Fault, draw, roll
 from history import check
 from machine import CONTROLLERS, NODES, SPARE, Hosts, Loopback
-from operations import OPERATIONS, Operation, Operator
+from operations import OPERATIONS, SESSION_TIMEOUT, Operation, Operator
 from traffic import CLIENT, PARTITIONS, TOPIC, Traffic
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -123,11 +123,14 @@ class Test:
     def check_progress(self, fault: Fault) -> None:
         """Checks that the cluster keeps serving while a fault lasts."""
         ends, checks = time.monotonic() + fault.seconds, 0
+        # An operation may have given a node a long session, which the others wait for.
+        sessions = (int(str(settings.get(SESSION_TIMEOUT, 0))) for settings in self.cluster.settings.values())
+        limit = SERVES_SECONDS_MAX + max(sessions) / 1000
         while checks < LASTING_CHECKS or time.monotonic() < ends:
             since, checks = time.monotonic(), checks + 1
-            if not until(lambda: not self.traffic.missing(since), SERVES_SECONDS_MAX):
+            if not until(lambda: not self.traffic.missing(since), limit):
                 missing = ", ".join(self.traffic.missing(since))
-                self.fail(f"during {fault}: not served for {SERVES_SECONDS_MAX} s: {missing}")
+                self.fail(f"during {fault}: not served for {limit:.0f} s: {missing}")
                 return
 
     def run(self, number: int, fault: Fault) -> None:
