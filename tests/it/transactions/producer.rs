@@ -13,6 +13,7 @@ use crate::support::librdkafka::{TIMEOUT, read_partition};
 
 pub(super) const TOPIC: &str = "orders";
 pub(super) const GROUP: &str = "billing";
+const PARTITIONS_MAX: usize = 16;
 
 /// The version of the transaction protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +32,8 @@ pub(super) struct Producer {
     pub(super) protocol: Protocol,
     pub(super) id: i64,
     pub(super) epoch: i16,
-    /// The next sequence number in each of the topic's two partitions.
-    pub(super) sequences: [Sequence; 2],
+    /// The next sequence number in each of the topic's partitions.
+    pub(super) sequences: [Sequence; PARTITIONS_MAX],
 }
 
 impl Producer {
@@ -66,7 +67,7 @@ impl Producer {
             protocol,
             id: response.producer_id,
             epoch: response.producer_epoch,
-            sequences: [Sequence::ZERO; 2],
+            sequences: [Sequence::ZERO; PARTITIONS_MAX],
         })
     }
 
@@ -185,7 +186,7 @@ impl Producer {
         let response = call(&self.nodes, &request, self.version(4), |it| it.error_code)?;
         if self.protocol == Protocol::V2 {
             (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
-            self.sequences = [Sequence::ZERO; 2];
+            self.sequences = [Sequence::ZERO; PARTITIONS_MAX];
         }
         Ok(())
     }
