@@ -253,6 +253,16 @@ impl Producers {
         }
     }
 
+    /// Like [`Producers::expire`], but by the timestamp of each producer's last batch, as after a
+    /// restart.
+    pub(crate) fn expire_by_timestamp(&mut self, oldest: TimestampMs) {
+        while let Some(state) = self.oldest().and_then(|id| self.states.get(&id))
+            && state.batches.back().is_some_and(|it| it.timestamp < oldest)
+        {
+            self.evict_oldest();
+        }
+    }
+
     /// Drops the batches that extend beyond `end`.
     ///
     /// A producer with no remaining batch is removed. The caller must restore the batches that the

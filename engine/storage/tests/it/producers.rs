@@ -253,3 +253,24 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(
+    a_copy_forgets_an_expired_producer_whose_last_batch_may_be_gone,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        let long_ago = NOW.0 - 48 * 3_600_000;
+        for (id, timestamp, at) in [(77, long_ago, 0), (1, NOW.0, 1), (2, NOW.0, 5)] {
+            let producer = Producer {
+                id: ProducerId(id),
+                ..producer(0)
+            };
+            let mut bytes = batch_of(&[timestamp], 100, 1, Some(producer)).to_vec();
+            record::stamp(&mut bytes, offset(at), epoch(0));
+            log.copy(&bytes.into(), NOW).unwrap();
+        }
+        assert_eq!(producer_ids(&log).await, [1, 2]);
+        assert_eq!(send(&log, 4).await, Ok((6, Duplicate::No)));
+        node.close().await;
+    }
+);
