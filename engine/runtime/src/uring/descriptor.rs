@@ -14,7 +14,7 @@ use super::sys;
 /// Closing can free blocks if the descriptor is writable or its file is deleted, so it is then left
 /// to a helper thread.
 pub(super) struct Descriptor {
-    /// `None` only during the drop.
+    /// `None` once it is closed.
     file: Option<fs::File>,
     pool: Arc<Pool>,
     is_writable: bool,
@@ -33,6 +33,11 @@ impl Descriptor {
             pool,
             is_writable,
         }
+    }
+
+    /// Closes the descriptor on the calling thread, which may block.
+    pub(super) fn close(mut self) {
+        self.file = None;
     }
 
     pub(super) fn pool(&self) -> &Arc<Pool> {

@@ -82,6 +82,10 @@ impl DirectFile {
         disk_ring().allocate(&self.0, position, len).await
     }
 
+    pub(super) fn into_descriptor(self) -> Arc<Descriptor> {
+        self.0
+    }
+
     pub(super) async fn set_len(&self, len: u64) -> io::Result<()> {
         let file = Arc::clone(&self.0);
         context::on_pool(self.0.pool(), move || file.set_len(len)).await

@@ -195,13 +195,19 @@ impl File {
         self.reader.clone()
     }
 
-    /// Closes the descriptors for writing. Readers keep the buffered one open.
-    #[expect(
-        clippy::unused_async,
-        reason = "the backend interface makes this method async"
-    )]
+    /// Closes the descriptors for writing, except those that an abandoned operation still uses.
+    /// Readers keep the buffered one open.
     pub(crate) async fn close(self) -> io::Result<()> {
-        drop(self);
+        let all = [
+            Some(self.direct.into_descriptor()),
+            self.synced.into_inner().map(DirectFile::into_descriptor),
+            self.cached.into_inner(),
+        ];
+        let close = move || {
+            let unused = all.into_iter().flatten().filter_map(Arc::into_inner);
+            unused.for_each(Descriptor::close);
+        };
+        context::on_pool(self.reader.file().pool(), close).await;
         Ok(())
     }
 }
