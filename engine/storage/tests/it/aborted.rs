@@ -176,7 +176,9 @@ both_backends!(
             if key == 30 {
                 write(&log, 1, "aborted").await;
                 end(&log, 1, 0, Abort).await;
+                // A producer's last batch and its last two markers are never removed.
                 write(&log, 1, "committed").await;
+                end(&log, 1, 0, Commit).await;
                 end(&log, 1, 0, Commit).await;
             }
         }
