@@ -51,7 +51,7 @@ fn coordinator(nodes: &Nodes) -> usize {
 }
 
 #[test]
-fn a_coordinator_without_the_other_nodes_confirms_no_heartbeat() {
+fn a_coordinator_logs_departures_and_without_the_other_nodes_confirms_no_heartbeat() {
     let mut nodes = start("group-isolated", 3);
     let id = coordinator(&nodes);
     let mut caller = connect(&nodes, id);
@@ -67,6 +67,17 @@ fn a_coordinator_without_the_other_nodes_confirms_no_heartbeat() {
         let response = caller.call(&beat, 1);
         (response.error_code == 0).then_some(response.member_epoch)
     });
+    for member_epoch in [0, -1] {
+        let visitor = consumer_group_heartbeat::Request {
+            member_id: "b".to_owned(),
+            member_epoch,
+            ..beat.clone()
+        };
+        assert_eq!(caller.call(&visitor, 1).error_code, 0);
+    }
+    let line = nodes.await_log(id, "a member left its group");
+    assert!(line.contains("a client requested it"), "{line}");
+    beat.member_epoch = caller.call(&beat, 1).member_epoch;
     let classic = heartbeat::Request {
         group_id: "other".to_owned(),
         ..Default::default()

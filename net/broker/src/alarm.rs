@@ -22,6 +22,16 @@ impl Alarm {
     /// Calls `expire` at each deadline, which it may set again.
     pub(crate) async fn run(&self, mut expire: impl FnMut()) {
         loop {
+            self.due().await;
+            expire();
+            // More timers may be due.
+            runtime::yield_if_due().await;
+        }
+    }
+
+    /// Waits for the deadline, and disarms the timer.
+    pub(crate) async fn due(&self) {
+        loop {
             let changed = self.0.changed();
             let Some(deadline) = self.0.get() else {
                 changed.await;
@@ -30,9 +40,7 @@ impl Alarm {
             runtime::race(changed, runtime::sleep_until(deadline)).await;
             if self.0.get() == Some(deadline) && runtime::now() >= deadline {
                 self.0.set(None);
-                expire();
-                // More timers may be due.
-                runtime::yield_if_due().await;
+                return;
             }
         }
     }

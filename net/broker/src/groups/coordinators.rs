@@ -11,7 +11,7 @@ use controller::Image;
 use coordinator::{
     CatalogChange, GroupError, List, Listed, Request, Response, Settings, TopicsDeleted,
 };
-use runtime::Receiver;
+use runtime::{Receiver, Semaphore};
 use types::PartitionIndex;
 
 use super::catalog::ImageCatalog;
@@ -39,6 +39,7 @@ impl Coordinators {
                 shard: Rc::downgrade(shard),
                 jobs: JobRunner::new(),
                 reasons: Reasons::default(),
+                timer_turn: Semaphore::new(1),
             }),
         }
     }

@@ -434,7 +434,12 @@ impl CoordinatorDriver {
 
     /// Wakes the coordinator at its deadlines.
     async fn run_timer(self: Rc<Self>) {
-        self.timer.run(|| self.step(Coordinator::expire)).await;
+        loop {
+            self.timer.due().await;
+            let _turn = self.shared.timer_turn.acquire(1).await;
+            self.step(Coordinator::expire);
+            runtime::yield_if_due().await;
+        }
     }
 
     /// Appends the coordinator's batches to the log (invariant 1).
