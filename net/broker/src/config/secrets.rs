@@ -42,10 +42,17 @@ pub(super) fn shown_name(name: &str, has_value: bool) -> String {
 
 /// Returns the key of a secret setting that has become a part of `value`.
 pub(super) fn secret_within(value: &str) -> Option<&'static str> {
-    let value = normalized(value);
+    // Placeholders and paths may be named after the secrets that they hold.
+    let mut parts = value.split("${");
+    let first = parts.next().unwrap_or_default();
+    let rest = parts.flat_map(|it| ["$", it.split_once('}').map_or(it, |(_, after)| after)]);
+    let value = std::iter::once(first)
+        .chain(rest)
+        .collect::<String>()
+        .to_ascii_lowercase();
     let is_assigned = |key: &&str| {
         let mut tails = value.split(key).skip(1);
-        tails.any(|tail| tail.starts_with(['=', ':', ' ', '\t']))
+        tails.any(|tail| !tail.is_empty() && !tail.starts_with(['/', '.', ',', '_']))
     };
     secret_keys().find(is_assigned)
 }

@@ -271,6 +271,25 @@ proptest! {
 }
 
 #[test]
+fn a_path_or_a_placeholder_may_be_named_after_a_secret() {
+    let text = format!(
+        "config.providers=env\nconfig.providers.env.class={ENV_CLASS}
+         ssl.keystore.location=/run/ssl.keystore.key/ssl.keystore.key.pem
+         ssl.key.password=${{env:ssl.key.password}}"
+    );
+    let (config, _) = properties(&text, &[("ssl.key.password", "a")]).unwrap();
+    assert_eq!(
+        config
+            .security
+            .node()
+            .secret("ssl.key.password")
+            .unwrap()
+            .expose(),
+        "a"
+    );
+}
+
+#[test]
 fn a_url_with_credentials_is_not_shown() {
     let line = "sasl.oauthbearer.jwks.endpoint.url=https://a:zq7@h/keys";
     let (_, printed) = properties(&format!("{LOGIN}{line}"), &[]).unwrap();
