@@ -31,8 +31,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Trace {
     /// The times of acknowledgements, or of fetches that returned records.
     pub(super) successes: Vec<Monotonic>,
-    /// The times of errors and lost connections.
-    pub(super) failures: Vec<Monotonic>,
+    /// The time and the code of each error. The code is 0 if no leader has responded.
+    pub(super) failures: Vec<(Monotonic, i16)>,
     /// The number of the record at each offset, and the time of its acknowledgement or arrival.
     pub(super) records: BTreeMap<i64, (u32, Monotonic)>,
 }
@@ -160,14 +160,17 @@ impl Client {
                 let (partition, error) = (self.partition, error_name(code));
                 (self.context).unexpected(format!("partition {partition}: {error}"));
             }
-            self.back_off(route).await;
+            self.back_off(route, code).await;
             route.update(hint.leader_id, hint.leader_epoch);
         }
         code == 0
     }
 
-    async fn back_off(&mut self, route: &mut Route) {
-        self.trace.borrow_mut().failures.push(runtime::now());
+    async fn back_off(&mut self, route: &mut Route, code: i16) {
+        self.trace
+            .borrow_mut()
+            .failures
+            .push((runtime::now(), code));
         route.is_leader = false;
         pause(&mut self.rng, 80, 120).await;
     }
@@ -189,7 +192,7 @@ impl Client {
             {
                 return response;
             }
-            self.back_off(route).await;
+            self.back_off(route, 0).await;
         }
     }
 

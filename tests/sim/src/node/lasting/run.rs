@@ -9,7 +9,7 @@ use std::time::Duration;
 use broker::shard::Shard;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, Simulation};
-use types::{LeaderEpoch, Monotonic, ShardId, TopicId};
+use types::{ErrorCode, LeaderEpoch, Monotonic, ShardId, TopicId};
 use wire::messages::create_topics;
 
 use super::client::{Client, Load, TOPIC, Trace};
@@ -355,14 +355,26 @@ impl Run<'_> {
                 let trace = trace.borrow();
                 let bounds = self.bounds(nodes).filter(|_| clients.load.is_some());
                 let paused = bounds.and_then(|it| progress::check(&trace.successes, during, it));
-                let has_failed = is_spared && trace.failures.iter().any(|it| during.contains(it));
-                let what = paused.or_else(|| has_failed.then(|| "got an error".to_owned()));
+                let mut failures = trace.failures.iter();
+                let failure =
+                    failures.find(|(at, code)| during.contains(at) && !self.excuses(*code));
+                let failed = failure
+                    .filter(|_| is_spared)
+                    .map(|(_, code)| format!("got error {code}"));
+                let what = paused.or(failed);
                 found.extend(what.map(|it| format!("the {name} of partition {index} {it}")));
             }
         }
         for what in found.iter().take(3) {
             self.violate("progress", what);
         }
+    }
+
+    /// Returns whether a client of a spared partition may get an error. A request does not wait for
+    /// a disk that has made no progress for seconds, even if all disks are like that.
+    fn excuses(&self, code: i16) -> bool {
+        matches!(self.plan.fault, Fault::AllDisksSlow(_))
+            && code == ErrorCode::KafkaStorageError.code()
     }
 
     /// Checks that the other nodes name the victim with the right cause, and no healthy node.
