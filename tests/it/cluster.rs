@@ -391,6 +391,15 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
 }
 
 #[test]
+fn a_lone_leader_with_an_uncommitted_record_reports_no_end_offset() {
+    let (mut nodes, [longer, _]) = stopped_with_a_record_on_one("cluster-lone", 2, Nodes::stop);
+    nodes.spawn(longer, &[]);
+    nodes.await_partition("t", |it| node(&it["leader"]) == Some(longer));
+    // On its own, it cannot know whether its last record is committed.
+    assert!(nodes.partition("t")["next_offset"].is_null());
+}
+
+#[test]
 fn a_follower_that_diverges_in_a_corrupt_range_truncates_once_ineligible() {
     let (mut nodes, [damaged, other]) =
         stopped_with_a_record_on_one("cluster-damaged-end", 2, Nodes::stop);
@@ -399,8 +408,6 @@ fn a_follower_that_diverges_in_a_corrupt_range_truncates_once_ineligible() {
     flip_bit(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
-    // On its own, it cannot know what is committed.
-    assert!(nodes.partition("t")["next_offset"].is_null());
 
     nodes.spawn(damaged, &[]);
     // The replica is still eligible for election, so it cannot truncate yet.
