@@ -243,6 +243,23 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Restarts the only listed voter with its usual configuration, once it has joined the cluster.
+    pub(super) fn restore_usual_voters(&mut self) -> Checked {
+        let listed = self.fleet.listed();
+        if let (Some(_), &[node]) = (self.fleet.also_listed, &listed[..])
+            && self.fleet.host(node).is_started
+        {
+            self.wait_until(HEALING_TIMEOUT, |run| {
+                run.fleet.shards().contains_key(&node)
+            })?;
+            self.stop(node)?;
+            self.fleet.also_listed = None;
+            self.start(node);
+        }
+        self.fleet.also_listed = None;
+        Ok(())
+    }
+
     fn has_one_history(&self) -> bool {
         let (shards, members) = (self.fleet.shards(), self.fleet.members());
         let first = shards.values().next().map(|it| it[0].image().clone());

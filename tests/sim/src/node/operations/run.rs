@@ -285,6 +285,7 @@ impl<'a> Run<'a> {
     pub(super) fn heal(&mut self) -> Checked {
         self.quiesce()?;
         self.resolve_rollback()?;
+        self.restore_usual_voters()?;
         let deadline = self.simulation.now().after(HEALING_TIMEOUT);
         while let Some(problem) = self.problem() {
             if self.simulation.now() >= deadline {
@@ -295,7 +296,6 @@ impl<'a> Run<'a> {
         }
         self.trace("the cluster is healthy");
         (self.is_degraded, self.needs_election) = (false, false);
-        self.fleet.also_listed = None;
         Ok(())
     }
 
