@@ -1,5 +1,5 @@
-//! State that only the leader tracks: pending reads, in-flight snapshots and the last contact with
-//! each member.
+//! State that only the leader tracks: its term, pending reads, in-flight snapshots and the last
+//! contact with each member.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,17 @@ use types::VoterId;
 
 use crate::output::{Output, ReadId};
 use crate::timing::{READ_TIMEOUT, SNAPSHOT_TIMEOUT};
+
+/// The state of a member's latest term as the leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Leadership {
+    pub(crate) term: u64,
+    pub(crate) has_id: bool,
+    /// Whether committed entries may have been undone, and nothing has been proposed since.
+    pub(crate) is_unverified: bool,
+    /// Whether a sole voter is waiting for the learners to accept its log.
+    pub(crate) awaits_learners: bool,
+}
 
 /// The maximum number of pending reads.
 const READS_MAX: usize = 1_024;

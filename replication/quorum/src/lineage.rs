@@ -45,6 +45,14 @@ impl Lineage {
     }
 }
 
+/// A run of messages in which another member has contradicted this member's history.
+pub(crate) struct Contradiction {
+    /// The term in which the other member leads, if it does.
+    pub(crate) leads_in: Option<u64>,
+    pub(crate) first_tick: u64,
+    pub(crate) last_tick: u64,
+}
+
 /// Returns the last term ID at or before an index.
 fn start_at(starts: &[TermStart], index: u64) -> Option<&TermStart> {
     starts.iter().rfind(|it| it.entry.index <= index)

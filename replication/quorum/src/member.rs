@@ -1,6 +1,6 @@
 //! The public interface of a quorum member.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use raft::eraftpb::{self, Message, MessageType};
@@ -14,7 +14,8 @@ use crate::convert::{
     NO_MEMBER, change_to_raft, entry_kind, hard_state_from_raft, membership_to_raft,
 };
 use crate::error::{MessageError, ProposeError};
-use crate::leader::{Contact, Contacts, Reads, Snapshots};
+use crate::leader::{Contact, Contacts, Leadership, Reads, Snapshots};
+use crate::lineage::Contradiction;
 use crate::log::Log;
 use crate::message;
 use crate::mutants::{Mutant, is_on};
@@ -67,8 +68,8 @@ pub struct Member {
     votes: VoteGuard,
     run: Run,
     writes_term_ids: bool,
-    leadership: terms::Leadership,
-    contradictions: forks::Contradictions,
+    leadership: Leadership,
+    contradictions: BTreeMap<VoterId, Contradiction>,
     /// The term IDs of a leader's snapshot that raft-rs has accepted but not yet handed over.
     received_term_starts: Vec<TermStart>,
     /// The tick at which to start an election because the leader's host refused a connection.
@@ -132,8 +133,8 @@ impl Member {
             votes: VoteGuard::new(),
             run: Run::default(),
             writes_term_ids: false,
-            leadership: terms::Leadership::default(),
-            contradictions: forks::Contradictions::default(),
+            leadership: Leadership::default(),
+            contradictions: BTreeMap::new(),
             received_term_starts: Vec::new(),
             early_election: None,
             early_elections_until: 0,

@@ -4,8 +4,6 @@
 //! depose or overwrite each other. It responds with a notice instead. A leader stops if it is the
 //! only voter or most members contradict it. Otherwise the members that contradict it stop.
 
-use std::collections::BTreeMap;
-
 use raft::eraftpb::{Message, MessageType};
 use types::VoterId;
 use types::quorum::EntryId;
@@ -14,21 +12,10 @@ use super::Member;
 use super::history::is_from_leader;
 use crate::convert::NO_MEMBER;
 use crate::error::MessageError;
-use crate::lineage::{Lineage, is_same_quorum};
+use crate::lineage::{Contradiction, Lineage, is_same_quorum};
 use crate::message::{FORK_NOTICE, Sender, is_about_votes};
 use crate::mutants::{Mutant, is_on};
 use crate::timing::{FORK_MEMORY, FORK_WAIT};
-
-/// The members that have recently contradicted this member's history.
-#[derive(Default)]
-pub(super) struct Contradictions(BTreeMap<VoterId, Contradiction>);
-
-struct Contradiction {
-    /// The term in which the other member leads, if it does.
-    leads_in: Option<u64>,
-    first_tick: u64,
-    last_tick: u64,
-}
 
 impl Member {
     /// Describes this member to the receiver of a message.
@@ -135,7 +122,7 @@ impl Member {
 
     /// Returns the error that tells the caller whether this member must stop.
     fn record_contradiction(&mut self, from: VoterId, leads_in: Option<u64>) -> MessageError {
-        let (now, known) = (self.now, &mut self.contradictions.0);
+        let (now, known) = (self.now, &mut self.contradictions);
         known.retain(|&member, it| {
             now - it.last_tick <= FORK_MEMORY && (member != from || it.leads_in == leads_in)
         });
@@ -161,7 +148,7 @@ impl Member {
     }
 
     fn is_outnumbered(&self) -> bool {
-        let against = &self.contradictions.0;
+        let against = &self.contradictions;
         let follows = |&(&id, progress): &(&u64, &raft::Progress)| {
             progress.matched > 0 && against.keys().all(|it| it.get() != id)
         };

@@ -5,19 +5,9 @@ use raft::eraftpb::Entry;
 use types::quorum::TermStart;
 
 use super::Member;
+use crate::leader::Leadership;
 use crate::lineage::UNVERIFIED;
 use crate::timing::STARTUP_WAIT;
-
-/// The state of this member's latest term as the leader.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Leadership {
-    term: u64,
-    has_id: bool,
-    /// Whether committed entries may have been undone, and nothing has been proposed since.
-    is_unverified: bool,
-    /// Whether a sole voter is waiting for the learners to accept its log.
-    awaits_learners: bool,
-}
 
 impl Member {
     /// Makes this member write an ID for each term that it leads. Every member must run a release

@@ -24,6 +24,7 @@ mod monitor;
 mod operator;
 mod plan;
 mod recovery;
+mod restored;
 mod rollback;
 mod rules;
 mod run;

@@ -8,25 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use runtime::sim::Crash;
-use types::{Monotonic, NodeId};
+use types::NodeId;
 
 use super::caller::Caller;
 use super::fleet::{Backup, Shards};
 use super::plan::Step;
+use super::restored::{Exit, Risk, Rollback};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
-use crate::history::Mark;
 use crate::node::link::pause;
 
 /// Slightly less than the time for which a starting voter waits for the other nodes.
 const STARTUP_WAIT: Duration = Duration::from_millis(1_400);
-
-/// The errors with which a node reports a fork.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Exit {
-    RolledBack,
-    Diverged,
-    ClusterExists,
-}
 
 const EXITS: [(Exit, &str); 3] = [
     (Exit::RolledBack, "this controller lacks metadata"),
@@ -36,33 +28,6 @@ const EXITS: [(Exit, &str); 3] = [
     ),
     (Exit::ClusterExists, "has started a new cluster"),
 ];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Risk {
-    /// The node cannot take part in an election before it has caught up.
-    None,
-    /// The node may vote, but has not had to do so without the others yet.
-    Possible,
-    /// The node has stopped waiting for a node that may have later metadata.
-    Taken,
-}
-
-pub(super) struct Rollback {
-    node: NodeId,
-    /// The other node that had the latest metadata.
-    survivor: NodeId,
-    /// Whether even the survivor lacked a change.
-    is_change_lost: bool,
-    risk: Risk,
-    /// The nodes that the restored one waits for.
-    awaited: Vec<NodeId>,
-    /// Whether the other voters are no majority.
-    is_needed: bool,
-    must_recover: bool,
-    started: Option<Monotonic>,
-    exits: Vec<(NodeId, Exit)>,
-    mark: Mark,
-}
 
 impl Run<'_> {
     /// Starts to follow a node whose metadata has just been replaced by a backup, or by nothing.

@@ -20,7 +20,7 @@ use super::caller::Caller;
 use super::fleet::{Fleet, Shards};
 use super::monitor::{Monitor, describe};
 use super::operator::{Operator, THROTTLE};
-use super::rollback::Rollback;
+use super::restored::Rollback;
 use super::state::State;
 use crate::history::Mark;
 use crate::rng::Rng;
