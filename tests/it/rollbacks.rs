@@ -74,15 +74,23 @@ fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_ch
     nodes.await_health();
     restart_without_the_latest_voter(&mut nodes);
     (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
-    nodes.await_partition("t", |it| it["leader"].is_number());
-    assert!(nodes.partition("t")["leader_epoch"].as_i64().unwrap() >= 1_024);
+    nodes.await_partition("t", |it| it["leader_epoch"].as_i64() >= Some(1_024));
     nodes.spawn(3, &[]);
     let error = nodes.await_failure(3, "lacks metadata that this node has committed");
     assert!(
         error.contains("keep this node's data directories"),
         "{error}"
     );
+
+    for file in std::fs::read_dir(nodes.data(3).join("metadata")).unwrap() {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+    nodes.spawn(3, &[]);
+    nodes.await_log(3, " ready");
+    nodes.await_partition("t", |it| it["leader"].is_number());
     assert_eq!(consume(&nodes, "t"), "first\n");
+    let set_aside = std::fs::read_dir(nodes.data(3).join("unknown")).unwrap();
+    assert_eq!(set_aside.count(), 1, "the log of the undone topic is kept");
 }
 
 /// Starts a node of a cluster whose first `voters` nodes are listed. Nodes up to `dedicated` are not

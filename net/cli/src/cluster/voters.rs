@@ -38,41 +38,60 @@ impl QuorumHealth {
         };
         let members = first.voters.len() + first.observers.len();
         let deadline = cluster.now().after(CONFIRMATION_TIMEOUT);
-        let mut problems = quorum_problems(&first, &first, reported);
+        let mut problems = quorum_problems(None, &first, reported);
+        let mut previous = first;
         // A voter that has only just stopped still looks current, so wait for a newer confirmation.
         while matches!(problems.first(), Some(Problem::VoterBehind { .. }))
             && cluster.now() < deadline
         {
             cluster.pause();
-            let remaining = quorum_problems(&first, &Admin::new(cluster).quorum()?, reported);
-            problems = remaining
-                .into_iter()
-                .filter(|it| problems.contains(it) || matches!(it, Problem::NoController { .. }))
-                .collect();
+            let latest = Admin::new(cluster).quorum()?;
+            let mut remaining = quorum_problems(Some(&previous), &latest, reported);
+            remaining
+                .retain(|it| problems.contains(it) || matches!(it, Problem::NoController { .. }));
+            (problems, previous) = (remaining, latest);
         }
         Ok(Self { problems, members })
     }
 }
 
-/// Reports the voters that have not had the controller's whole log since the `first` description.
-fn quorum_problems(first: &Quorum, latest: &Quorum, reported: &[NodeId]) -> Vec<Problem> {
-    let leader = latest
-        .voters
-        .iter()
-        .find(|it| Some(it.node) == latest.leader);
+/// Reports the voters that have not confirmed the controller's whole log since the `previous`
+/// description.
+fn quorum_problems(
+    previous: Option<&Quorum>,
+    latest: &Quorum,
+    reported: &[NodeId],
+) -> Vec<Problem> {
+    let leader = latest.leader.and_then(|node| voter(latest, node));
+    let voters = latest.voters.iter().map(|it| it.node);
     // Only the controller knows its own progress. Any other node merely remembers a leader.
     if leader.is_none_or(|it| it.log_end.is_none()) {
-        let voters = latest.voters.iter().map(|it| it.node).collect();
+        let voters = voters.collect();
         return vec![Problem::NoController { voters }];
     }
-    let is_behind = |voter: &&QuorumMember| {
-        let leader_before = first.voters.iter().find(|it| Some(it.node) == first.leader);
-        let began = leader_before.and_then(|it| it.caught_up);
-        Some(voter.node) != latest.leader && voter.caught_up <= began
+    // The timestamps of a busy controller drift, but only a confirmation makes a lag shrink.
+    let has_confirmed = |node| {
+        previous
+            .zip(lag_ms(latest, node))
+            .is_some_and(|(previous, lag)| {
+                lag <= 0 || lag_ms(previous, node).is_none_or(|before| lag < before)
+            })
     };
-    let behind = latest.voters.iter().filter(is_behind).map(|it| it.node);
-    let behind = behind.filter(|node| !reported.contains(node));
-    behind.map(|node| Problem::VoterBehind { node }).collect()
+    voters
+        .filter(|&node| Some(node) != latest.leader && !reported.contains(&node))
+        .filter(|&node| !has_confirmed(node))
+        .map(|node| Problem::VoterBehind { node })
+        .collect()
+}
+
+fn voter(quorum: &Quorum, node: NodeId) -> Option<&QuorumMember> {
+    quorum.voters.iter().find(|it| it.node == node)
+}
+
+/// Returns the time since a voter last had the controller's whole log.
+fn lag_ms(quorum: &Quorum, node: NodeId) -> Option<i64> {
+    let now = voter(quorum, quorum.leader?)?.caught_up?;
+    Some(now.0.saturating_sub(voter(quorum, node)?.caught_up?.0))
 }
 
 #[cfg(test)]
@@ -100,10 +119,10 @@ mod tests {
     fn a_voter_must_confirm_the_log_during_the_check() {
         let first = quorum([Some(100), Some(90), Some(95)]);
         let behind = [Problem::VoterBehind { node: NodeId(3) }];
-        for third in [Some(95), None] {
-            let latest = quorum([Some(200), Some(190), third]);
-            assert_eq!(quorum_problems(&first, &latest, &[]), behind);
-            assert_eq!(quorum_problems(&first, &latest, &[NodeId(3)]), []);
+        for third in [Some(95), Some(150), None] {
+            let latest = quorum([Some(200), Some(195), third]);
+            assert_eq!(quorum_problems(Some(&first), &latest, &[]), behind);
+            assert_eq!(quorum_problems(Some(&first), &latest, &[NodeId(3)]), []);
         }
     }
 
@@ -112,7 +131,7 @@ mod tests {
         let remembered = quorum([None; 3]);
         let voters = [1, 2, 3].map(NodeId).to_vec();
         assert_eq!(
-            quorum_problems(&remembered, &remembered, &[]),
+            quorum_problems(None, &remembered, &[]),
             [Problem::NoController { voters }]
         );
     }
