@@ -12,6 +12,10 @@ use crate::failure::Failure;
 /// The time that members have to confirm the controller's log. Kafka's fetch twice per second.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The lag of a riverrun voter that has responded to the latest heartbeat. It is far below the pause
+/// between two descriptions.
+const LAG_CURRENT_MS: i64 = 25;
+
 /// The state of the quorum.
 #[derive(Debug, Default)]
 pub(super) struct QuorumHealth {
@@ -74,7 +78,7 @@ fn quorum_problems(
         previous
             .zip(lag_ms(latest, node))
             .is_some_and(|(previous, lag)| {
-                lag <= 0 || lag_ms(previous, node).is_none_or(|before| lag < before)
+                lag <= LAG_CURRENT_MS || lag_ms(previous, node).is_none_or(|before| lag < before)
             })
     };
     voters
