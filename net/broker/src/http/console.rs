@@ -1,13 +1,17 @@
 //! The web console's static files, its queries, and the live counters of this node.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use types::{ErrorCode, Latencies};
+use wire::api::ApiKey;
 
 use super::protocol::Response;
 use super::relay::{Relay, Reply};
+use crate::api::audit::Stalled;
+use crate::api::{Access, Caller, on, op};
 use crate::metrics::{NodeReport, ShardReport};
 use crate::shard::Shard;
 
@@ -123,6 +127,37 @@ impl ConsoleQuery {
             _ => return None,
         })
     }
+}
+
+/// Writes the audit line for a query that reads records, or returns the response that refuses it.
+pub(super) fn audit_read(
+    shard: &Rc<Shard>,
+    caller: &Caller,
+    query: &ConsoleQuery,
+) -> Result<(), Response> {
+    let (verb, topic, partition, from) = match query {
+        ConsoleQuery::Records {
+            topic,
+            partition,
+            from,
+            ..
+        } => ("read", topic, partition, from),
+        ConsoleQuery::Search(it) => ("searched", &it.topic, &it.partition, &it.from),
+        _ => return Ok(()),
+    };
+    let refusal = |status, reason: &str| Response::json(status, &json!({ "error": reason }));
+    let access = Access::of_visitor(shard, caller.clone(), ApiKey::Fetch);
+    let allowed = access.authorize(op::Read, on::Topic(topic));
+    allowed.map_err(|code| refusal("403 Forbidden", &format!("{topic}: {}", code.name())))?;
+    if !access.can_audit() {
+        return Err(refusal("503 Service Unavailable", &Stalled.to_string()));
+    }
+    let partitions = partition.map_or("all partitions".to_owned(), |it| format!("partition {it}"));
+    let from = from.as_ref().map(|it| format!(" from {it}"));
+    let from = from.unwrap_or_default();
+    let what = format_args!("{verb} records of {partitions}{from} in the console");
+    access.audit_change(op::Read, on::Topic(topic), what);
+    Ok(())
 }
 
 /// The path, content type and contents of each static file.

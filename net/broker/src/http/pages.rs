@@ -16,13 +16,13 @@ use server::Acceptor;
 use types::NodeId;
 use wire::api::ApiKey;
 
-use super::console::{ConsoleQuery, ConsoleRequest, live_document, static_file};
+use super::console::{ConsoleQuery, ConsoleRequest, audit_read, live_document, static_file};
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
 use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
 use super::metrics::render;
 use super::protocol::{HttpRequest, Response};
-use super::relay::{Query, Written, audit_read};
+use super::relay::{Query, Written};
 use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
 use crate::controller::{ControllerDriver, PeerBackend};

@@ -4,22 +4,18 @@
 //! request to the shard, which executes it as the console's user, here or on another node.
 
 use std::io;
-use std::rc::Rc;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::NodeId;
-use wire::api::ApiKey;
 use wire::cluster::calls::ForwardToLeader;
 use wire::header::{RequestHeader, ResponseHeader};
 use wire::primitive::Writer;
 
-use super::console::ConsoleQuery;
 use super::protocol::Response;
-use crate::api::audit::Stalled;
-use crate::api::{Access, Caller, is_read_only, on, op};
+use crate::api::{Caller, is_read_only};
 use crate::causes::with_causes;
 use crate::controller::PeerBackend;
 use crate::rpc::RpcClient;
@@ -95,37 +91,6 @@ impl Reply {
         let _disconnected = self.0.send(Message::Done(response, written));
         receiver
     }
-}
-
-/// Writes the audit line for a query that reads records, or returns the response that refuses it.
-pub(super) fn audit_read(
-    shard: &Rc<Shard>,
-    caller: &Caller,
-    query: &ConsoleQuery,
-) -> Result<(), Response> {
-    let (verb, topic, partition, from) = match query {
-        ConsoleQuery::Records {
-            topic,
-            partition,
-            from,
-            ..
-        } => ("read", topic, partition, from),
-        ConsoleQuery::Search(it) => ("searched", &it.topic, &it.partition, &it.from),
-        _ => return Ok(()),
-    };
-    let refusal = |status, reason: &str| Response::json(status, &json!({ "error": reason }));
-    let access = Access::of_visitor(shard, caller.clone(), ApiKey::Fetch);
-    let allowed = access.authorize(op::Read, on::Topic(topic));
-    allowed.map_err(|code| refusal("403 Forbidden", &format!("{topic}: {}", code.name())))?;
-    if !access.can_audit() {
-        return Err(refusal("503 Service Unavailable", &Stalled.to_string()));
-    }
-    let partitions = partition.map_or("all partitions".to_owned(), |it| format!("partition {it}"));
-    let from = from.as_ref().map(|it| format!(" from {it}"));
-    let from = from.unwrap_or_default();
-    let what = format_args!("{verb} records of {partitions}{from} in the console");
-    access.audit_change(op::Read, on::Topic(topic), what);
-    Ok(())
 }
 
 /// The shard's end of one query.

@@ -14,7 +14,7 @@ use types::{Monotonic, NodeId, Secret};
 use wire::messages::{sasl_authenticate, sasl_handshake};
 
 use super::caller::Caller;
-use super::rules::Kind;
+use super::rules::{Kind, user_name};
 use super::security::ask_acls;
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
@@ -38,11 +38,6 @@ pub(super) fn settings(node: &NodeHandle) -> [String; 4] {
     ]
 }
 
-/// Returns the name of the user of [`Kind::Password`].
-pub(super) fn user(number: usize) -> String {
-    format!("user-{number}")
-}
-
 /// Keeps logging in to one node, also while it starts. Runs until the simulation ends.
 pub(super) async fn probe(mut caller: Caller, node: NodeId) {
     loop {
@@ -61,16 +56,19 @@ pub(super) async fn probe(mut caller: Caller, node: NodeId) {
     }
 }
 
-/// Checks that a node of a healthy cluster knows the changes of passwords before `since`. Returns
-/// `None` if it does not respond.
-pub(super) async fn audit(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {
-    let passwords = passwords(caller);
-    for _ in 0..AUDITED_MAX.min(passwords.len()) {
-        let password = caller.pick(&passwords)?;
-        attempt(caller, node, password, false, since).await?;
+/// Checks that every node of a healthy cluster knows all changes of passwords.
+pub(super) async fn audit(mut caller: Caller, nodes: Vec<NodeId>) {
+    let passwords = passwords(&caller);
+    for node in nodes {
+        for _ in 0..AUDITED_MAX.min(passwords.len()) {
+            let (password, now) = (caller.rng.pick(&passwords), runtime::now());
+            let verdict = attempt(&mut caller, node, password, false, now).await;
+            if verdict.is_none() {
+                let what = format!("node {node} does not respond to a login");
+                caller.state.violate("healing", what);
+            }
+        }
     }
-    caller.disconnect();
-    Some(())
 }
 
 /// Returns the index of the entry and the number of the user for every password so far.
@@ -96,7 +94,7 @@ async fn attempt(
     let password = state.rules.borrow().entries[index].name.clone();
     let credentials = Credentials::Scram {
         hash: Hash::Sha256,
-        user: user(number),
+        user: user_name(number),
         password: Secret::new(if is_wrong { "wrong" } else { &password }),
     };
     let host = state

@@ -17,6 +17,11 @@ pub(super) enum Kind {
     Password(usize),
 }
 
+/// Returns the name of the user of [`Kind::Password`].
+pub(super) fn user_name(number: usize) -> String {
+    format!("user-{number}")
+}
+
 /// A request that creates or deletes an entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {

@@ -112,6 +112,8 @@ impl Run<'_> {
         if self.state.plan.has_acls {
             let nodes = self.state.brokers();
             self.operate(|it| security::audit(it.caller, nodes))?;
+            let nodes = self.state.brokers();
+            self.operate(|it| logins::audit(it.caller, nodes))?;
         }
         self.audit_configs()?;
         self.state.context.finish();

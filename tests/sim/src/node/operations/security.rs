@@ -16,8 +16,7 @@ use wire::messages::{
 };
 
 use super::caller::{Caller, REQUEST_TIMEOUT};
-use super::logins;
-use super::rules::{Change, Entry, Kind};
+use super::rules::{Change, Entry, Kind, user_name};
 
 /// The settings of the nodes in a run that changes ACLs.
 pub(super) const SETTINGS: [&str; 2] = [
@@ -129,10 +128,10 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
         }
         (Kind::User | Kind::Password(_), deletion) => {
             let (name, salted_password) = match entry.kind {
-                Kind::Password(user) if deletion.is_some() => (logins::user(user), Vec::new()),
+                Kind::Password(user) if deletion.is_some() => (user_name(user), Vec::new()),
                 Kind::Password(user) => {
                     let salted = salted_password(Hash::Sha256, &name, b"salt", 4_096);
-                    (logins::user(user), salted)
+                    (user_name(user), salted)
                 }
                 Kind::Deny | Kind::User => (name, vec![7; 32]),
             };
@@ -177,7 +176,6 @@ pub(super) async fn audit(mut caller: Caller, nodes: Vec<NodeId>) {
         let now = runtime::now();
         if ask(&mut caller, node, now).await.is_none()
             || ask_controller(&mut caller, node, now).await.is_none()
-            || logins::audit(&mut caller, node, now).await.is_none()
         {
             caller.state.violate(
                 "healing",
