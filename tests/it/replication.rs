@@ -148,7 +148,7 @@ fn writes_that_wait_for_a_follower_hold_no_request_memory() {
 
 #[test]
 fn a_waiting_fetch_ends_when_the_leader_changes() {
-    let often = "leader.imbalance.check.interval.ms=500";
+    let often = "leader.imbalance.check.interval.ms=1000";
     let nodes = start("replicas-deposed", &[1, 2], often);
     let mut request = fetch::Request {
         min_bytes: 1,
