@@ -11,6 +11,7 @@
 
 mod buffers;
 mod conditions;
+mod contact;
 mod fetcher;
 mod health;
 mod isr;

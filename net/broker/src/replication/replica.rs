@@ -5,8 +5,8 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
-mod contact;
 mod leader;
+mod standing;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ use storage::{CopyError, Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::LogEnd;
 
-use self::contact::Contact;
 use super::buffers::Records;
 use super::conditions::durability;
+use super::contact::Contact;
 use super::messages::{FetchRequest, Mailbox};
 use super::truncation;
 use crate::causes::with_causes;

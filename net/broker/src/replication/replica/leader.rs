@@ -11,9 +11,9 @@ use storage::{FirstBatch, ReadError, ReadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
 use wire::cluster::replication::PartitionFetchResponse;
 
-use super::contact::Contact;
 use super::{Machine, Parked, ReplicaDriver, SentMarks, earliest, is_eligible};
 use crate::partition::Stall;
+use crate::replication::contact::Contact;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
 
 /// The delay before sending a new high watermark without records. Usually records follow within

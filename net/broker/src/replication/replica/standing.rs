@@ -8,41 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::ReplicaState;
-use types::Monotonic;
 
 use super::{Machine, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Standing;
-
-/// The last contact of a leader with any follower, or of a follower with its leader.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Contact {
-    at: Monotonic,
-    /// The first check since then that found the silence too long.
-    probed_at: Option<Monotonic>,
-}
-
-impl Contact {
-    pub(super) fn at(at: Monotonic) -> Self {
-        let probed_at = None;
-        Self { at, probed_at }
-    }
-
-    /// Returns whether a probe is due, and records it.
-    fn probe(&mut self, timeout: Duration, now: Monotonic) -> bool {
-        let is_due = self.probed_at.is_none() && now.since(self.at) >= timeout / 4;
-        if is_due {
-            self.probed_at = Some(now);
-        }
-        is_due
-    }
-
-    /// Returns whether the silence has lasted for `timeout`, and a probe has had its time.
-    fn is_lost(self, timeout: Duration, now: Monotonic) -> bool {
-        let is_unanswered = |at| now.since(at) >= timeout / 2;
-        now.since(self.at) >= timeout && self.probed_at.is_some_and(is_unanswered)
-    }
-}
 
 impl ReplicaDriver {
     /// Applies the node's standing. `timeout` is the session timeout. Returns whether this node
@@ -55,7 +24,7 @@ impl ReplicaDriver {
         let (now, mut contact) = (runtime::now(), self.contact.get());
         let leads = matches!(*self.machine.borrow(), Machine::Leader(_));
         if !standing.is_doubtful(timeout) {
-            contact.probed_at = None;
+            contact.forget_probe();
         } else if contact.probe(timeout, now) && !is_on(Mutant::FollowersNotProbed) {
             if leads {
                 self.sent_marks.borrow_mut().clear();
@@ -84,32 +53,5 @@ impl ReplicaDriver {
         let replicas = image.partition(self.id()).into_iter();
         let mut replicas = replicas.flat_map(|it| &it.replicas);
         replicas.any(|it| it.node != self.node && it.state != ReplicaState::OutOfSync)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TIMEOUT: Duration = Duration::from_secs(2);
-
-    fn at(ms: u64) -> Monotonic {
-        Monotonic::from_start(Duration::from_millis(ms))
-    }
-
-    #[test]
-    fn contact_is_lost_a_timeout_after_the_last_message() {
-        let mut contact = Contact::at(at(0));
-        let probes = [499, 500, 750].map(|ms| contact.probe(TIMEOUT, at(ms)));
-        assert_eq!(probes, [false, true, false]);
-        assert!(!contact.is_lost(TIMEOUT, at(1_999)) && contact.is_lost(TIMEOUT, at(2_000)));
-    }
-
-    #[test]
-    fn the_followers_of_an_idle_partition_get_time_to_respond() {
-        let mut contact = Contact::at(at(0));
-        assert!(!contact.is_lost(TIMEOUT, at(50_000)));
-        assert!(contact.probe(TIMEOUT, at(50_000)));
-        assert!(!contact.is_lost(TIMEOUT, at(50_999)) && contact.is_lost(TIMEOUT, at(51_000)));
     }
 }

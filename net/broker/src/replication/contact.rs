@@ -1,0 +1,67 @@
+//! Times the silence between the replicas of a partition.
+
+use std::time::Duration;
+
+use types::Monotonic;
+
+/// The last contact of a leader with any follower, or of a follower with its leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Contact {
+    at: Monotonic,
+    /// The first check since then that found the silence too long.
+    probed_at: Option<Monotonic>,
+}
+
+impl Contact {
+    pub(super) fn at(at: Monotonic) -> Self {
+        let probed_at = None;
+        Self { at, probed_at }
+    }
+
+    /// Forgets a probe, because the node's metadata is current again.
+    pub(super) fn forget_probe(&mut self) {
+        self.probed_at = None;
+    }
+
+    /// Returns whether a probe is due, and records it.
+    pub(super) fn probe(&mut self, timeout: Duration, now: Monotonic) -> bool {
+        let is_due = self.probed_at.is_none() && now.since(self.at) >= timeout / 4;
+        if is_due {
+            self.probed_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Returns whether the silence has lasted for `timeout`, and a probe has had its time.
+    pub(super) fn is_lost(self, timeout: Duration, now: Monotonic) -> bool {
+        let is_unanswered = |at| now.since(at) >= timeout / 2;
+        now.since(self.at) >= timeout && self.probed_at.is_some_and(is_unanswered)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    fn at(ms: u64) -> Monotonic {
+        Monotonic::from_start(Duration::from_millis(ms))
+    }
+
+    #[test]
+    fn contact_is_lost_a_timeout_after_the_last_message() {
+        let mut contact = Contact::at(at(0));
+        let probes = [499, 500, 750].map(|ms| contact.probe(TIMEOUT, at(ms)));
+        assert_eq!(probes, [false, true, false]);
+        assert!(!contact.is_lost(TIMEOUT, at(1_999)) && contact.is_lost(TIMEOUT, at(2_000)));
+    }
+
+    #[test]
+    fn the_followers_of_an_idle_partition_get_time_to_respond() {
+        let mut contact = Contact::at(at(0));
+        assert!(!contact.is_lost(TIMEOUT, at(50_000)));
+        assert!(contact.probe(TIMEOUT, at(50_000)));
+        assert!(!contact.is_lost(TIMEOUT, at(50_999)) && contact.is_lost(TIMEOUT, at(51_000)));
+    }
+}
