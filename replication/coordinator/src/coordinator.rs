@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use types::{Latencies, Offset, ProducerId, TransactionResult};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, CatalogChange};
 use crate::consumer::Job;
 use crate::deleted::TopicsDeleted;
 use crate::error::{AppendFailure, GroupError};
@@ -26,7 +26,6 @@ use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
 use crate::text::GroupId;
 use crate::timers::{TimerKey, Timers};
-use background::Sweep;
 
 /// The maximum number of a group's queued tasks that one call runs.
 const TASKS_MAX: usize = 1_024;
@@ -63,6 +62,16 @@ pub struct Coordinator<C = ()> {
     sweep: Sweep,
     jobs: Vec<Job>,
     events: Vec<Event>,
+}
+
+/// The pass that tells all groups of a metadata change.
+#[derive(Debug, Default)]
+struct Sweep {
+    current: Option<CatalogChange>,
+    /// The last group that the current pass has visited.
+    cursor: Option<GroupId>,
+    /// The changes since the current pass began.
+    next: Option<CatalogChange>,
 }
 
 impl Coordinator {

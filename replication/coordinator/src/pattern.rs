@@ -5,7 +5,8 @@ mod translate;
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::text::TEXT_SIZE_MAX;
-use translate::translate;
+pub use translate::InvalidPattern;
+use translate::{Alphabet, translate};
 
 /// The memory limit of a compiled pattern, and of its cache of states.
 const COMPILED_SIZE_MAX: usize = 1 << 20;
@@ -18,22 +19,6 @@ const SIMPLE_SIZE_MAX: usize = 4 << 10;
 /// the compiled size.
 #[derive(Clone, Debug)]
 pub struct Pattern(Regex);
-
-/// A pattern cannot be compiled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidPattern {
-    #[error("the pattern is not a valid RE2 regular expression")]
-    Syntax,
-    #[error("the pattern is too large")]
-    TooLarge,
-}
-
-/// The characters that names can contain. Classes of Unicode are large, and slow to compile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Alphabet {
-    Ascii,
-    Unicode,
-}
 
 impl Pattern {
     /// Compiles a pattern for any names. This can take too long for a shard.

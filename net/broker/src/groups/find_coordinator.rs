@@ -64,13 +64,14 @@ pub(crate) async fn find_coordinator(
                 return coordinator(key, Err((code, None)));
             }
             let found = prepared.clone().and_then(|()| {
-                let partition = if body.key_type == KEY_TRANSACTION {
-                    crate::transactions::partition_of_key(&shard.image(), &key)
+                let (topic, partition) = if body.key_type == KEY_TRANSACTION {
+                    let partition = crate::transactions::partition_of_key(&shard.image(), &key);
+                    (TRANSACTIONS_TOPIC, partition)
                 } else {
                     let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
-                    partition_of(&shard.image(), &group)
+                    (OFFSETS_TOPIC, partition_of(&shard.image(), &group))
                 };
-                leader(shard, session, partition)
+                leader(shard, session, topic, partition)
             });
             coordinator(key, found)
         })
@@ -126,6 +127,7 @@ async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
 fn leader(
     shard: &Shard,
     session: &Session,
+    topic: &str,
     partition: Option<TopicPartition>,
 ) -> Result<(NodeId, Address), Failure> {
     let image = shard.image();
@@ -133,13 +135,10 @@ fn leader(
     let leader = entry.and_then(|entry| entry.leader);
     let broker = leader.and_then(|node| Some((node, image.broker(node)?)));
     let Some((node, broker)) = broker else {
-        if let Some((id, topic)) = partition.and_then(|id| Some((id, image.topic(id.topic)?))) {
+        if let Some(id) = partition {
             let reason = format!("partition {} has no leader", id.partition.get());
             let coordinators = shard.service::<Coordinators>();
-            coordinators
-                .shared
-                .reasons
-                .unavailable(topic.name.as_str(), &reason);
+            coordinators.shared.reasons.unavailable(topic, &reason);
         }
         return Err((ErrorCode::CoordinatorNotAvailable, None));
     };

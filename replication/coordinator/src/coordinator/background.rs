@@ -8,7 +8,6 @@ use crate::catalog::{Catalog, CatalogChange};
 use crate::consumer::{Job, Plan};
 use crate::queues::Task;
 use crate::response::{Action, Now};
-use crate::text::GroupId;
 use crate::timers::TimerKey;
 
 /// The maximum number of timers that one call runs.
@@ -16,16 +15,6 @@ const TIMERS_MAX: usize = 256;
 
 /// The number of groups that are told of a metadata change in one call.
 const SWEEP_GROUPS_MAX: usize = 16;
-
-/// The pass that tells all groups of a metadata change.
-#[derive(Debug, Default)]
-pub(super) struct Sweep {
-    current: Option<CatalogChange>,
-    /// The last group that the current pass has visited.
-    cursor: Option<GroupId>,
-    /// The changes since the current pass began.
-    next: Option<CatalogChange>,
-}
 
 impl<C: Catalog> Coordinator<C> {
     /// Schedules an update of the groups that a change of the metadata affects.

@@ -5,13 +5,27 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use super::{Alphabet, InvalidPattern};
-
 /// The maximum number of different Unicode classes in a pattern for ASCII names. Each is compiled.
 const UNICODE_CLASSES_MAX: usize = 32;
 
 /// A byte that no ASCII name contains.
 const NOT_ASCII: &str = r"\xFF";
+
+/// A pattern cannot be compiled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPattern {
+    #[error("the pattern is not a valid RE2 regular expression")]
+    Syntax,
+    #[error("the pattern is too large")]
+    TooLarge,
+}
+
+/// The characters that names can contain. Classes of Unicode are large, and slow to compile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Alphabet {
+    Ascii,
+    Unicode,
+}
 
 pub(super) fn translate(text: &str, alphabet: Alphabet) -> Result<String, InvalidPattern> {
     let mut translator = Translator {
