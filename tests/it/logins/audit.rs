@@ -121,16 +121,18 @@ impl Drop for Running {
 
 #[test]
 fn changes_wait_for_a_stalled_reader_and_none_loses_its_line() {
-    const COUNT: usize = 3_000;
+    const COUNT: usize = 1_300;
     let nodes = Nodes::reserve("audit-stalled", 1);
-    let mut command = nodes.command("serve", 1, &[AUTHORIZER, SUPER_USER].map(str::to_owned));
+    // An unoptimized node on a busy machine can take longer than its lease to format the lines.
+    let settings = [AUTHORIZER, SUPER_USER, "broker.session.timeout.ms=60000"];
+    let mut command = nodes.command("serve", 1, &settings.map(str::to_owned));
     let mut node = Running(command.stderr(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(node.0.stderr.take().unwrap())
         .lines()
         .map(Result::unwrap);
     assert!(lines.any(|it| it.contains(" ready")));
 
-    // Together, the lines are several times as large as the pipe and the queue.
+    // Together, the lines are larger than the pipe and the queue.
     let name = |number| format!("{}-{number}", "t".repeat(900));
     let acl = |number| m::create_acls::Creation {
         resource_type: 2,

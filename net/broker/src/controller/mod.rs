@@ -55,4 +55,4 @@ pub use roster::wanted_voters;
 pub use rpc_handlers::{clock_skew, own_status};
 pub(crate) use rpc_service::{BackendFuture, NodeService, PeerBackend};
 pub use state::MetadataError;
-pub(crate) use state::{Metadata, initial_metadata, later_run};
+pub(crate) use state::{Metadata, initial_metadata, later_run, stored_level};

@@ -8,7 +8,7 @@ use controller::{Controller, DecideError, Decision, Image, Record, Request, Sett
 use quorum::Generations;
 use runtime::Watch;
 use storage::split_records;
-use types::quorum::{EntryId, Snapshot};
+use types::quorum::{EntryId, EntryKind, LogContent, Snapshot};
 use types::{NodeId, VoterId};
 
 use super::quorum::StateMachine;
@@ -179,6 +179,20 @@ pub(crate) fn later_run(
     };
     (VoterId::new(member.node(), directory.0) == member && broker.run.generation > latest)
         .then_some(broker)
+}
+
+/// Returns the highest metadata level in a log. Its entry need not be committed, because a level is
+/// proposed only if every broker supports it. What cannot be decoded is reported when it is applied.
+pub(crate) fn stored_level(content: &LogContent) -> u16 {
+    let snapshot = controller::snapshot::decode(&content.snapshot.state);
+    let entries = content.entries.iter();
+    let entries = entries.filter(|it| it.kind == EntryKind::Data);
+    let records = entries.filter_map(|it| split_records(&it.data)).flatten();
+    let levels = records.filter_map(|bytes| match Record::decode(bytes) {
+        Ok(Record::LevelRaised { level }) => Some(level),
+        _ => None,
+    });
+    levels.fold(snapshot.map_or(0, |image| image.level()), u16::max)
 }
 
 /// Creates the empty state machine to which the metadata log is applied.

@@ -23,7 +23,8 @@ use super::worker::Worker;
 use crate::controller::{
     ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, LevelError, MessageQueue,
     NodeListener, NodeService, QuorumDriver, QuorumLinks, ReplicationSink, StartMode,
-    discover_cluster, initial_metadata, introduce, wanted_voters, warn_about_settings,
+    discover_cluster, initial_metadata, introduce, stored_level, wanted_voters,
+    warn_about_settings,
 };
 use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};
@@ -122,6 +123,8 @@ pub(super) async fn join(
     let is_blank =
         content.snapshot.membership == Membership::default() && content.entries.is_empty();
     let transport = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
+    // The listener's task has not run yet.
+    transport.dialer.set_stored_level(stored_level(&content));
     let content = if is_blank {
         bootstrap_or_join(&transport, data, id, &log).await?
     } else {
@@ -293,9 +296,6 @@ fn start_quorum(
     let registry = Rc::downgrade(&controller);
     (transport.dialer)
         .use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
-    let stored = Rc::downgrade(&controller);
-    (transport.dialer)
-        .use_stored_level(move || stored.upgrade().map_or(0, |it| it.image().level()));
     Ok(controller)
 }
 

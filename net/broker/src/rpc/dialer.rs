@@ -40,8 +40,8 @@ pub struct Dialer {
     image: Rc<RefCell<Image>>,
     /// If set, this looks up registered addresses instead of `image`.
     registry: OnceCell<Registry>,
-    /// If set, this returns the metadata level while `image` is still empty.
-    stored_level: OnceCell<Box<dyn Fn() -> u16>>,
+    /// The metadata level on the node's disk, which matters while `image` is still empty.
+    stored_level: Cell<u16>,
     /// The address that each node gave in its last introduction.
     introduced: RefCell<BTreeMap<NodeId, HostPort>>,
     /// The address of the last successful connection to each node.
@@ -62,7 +62,7 @@ impl Dialer {
             identity: Cell::new(identity),
             image,
             registry: OnceCell::new(),
-            stored_level: OnceCell::new(),
+            stored_level: Cell::new(0),
             introduced: RefCell::default(),
             reached: RefCell::default(),
             unencrypted: RefCell::default(),
@@ -81,8 +81,7 @@ impl Dialer {
     /// Returns what this node requires of a new connection. At the security level, every node can
     /// encrypt, so none may connect without.
     pub(crate) fn policy(&self) -> Policy {
-        let stored_level = self.stored_level.get().map_or(0, |level| level());
-        let level = self.image.borrow().level().max(stored_level);
+        let level = self.image.borrow().level().max(self.stored_level.get());
         Policy {
             requires_encryption: self.settings.is_secured || level >= LEVEL_SECURITY,
             encrypts_records: self.settings.encrypts_records,
@@ -112,9 +111,9 @@ impl Dialer {
         self.registry.get_or_init(|| Box::new(registry));
     }
 
-    /// Sets a source of the metadata level that is available before the node has found its quorum.
-    pub(crate) fn use_stored_level(&self, level: impl Fn() -> u16 + 'static) {
-        self.stored_level.get_or_init(|| Box::new(level));
+    /// Records the metadata level that the node knows before it has found its quorum.
+    pub(crate) fn set_stored_level(&self, level: u16) {
+        self.stored_level.set(level);
     }
 
     /// Records the address from a node's introduction.
