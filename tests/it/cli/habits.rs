@@ -100,8 +100,8 @@ fn a_profile_replaces_the_bootstrap_option() {
         .scratch
         .path()
         .join("riverrun/profiles/local.properties");
-    std::fs::write(path, "brokers=x").unwrap();
-    assert!(error_line(&run("topic list")).contains("line 1: unknown key brokers"));
+    std::fs::write(path, "broker.list=x").unwrap();
+    assert!(error_line(&run("topic list")).contains("line 1: unknown key broker.list"));
     run_ok(&format!("topic list -b {address}"));
     run_ok("profile delete local");
     assert!(run_ok("profile list").starts_with("no profiles"));
