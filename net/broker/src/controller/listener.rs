@@ -94,11 +94,8 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                 let address = accepted.peer_addr();
                 if let Err(error) = node.handle_connection(accepted, ticket).await {
                     node.rejections.warn(&address, with_causes(&error));
-                    if let (Error::ClusterMismatch { node: other }, Ok(active)) =
-                        (error, node.service.active())
-                    {
-                        let own = node.dialer.identity().node;
-                        active.controller().on_foreign_node(own, other);
+                    if let Error::ClusterMismatch { node: other } = error {
+                        node.service.on_foreign_node(other);
                     }
                 }
                 drop(permit);

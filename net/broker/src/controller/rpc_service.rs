@@ -90,6 +90,14 @@ impl NodeService {
         Ok(backend.as_ref())
     }
 
+    /// Handles a node that knows the secret but belongs to another cluster.
+    pub(super) fn on_foreign_node(&self, other: NodeId) {
+        if let Some(active) = self.active.get() {
+            let own = self.dialer.identity().node;
+            active.controller().on_foreign_node(own, other);
+        }
+    }
+
     /// Records a new RPC connection from a node.
     pub(crate) fn connected(&self, node: NodeId) {
         if let Some(active) = self.active.get() {
@@ -191,6 +199,13 @@ fn encode<M: wire::schema::Structure>(response: &Result<M, CallRejection>, versi
 
 impl peer::Service for NodeService {
     async fn call(&self, from: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
+        // The handshake could not compare the clusters if this node had none yet.
+        let clusters = from.cluster.zip(self.dialer.identity().cluster);
+        if clusters.is_some_and(|(theirs, own)| theirs != own) {
+            self.on_foreign_node(from.node);
+            let refused: Result<calls::Applied, _> = Err(CallRejection::NotController);
+            return vec![Chunk::Memory(encode(&refused, version))];
+        }
         let result = self.dispatch(from.node, version, &request).await;
         let response = result.unwrap_or_else(|malformed| {
             let refused: Result<calls::Applied, _> =
