@@ -22,6 +22,11 @@ use super::routing::{PendingResponse, allowed_group, submit};
 use crate::api::{
     Access, HandlerResult, RequestContext, decode, limit_repeats, on, op, outcome, respond_later,
 };
+use crate::shard::Shard;
+
+/// The number of topics and partitions above which a description is built and freed on a helper
+/// thread. Each member repeats its list of topics, so there can be millions.
+const ITEMS_INLINE_MAX: usize = 10_000;
 
 /// Handles ConsumerGroupDescribe.
 pub(crate) async fn consumer_group_describe(
@@ -46,12 +51,15 @@ pub(crate) async fn consumer_group_describe(
     let (shard, access) = (Rc::clone(context.shard), context.access.clone());
     Ok(Reply::later(async move {
         let mut groups = Vec::with_capacity(submitted.len());
+        let mut item_count = 0;
         for (group_id, pending) in submitted {
             let mut group = match pending {
                 Err(code) => failed(code.code()),
                 Ok(pending) => match pending.response().await {
                     Ok(GroupResponse::ConsumerDescribe(Ok(it))) => {
-                        described(&access, &shard.image(), &it)
+                        item_count += count_items(&it);
+                        let members = members(&shard, &it, item_count).await;
+                        described(&access, &it, members)
                     }
                     Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
                         // Kafka's tools print this message if there is no classic group either.
@@ -72,8 +80,28 @@ pub(crate) async fn consumer_group_describe(
             groups,
             ..Default::default()
         };
-        respond_later(&response, version, codes)
+        let reply = respond_later(&response, version, codes);
+        if item_count > ITEMS_INLINE_MAX {
+            runtime::offload(move || drop(response)).await;
+        }
+        reply
     }))
+}
+
+fn count_items(group: &DescribedConsumerGroup) -> usize {
+    let count = |it: &DescribedConsumer| 1 + it.subscription.topics.len() + it.target.len();
+    group.members.iter().map(count).sum()
+}
+
+/// Describes the members of a group. `item_count` includes the request's earlier groups.
+async fn members(shard: &Shard, group: &DescribedConsumerGroup, item_count: usize) -> Vec<Member> {
+    let (image, all) = (Image::clone(&shard.image()), group.members.clone());
+    let build = move || -> Vec<Member> { all.iter().map(|it| member(&image, it)).collect() };
+    if item_count > ITEMS_INLINE_MAX {
+        runtime::offload(build).await
+    } else {
+        build()
+    }
 }
 
 fn failed(error_code: i16) -> Group {
@@ -84,8 +112,7 @@ fn failed(error_code: i16) -> Group {
 }
 
 /// Fails if the client may not describe one of the assigned topics.
-fn described(access: &Access, image: &Image, group: &DescribedConsumerGroup) -> Group {
-    let members: Vec<Member> = group.members.iter().map(|it| member(image, it)).collect();
+fn described(access: &Access, group: &DescribedConsumerGroup, members: Vec<Member>) -> Group {
     let assignments = members
         .iter()
         .flat_map(|it| [&it.assignment, &it.target_assignment]);
