@@ -111,8 +111,11 @@ pub(crate) async fn read_range(
             }
             (!is_on_disk(&state, from)).then_some(state.written)
         };
-        if let Some(written) = written {
-            return Ok(RangeRead::Continue(written));
+        match written {
+            Some(written) if written > from => return Ok(RangeRead::Continue(written)),
+            // The log was truncated or reset while the caller waited for it to be loaded.
+            Some(_) => return Ok(RangeRead::Nothing),
+            None => {}
         }
         let read = read_segment(shared, core, from, limits).await;
         let revision_before = std::mem::replace(&mut revision, version(core).0);
