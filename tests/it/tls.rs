@@ -405,7 +405,7 @@ fn no_output_has_a_secret_from_a_file_or_a_provider() {
             .unwrap();
         let archive = String::from_utf8_lossy(&archive.stdout);
         assert!(
-            archive.contains("ssl.key.password") && !archive.contains("zq7"),
+            archive.contains("log.retention.ms") && !archive.contains("zq7"),
             "{content}"
         );
     }

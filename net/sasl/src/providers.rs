@@ -55,6 +55,14 @@ pub fn is_setting(name: &str) -> bool {
     (name.strip_prefix(LIST)).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
+/// Returns whether a secret contains `$(...)`, or a `${` that does not begin a placeholder. A shell,
+/// Compose or Kubernetes was meant to replace it.
+pub fn has_unexpanded_variable(value: &str) -> bool {
+    let is_placeholder = |tail: &str| tail.split_once('}').is_some_and(|it| it.0.contains(':'));
+    value.split("${").skip(1).any(|it| !is_placeholder(it))
+        || value.split("$(").skip(1).any(|it| it.contains(')'))
+}
+
 fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace(['_', '-'], ".")
 }

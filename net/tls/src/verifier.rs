@@ -117,7 +117,7 @@ impl Verifier {
                     now,
                     usage,
                     None,
-                    None,
+                    Some(&check_issuers),
                 );
                 path.map(drop)
             })
@@ -253,6 +253,16 @@ impl Verifier {
         let mut schemes = self.algorithms.supported_schemes();
         schemes.extend(pss::SCHEMES.map(|it| it.0));
         schemes
+    }
+}
+
+/// webpki does not look at the key usage of an intermediate certificate.
+fn check_issuers(path: &webpki::VerifiedPath<'_>) -> Result<(), webpki::Error> {
+    let mut issuers = path.intermediate_certificates();
+    if issuers.all(|it| Certificate::parse(&it.der()).is_some_and(|it| it.may_issue())) {
+        Ok(())
+    } else {
+        Err(webpki::Error::EndEntityUsedAsCa)
     }
 }
 

@@ -363,7 +363,7 @@ fn an_identity_provider_must_have_a_trusted_certificate_for_its_name() {
     let misnamed = get(&root, "127.0.0.1").unwrap_err();
     assert!(misnamed.contains("is not for the host name"), "{misnamed}");
     let foreign = get(&Authority::new("Other").unwrap(), "localhost").unwrap_err();
-    assert!(foreign.contains("is not trusted"), "{foreign}");
+    assert!(foreign.contains("is not in the trust store"), "{foreign}");
 }
 
 /// Runs a shell script in a new directory.
@@ -454,6 +454,8 @@ leaf sha512 p384 $V3 -sha512; KEY=$EC:P-521 leaf of_p521 p521 $V3 -sha512; KEY="
 leaf salt_max rsa $V3 $PSS:max; leaf salt_20 rsa $V3 -sha384 $PSS:20; leaf salt_0 rsa $V3 -sha512 $PSS:0
 leaf forged_pss rsa_twin $V3 $PSS:max; leaf of_pss pss $V3; leaf md5 rsa $V3 -md5
 leaf of_alice alice $V3; leaf of_signer signer $V3; leaf of_leaf sha512 $V3; cat sha512.crt >> of_leaf.pem
+printf 'basicConstraints=CA:TRUE\nkeyUsage=digitalSignature\n' > mute.ext
+leaf mute p384 -extfile mute.ext; leaf of_mute mute $V3; cat mute.crt >> of_mute.pem
 leaf plain p384; leaf plain_forged twin; leaf plain_limited limited; leaf of_plain plain $V3
 "#;
 
@@ -480,6 +482,7 @@ fn certificates_are_judged_as_java_judges_them() {
         ("of_signer", "signer", "is not an authority"),
         ("of_leaf", "sha512", "is not an authority"),
         ("of_leaf", "p384", "is not an authority"),
+        ("of_mute", "p384", "is not an authority"),
         ("plain", "p384", ""),
         ("plain_forged", "p384", "was not signed by"),
         (

@@ -67,12 +67,14 @@ impl Resolver {
             name: secrets::shown_name(key, true),
             why,
         };
-        if let Some(other) = secrets::secret_within(value) {
+        // The options of a JAAS entry are named like secret settings, and the entry is never shown.
+        let is_jaas = normalized(key).ends_with("sasl.jaas.config");
+        if let Some(other) = secrets::secret_within(value).filter(|_| !is_jaas) {
             return Err(error(format!(
                 "the value runs on into the setting {other}; look for a stray backslash or quote"
             )));
         }
-        if secrets::is_secret(key) && secrets::has_unexpanded_variable(value) {
+        if secrets::is_secret(key) && providers::has_unexpanded_variable(value) {
             return Err(error(
                 "the value has a variable that nothing has replaced, and whose name would become \
                  the secret; use a config provider, as in ${env:NAME}"

@@ -12,11 +12,6 @@ const HIDDEN_NAME: &str = "(a name that may be a part of a secret)";
 /// No key is longer, even with the prefix of a listener.
 const NAME_LENGTH_MAX: usize = 160;
 
-fn secret_keys() -> impl Iterator<Item = &'static str> {
-    let rows = security::keys().filter(|row| row.is_secret);
-    rows.map(|row| row.key.name)
-}
-
 /// Returns whether the value of a setting is secret.
 pub(super) fn is_secret(name: &str) -> bool {
     security::find(&normalized(name)).is_some_and(|(_, row)| row.is_secret)
@@ -54,21 +49,5 @@ pub(super) fn secret_within(value: &str) -> Option<&'static str> {
         let mut tails = value.split(key).skip(1);
         tails.any(|tail| !tail.is_empty() && !tail.starts_with(['/', '.', ',', '_']))
     };
-    secret_keys().find(is_assigned)
-}
-
-/// Returns whether a secret contains `${NAME}` or `$(NAME)`, which a shell, Compose or Kubernetes
-/// was meant to replace.
-pub(super) fn has_unexpanded_variable(value: &str) -> bool {
-    let is_name = |name: &str| {
-        let is_part = |it: char| it.is_ascii_alphanumeric() || matches!(it, '_' | '.');
-        name.len() > 1 && name.chars().all(is_part)
-    };
-    [("${", '}'), ("$(", ')')].into_iter().any(|(open, close)| {
-        let mut tails = value.split(open).skip(1);
-        tails.any(|tail| {
-            tail.split_once(close)
-                .is_some_and(|(name, _)| is_name(name))
-        })
-    })
+    security::secret_keys().find(is_assigned)
 }

@@ -76,7 +76,9 @@ impl AdminLogin<'_> {
         let general = SaslConfig::failures_max(&self.shard.config.security.node());
         let limit = policies().filter_map(|it| it.failures_max).min();
         let attempt = Attempt::new(address, user, is_failure);
-        let wait = self.logins.count(attempt, limit.or(general))?;
+        let wait = self
+            .logins
+            .count(attempt, limit.into_iter().chain(general).min())?;
         let delay = policies().map(|it| it.failure_delay).max();
         Some(wait + delay.filter(|_| is_failure).unwrap_or_default())
     }

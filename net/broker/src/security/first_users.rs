@@ -50,6 +50,11 @@ fn parse(text: &str) -> Result<Passwords, String> {
         if !is_valid || password.is_empty() {
             return Err(format!("line {number} is not name:password"));
         }
+        if password.contains("${") || sasl::providers::has_unexpanded_variable(password) {
+            return Err(format!(
+                "line {number} has a placeholder, whose text would become the password"
+            ));
+        }
         let earlier = passwords.insert(name.trim().to_owned(), Secret::new(password));
         if earlier.is_some() {
             return Err(format!("line {number} repeats a user"));

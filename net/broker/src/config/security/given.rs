@@ -208,11 +208,17 @@ fn ignored(entry: &Entry, why: &str) -> Ignored {
 
 /// Returns the reason if a setting is not even checked, as those of a controller listener.
 fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
-    let is_own_login =
-        |start: &&str| name.starts_with(start) || name.contains(&format!(".{start}"));
-    if find(name).is_none()
-        && (OWN_LOGIN.iter().any(is_own_login) || name.ends_with("sasl.oauthbearer.scope"))
-    {
+    // A listener's name, such as `SASL_CLIENT`, can itself look like the beginning of a key.
+    let prefixes = security
+        .listeners()
+        .iter()
+        .map(|it| listener_prefix(&it.name));
+    let unprefixed = prefixes
+        .filter_map(|it| name.strip_prefix(it.as_str()))
+        .max_by_key(|it| it.len());
+    let key = unprefixed.map_or(name, |it| it.strip_prefix("oauthbearer.").unwrap_or(it));
+    let is_own_login = OWN_LOGIN.iter().any(|start| key.starts_with(start));
+    if find(name).is_none() && (is_own_login || key == "sasl.oauthbearer.scope") {
         return Some(BETWEEN_NODES);
     }
     if name.starts_with("listener.name.") {

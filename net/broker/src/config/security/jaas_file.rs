@@ -104,6 +104,9 @@ impl JaasFile {
 
     /// Replaces each `${name}` with a system property. As in Java, a missing one is an error.
     fn expand(&self, value: &str) -> Result<String, NodeConfigError> {
+        if value.split("$(").skip(1).any(|it| it.contains(')')) {
+            return Err(self.error("an option has a variable that nothing has replaced".to_owned()));
+        }
         let (mut expanded, mut rest) = (String::new(), value);
         while let Some((before, after)) = rest.split_once("${")
             && let Some((name, after)) = after.split_once('}')

@@ -24,12 +24,20 @@ pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)
         .min_by_key(|(prefix, _)| prefix.len())
 }
 
+/// Returns the names of the settings with a secret value, including those that have no effect.
+pub(in crate::config) fn secret_keys() -> impl Iterator<Item = &'static str> {
+    let rows = keys().filter(|row| row.is_secret);
+    rows.map(|row| row.key.name).chain([
+        "sasl.oauthbearer.client.credentials.client.secret",
+        "sasl.oauthbearer.assertion.private.key.passphrase",
+    ])
+}
+
 /// Returns the name of a security setting for messages. If it runs on after a secret key, a
 /// separator is missing, and the rest is a part of the secret.
 pub(in crate::config) fn shown_name(name: &str) -> String {
     let key = normalized(name);
-    let secrets = keys().filter(|row| row.is_secret).map(|row| row.key.name);
-    let ends = secrets.filter_map(|secret| Some(key.find(secret)? + secret.len()));
+    let ends = secret_keys().filter_map(|secret| Some(key.find(secret)? + secret.len()));
     match ends.min().filter(|&end| end < name.len()) {
         Some(end) => format!("{}...", &name[..end]),
         None => name.to_owned(),

@@ -16,7 +16,7 @@ mod tests;
 
 pub(super) use given::{GivenSecurity, is_security_name};
 pub(super) use jaas_file::JaasFile;
-pub(super) use keys::{find, keys, shown_name};
+pub(super) use keys::{find, keys, secret_keys, shown_name};
 pub use protocol::Protocol;
 pub(super) use row::SecurityKey;
 pub use settings::{ListenerSecurity, Scope, Security};

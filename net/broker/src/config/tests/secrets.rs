@@ -101,6 +101,9 @@ fn a_placeholder_never_becomes_a_password() {
         (&provider, "${env:ADMIN}", "\"ADMIN\" is not set"),
         (&provider, "${vault:a:b}", "not in config.providers"),
         (&provider, "${ADMIN}", "nothing has replaced"),
+        (&provider, "${ADMIN-x}", "nothing has replaced"),
+        (&provider, "${env:ADMIN", "nothing has replaced"),
+        (&provider, "$(cat /a)", "nothing has replaced"),
         (&provider, "$(ADMIN)", "nothing has replaced"),
         ("config.providers=vault\n", "a", "cannot load Java classes"),
     ] {
@@ -203,6 +206,11 @@ fn a_misspelling_never_turns_a_protection_off() {
     .unwrap();
     for (line, want) in [
         ("authorizer.class=x", "did you mean authorizer.class.name?"),
+        (
+            "listeners=SASL_CLIENT://:1\nlistener.security.protocol.map=SASL_CLIENT:SASL_SSL
+             listener.name.sasl_client.ssl.client.authentication=required",
+            "not supported",
+        ),
         ("ssl.client.authrequired", "not supported"),
     ] {
         assert!(properties(line, &[]).unwrap_err().contains(want), "{line}");
@@ -245,7 +253,7 @@ proptest! {
 
     #[test]
     fn no_secret_setting_is_ever_printed(
-        key in select(security::keys().filter(|it| it.is_secret).map(|it| it.key.name).collect::<Vec<_>>()),
+        key in select(security::secret_keys().collect::<Vec<_>>()),
         prefix in select(vec!["", "listener.name.sasl_ssl.", "listener.name.other.", "admin."]),
         before in select(vec!["rack=a", "num.partitions=1", "ssl.client.auth=none", "super.users=User:a"]),
         value in secret_value(),
@@ -275,6 +283,7 @@ fn a_path_or_a_placeholder_may_be_named_after_a_secret() {
     let text = format!(
         "config.providers=env\nconfig.providers.env.class={ENV_CLASS}
          ssl.keystore.location=/run/ssl.keystore.key/ssl.keystore.key.pem
+         sasl.jaas.config=a.B required ssl.truststore.password=b;
          ssl.key.password=${{env:ssl.key.password}}"
     );
     let (config, _) = properties(&text, &[("ssl.key.password", "a")]).unwrap();
