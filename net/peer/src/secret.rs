@@ -12,8 +12,8 @@ use tls::NodeKey;
 /// The length below which a secret causes a warning.
 const LENGTH_ADVISED: usize = 32;
 
-/// The length below which a second line is taken for the end of a wrapped secret.
-const SECOND_LENGTH_MIN: usize = 16;
+/// The length below which a line is taken for a label, or for the end of a wrapped secret.
+const LINE_LENGTH_MIN: usize = 16;
 
 /// The shared secret that a node must know to join the cluster, or two of them while one replaces
 /// the other. `Debug` does not print it.
@@ -38,12 +38,14 @@ impl Secret {
     /// Each line of a file with two lines is a secret. Older releases take any file for one secret,
     /// so that stays valid too. It is the only reading if a line does not look like a secret.
     pub fn new(text: &str) -> Self {
+        let is_whole = |line: &str| {
+            line.len() >= LINE_LENGTH_MIN
+                && !line.starts_with(['#', ';'])
+                && !line.ends_with(':')
+                && !line.contains(char::is_whitespace)
+        };
         let mut texts = match text.lines().map(str::trim).collect::<Vec<_>>()[..] {
-            [first, second]
-                if second.len() >= SECOND_LENGTH_MIN
-                    && !first.starts_with('#')
-                    && !second.starts_with('#') =>
-            {
+            [first, second] if is_whole(first) && is_whole(second) => {
                 vec![first.to_owned(), second.to_owned()]
             }
             _ => Vec::new(),

@@ -105,6 +105,7 @@ runtime::both_backends!(nodes_connect_if_they_have_a_secret_in_common, |_| async
 runtime::both_backends!(a_part_of_a_wrapped_secret_is_not_accepted, |_| async {
     let line = "a".repeat(64);
     for (part, file) in [
+        ("production", format!("production\n{line}")),
         ("Aw==", format!("{line}\nAw==")),
         (
             "# the secret of the cluster",
