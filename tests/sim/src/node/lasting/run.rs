@@ -9,7 +9,7 @@ use std::time::Duration;
 use broker::shard::Shard;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, Simulation};
-use types::{ErrorCode, LeaderEpoch, Monotonic, ShardId, TopicId};
+use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, ShardId, TopicId};
 use wire::messages::create_topics;
 
 use super::client::{Client, Load, TOPIC, Trace};
@@ -20,6 +20,7 @@ use crate::history::Event;
 use crate::node::admin::Admin;
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::context::ClientContext;
+use crate::node::script::FIRST_DIRECTORY;
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
@@ -28,6 +29,9 @@ const FAULT_TIME: Duration = Duration::from_secs(16);
 
 /// The longest pause that a client of the victim's partitions may see.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The time within which a node that cannot apply metadata must be fenced.
+const FENCING_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// The time within which a slow disk must stop delaying clients.
 const SLOW_DISK_TIME_MAX: Duration = Duration::from_secs(12);
@@ -135,7 +139,10 @@ impl Run<'_> {
 
         let (epochs, start) = (self.leader_epochs(), self.simulation.now());
         self.inject();
-        self.simulation.run_for(FAULT_TIME);
+        self.simulation.run_for(FENCING_TIME_MAX);
+        self.check_fencing();
+        let rest = FAULT_TIME.saturating_sub(FENCING_TIME_MAX);
+        self.simulation.run_for(rest);
         let during = start..self.simulation.now();
         self.check_progress(&during);
         self.check_report();
@@ -375,6 +382,24 @@ impl Run<'_> {
     fn excuses(&self, code: i16) -> bool {
         matches!(self.plan.fault, Fault::AllDisksSlow(_))
             && code == ErrorCode::KafkaStorageError.code()
+    }
+
+    /// Checks that a victim that cannot apply metadata has lost its lease. Its present clients may
+    /// have left anyway, but it would still be given new partitions.
+    fn check_fencing(&mut self) {
+        let applies_metadata = match self.plan.fault {
+            Fault::HungDirectory(path) => !FIRST_DIRECTORY.starts_with(path),
+            Fault::HungShard(_) | Fault::BlockedPort => false,
+            _ => true,
+        };
+        let victim = NodeId(id(self.plan.victim));
+        let is_fenced = self.witness().is_some_and(|shard| {
+            let image = shard.image();
+            image.broker(victim).is_some_and(|it| it.is_fenced)
+        });
+        if !applies_metadata && !is_fenced {
+            self.violate("progress", "the node keeps its lease");
+        }
     }
 
     /// Checks that the other nodes name the victim with the right cause, and no healthy node.
