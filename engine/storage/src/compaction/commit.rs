@@ -228,6 +228,8 @@ impl Compacted {
         if state.summaries.damaged_until.take().is_some() {
             // Any of them may have been rebuilt without the restored batches.
             state.summaries.retain(|_| false);
+            // A truncation may have taken the active segment's list from such a summary.
+            state.summaries.add_unscanned(first..self.next());
         }
         if self.restores_transactions() {
             state.transactions.may_start_at(first);

@@ -180,17 +180,18 @@ impl Log {
                     assert!(end > next);
                     next = end;
                 }
-                Ok(RangeRead::Nothing) => return Ok(result),
+                // After a truncation, an empty result would be mistaken for a compacted range.
+                Ok(RangeRead::Nothing) if self.truncations() == truncations => return Ok(result),
                 Ok(RangeRead::NeedsMemory(size)) => {
                     result.needs_memory = ByteCount(size);
                     return Ok(result);
                 }
                 // Return the valid batches. The next read reports the error.
-                Err(_) if !result.chunks.is_empty() => return Ok(result),
-                Err(error) => {
+                Err(_) | Ok(RangeRead::Nothing) if !result.chunks.is_empty() => return Ok(result),
+                failed @ (Err(_) | Ok(RangeRead::Nothing)) => {
                     // The segment may have been deleted or truncated meanwhile.
                     self.check_range(from)?;
-                    if self.truncations() == truncations {
+                    if let (Err(error), true) = (failed, self.truncations() == truncations) {
                         return Err(self.record_error(error));
                     }
                     (next, truncations) = (from, self.truncations());

@@ -135,6 +135,10 @@ impl Log {
             let before = edition(&self.core);
             limits.until = limits.until.min(self.positions().last_stable);
             let read = self.read_within(from, limits, memory_max).await?;
+            // A reset makes the log forget the transactions of the batches that were just read.
+            if edition(&self.core) != before {
+                continue;
+            }
             let Some(end) = read.end.filter(|_| self.has_transactions()) else {
                 return Ok((read, Vec::new()));
             };

@@ -599,8 +599,8 @@ impl Partition {
         };
         let tombstones_removed = self.log.tombstones_removed();
         let read = self.log.read(from, limits).await?;
-        if self.log.tombstones_removed() != tombstones_removed {
-            // The batches may have values whose tombstones are gone now.
+        if self.log.tombstones_removed() != tombstones_removed || until > self.high_watermark() {
+            // The batches may have values whose tombstones are gone now, or the log was reset.
             return Err(PartitionError::NotAvailable);
         }
         let mut batches = Vec::with_capacity(read.size.as_usize());

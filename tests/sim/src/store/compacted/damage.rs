@@ -75,8 +75,10 @@ impl Replica {
                 .stores
                 .log(self.rng.pick(&[0, REPLICAS - self.number]).into());
             let find = async |from, until| {
-                let is_committed = until <= other.positions().high_watermark;
-                batches(&other, from, until).await.filter(|_| is_committed)
+                let is_committed = || until <= other.positions().high_watermark;
+                let was_committed = is_committed();
+                let found = batches(&other, from, until).await;
+                found.filter(|_| was_committed && is_committed())
             };
             // The other replica may be behind, damaged too, or not compacted far enough.
             let _refused = self.log.repair(segment, find).await;
