@@ -334,7 +334,7 @@ mod tests {
             let side = |min: i16| body! { supported_features: vec![body! { min_version: min }] };
             let mut found = Vec::new();
             let key = ApiKey::ApiVersions;
-            diff(key, "", &side(left), &side(right), &mut found);
+            diff(key, "", [&side(left), &side(right)], &[], &mut found);
             !found.is_empty()
         };
         assert!(!differ(7, 30) && !differ(58, 58));
@@ -347,8 +347,8 @@ mod tests {
         diff(
             ApiKey::Metadata,
             "",
-            &body! { a: vec![1, 2] },
-            &body! { a: vec![1] },
+            [&body! { a: vec![1, 2] }, &body! { a: vec![1] }],
+            &[],
             &mut found,
         );
         let sides = ["2 elements", "1 elements"].map(str::to_owned);

@@ -80,12 +80,11 @@ async fn append(
     let mut results = Vec::with_capacity(parts.len());
     for (slot, (part, target)) in parts.iter().zip(targets).enumerate() {
         if let Some((batch, partition)) = &target {
-            let result = match refusals.remove(&slot) {
-                Some(refusal) => Err(refusal),
-                None => {
-                    let append = pin!(append_in_order(partition, part, *batch, protocol, now));
-                    append_in_time(shard, partition, part.deadline, append).await
-                }
+            let result = if let Some(refusal) = refusals.remove(&slot) {
+                Err(refusal)
+            } else {
+                let append = pin!(append_in_order(partition, part, *batch, protocol, now));
+                append_in_time(shard, partition, part.deadline, append).await
             };
             partition.record_result(*batch, &result);
             results.push(result);

@@ -276,9 +276,9 @@ fn a_leader_stops_if_most_members_contradict_it() {
     let copy = commit_on_two(&mut cluster, ids);
     fork(&mut cluster, ids, copy);
     let leader = cluster.leader();
-    learners
-        .into_iter()
-        .for_each(|id| restart(&mut cluster, id));
+    for id in learners {
+        restart(&mut cluster, id);
+    }
     cluster.tick(10);
     assert_eq!(stopped(&cluster, MessageError::RolledBack), [leader].into());
     assert_eq!(stopped(&cluster, MessageError::Diverged), [].into());

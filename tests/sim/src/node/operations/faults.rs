@@ -182,7 +182,7 @@ impl Run<'_> {
         match &backup {
             None => self.fleet.replace_disk(node),
             Some(backup) if step == Step::RestoreMetadata => {
-                self.fleet.replace_metadata(node, &backup.disk)
+                self.fleet.replace_metadata(node, &backup.disk);
             }
             Some(backup) => self.fleet.handle(node).restore_disk(&backup.disk),
         }

@@ -95,7 +95,7 @@ impl State {
         let violation = Violation { checker, what };
         match &mut *self.deferred.borrow_mut() {
             Some(deferred) if ["records", "ACLs and users", "logins"].contains(&checker) => {
-                deferred.push(violation)
+                deferred.push(violation);
             }
             _ => drop(self.violation.borrow_mut().get_or_insert(violation)),
         }
