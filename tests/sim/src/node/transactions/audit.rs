@@ -96,6 +96,24 @@ async fn read_all(
             pause(&mut caller.rng, 10, 100).await;
             continue;
         };
+        // A former leader keeps a deletion that it could not replicate, so its log can start after
+        // that of its successor. The start is found one offset at a time.
+        let deleted = caller
+            .shared
+            .ledger
+            .borrow()
+            .deletions
+            .get(&partition)
+            .copied();
+        let is_out_of_range = read.offsets.high_watermark == i64::MAX;
+        if is_out_of_range
+            && read.next <= replica.end
+            && replica.end < deleted.unwrap_or(0).min(end_min)
+        {
+            replica.end += 1;
+            replica.log_start = replica.end;
+            continue;
+        }
         if read.next > replica.end {
             deadline = runtime::now().after(ABORT_TIME_MAX);
         }

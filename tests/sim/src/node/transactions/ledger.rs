@@ -58,6 +58,8 @@ pub(super) struct Ledger {
     by_offset: BTreeMap<(Partition, i64), RecordNumber>,
     pub(super) acknowledged_batches: u64,
     pub(super) reads: u64,
+    /// The highest offset below which a DeleteRecords request has asked to delete.
+    pub(super) deletions: BTreeMap<Partition, i64>,
 }
 
 impl Ledger {

@@ -178,6 +178,16 @@ impl Operator {
         self.caller.trace(format_args!(
             "DeleteRecords of {partition:?} below {offset}"
         ));
+        {
+            let mut ledger = self.caller.shared.ledger.borrow_mut();
+            let highest = ledger.deletions.entry(partition).or_default();
+            // Without an offset, the request deletes up to a high watermark that is not known here.
+            *highest = if offset < 0 {
+                i64::MAX
+            } else {
+                offset.max(*highest)
+            };
+        }
         let _any_result = self.caller.call_once(target, &request, i16::MAX).await;
         partition
     }
