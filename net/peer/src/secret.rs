@@ -57,7 +57,7 @@ impl Secret {
         }
     }
 
-    /// Returns whether an accepted secret could be guessed. Whoever poses as a node gets a proof,
+    /// Returns whether an accepted secret could be guessed. A peer posing as a node gets a proof,
     /// and can test guesses against it offline.
     pub fn is_short(&self) -> bool {
         self.texts.iter().any(|it| is_short(it))

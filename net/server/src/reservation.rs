@@ -23,7 +23,7 @@ const LIGHT_WORK_MAX: ByteCount = ByteCount::kib(256);
 #[derive(Clone)]
 pub struct ResponseBudget(Rc<Handle>);
 
-/// What the requests of one connection share.
+/// The state that the requests of one connection share.
 struct Handle {
     budget: Rc<Budget>,
     /// The frame of the request whose [`crate::Service::call`] is running.

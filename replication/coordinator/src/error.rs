@@ -89,7 +89,7 @@ pub enum GroupError {
     ProducerFenced,
 }
 
-/// What keeps a classic group from changing to the consumer protocol.
+/// The reason why a classic group cannot change to the consumer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Obstacle {
     #[error("group.consumer.migration.policy forbids it")]

@@ -1,4 +1,4 @@
-//! What the coordinators of one shard and their handlers have in common.
+//! The state that the coordinators of one shard share with their handlers.
 
 use std::rc::Weak;
 

@@ -196,7 +196,7 @@ impl Done {
     }
 }
 
-/// What remains of a request's batches once they are appended.
+/// The part of a request's batches that is kept once they are appended.
 pub(super) struct Targets {
     partitions: Vec<TopicPartition>,
     deadline: Monotonic,

@@ -21,7 +21,7 @@ pub(crate) struct ConsumerGroup {
     pub(crate) views: BTreeMap<Text, Views>,
     /// Whether `views` lacks topics because of a memory limit.
     pub(crate) is_truncated: bool,
-    /// What has changed since the last job started.
+    /// The changes since the last job started.
     pub(crate) change: Option<CatalogChange>,
     pub(crate) has_new_subscriber: bool,
     /// Set while a job runs. Dropping it abandons the job.
