@@ -62,13 +62,22 @@ const REDIRECT_TIME: Duration = Duration::from_millis(100);
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
 /// Runs one shard of a node from start to stop.
-pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
-    run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
+///
+/// The future is boxed because the compiler generates the code of an `async fn`, and of all that it
+/// awaits, in each crate that polls it. That would compile the broker once for every program.
+pub fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(async move {
+        run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
+    })
 }
 
 /// Runs a new shard from start to stop. The simulator creates its shards itself, to check their
 /// state while they run.
-pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
+pub fn run(shard: Rc<Shard>, plan: Arc<Plan>) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(run_worker(shard, plan))
+}
+
+async fn run_worker(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     shard.register(Rc::new(audit::Backlog(Arc::clone(&plan.audit_backlog))));
     node.start_background();
