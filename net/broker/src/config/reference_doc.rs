@@ -124,7 +124,8 @@ Kafka's other broker configs have no equivalent and are not returned.
 ";
 
 const OTHERS: &str = "
-Consumer groups and client metrics have no configs. All loggers of a broker use the level in `logging.level`.
+Consumer groups have [three configs](groups.md), and client metrics have none. All loggers of a broker use the level in
+`logging.level`.
 ";
 
 fn line(name: &str, key: &Key, second: &str) -> String {
