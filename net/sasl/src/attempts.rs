@@ -6,6 +6,9 @@
 //! Many clients may share an address, so the guesses of one must not lock the others out. A right
 //! password waits as long as a wrong one would, but only failures make later attempts wait. An
 //! attempt is refused only because of failures for its own group of user names.
+//!
+//! A limit on results always lets a faster guesser crowd out others. The names that have already
+//! logged in from an address therefore have their own groups, which invented names cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -21,6 +24,13 @@ const WINDOW: Duration = Duration::from_mins(1);
 /// The time between two failures of a limited address.
 const INTERVAL: Duration = Duration::from_millis(100);
 
+/// The number of failures with a result in one window after which [`SLOW_INTERVAL`] applies. One
+/// group alone cannot reach it.
+const RESULTS_MAX: u32 = 1_000;
+
+/// The time between two failures of a group if an address guesses for many names.
+const SLOW_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The longest that a result is held back. It leaves time to finish before the login's deadline.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -34,11 +44,15 @@ const GROUPS: u8 = 64;
 /// The maximum number of addresses. Beyond it, the one that failed longest ago is forgotten.
 const ADDRESSES_MAX: usize = 10_000;
 
+/// The number of pairs of an address and a user that are remembered. Up to twice as many are kept.
+const KNOWN_MAX: usize = 10_000;
+
 /// A login that has been checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
     address: IpAddr,
-    group: u8,
+    /// The beginning of the hash of the user's name.
+    name: [u8; 8],
     is_failure: bool,
 }
 
@@ -48,7 +62,7 @@ impl Attempt {
         let hash = digest(&SHA256, user.unwrap_or_default().as_bytes());
         Self {
             address: network_of(address),
-            group: hash.as_ref().first().map_or(0, |it| it % GROUPS),
+            name: hash.as_ref().first_chunk().copied().unwrap_or_default(),
             is_failure,
         }
     }
@@ -59,6 +73,8 @@ impl Attempt {
 pub struct Attempts {
     sources: BTreeMap<IpAddr, Source>,
     by_last_failure: BTreeSet<(Monotonic, IpAddr)>,
+    /// The addresses and names of successful logins, in a newer and an older generation.
+    known: [BTreeSet<(IpAddr, [u8; 8])>; 2],
 }
 
 #[derive(Debug)]
@@ -68,7 +84,17 @@ struct Source {
     last_failure: Monotonic,
     limited_until: Monotonic,
     next_result: Monotonic,
-    next_result_of_group: BTreeMap<u8, Monotonic>,
+    known: Groups,
+    unknown: Groups,
+}
+
+/// The failures of a limited address, for either its known or its unknown names.
+#[derive(Debug)]
+struct Groups {
+    window_start: Monotonic,
+    results: u32,
+    slow_until: Monotonic,
+    next_results: BTreeMap<u8, Monotonic>,
 }
 
 impl Attempts {
@@ -88,6 +114,8 @@ impl Attempts {
         let wait = self.wait(attempt, now);
         if attempt.is_failure {
             self.count_failure(attempt.address, failures_max, now);
+        } else if wait.is_some() {
+            self.remember(attempt);
         }
         wait
     }
@@ -108,13 +136,14 @@ impl Attempts {
             return;
         };
         let address = network_of(address);
-        let source = self.sources.entry(address).or_insert(Source {
+        let source = self.sources.entry(address).or_insert_with(|| Source {
             window_start: now,
             failures: 0,
             last_failure: now,
             limited_until: Monotonic::ZERO,
             next_result: now,
-            next_result_of_group: BTreeMap::new(),
+            known: Groups::new(now),
+            unknown: Groups::new(now),
         });
         if now.since(source.window_start) >= WINDOW {
             (source.window_start, source.failures) = (now, 0);
@@ -133,17 +162,34 @@ impl Attempts {
         }
     }
 
+    fn remember(&mut self, attempt: Attempt) {
+        let [newer, older] = &mut self.known;
+        if newer.insert((attempt.address, attempt.name)) && newer.len() >= KNOWN_MAX {
+            *older = std::mem::take(newer);
+        }
+    }
+
     fn wait(&mut self, attempt: Attempt, now: Monotonic) -> Option<Duration> {
+        let login = (attempt.address, attempt.name);
         match self.sources.get_mut(&attempt.address) {
-            Some(source) if now < source.limited_until => source.wait(attempt, now),
+            Some(source) if now < source.limited_until => {
+                let is_known = self.known.iter().any(|it| it.contains(&login));
+                source.wait(attempt, is_known, now)
+            }
             _ => Some(Duration::ZERO),
         }
     }
 }
 
 impl Source {
-    fn wait(&mut self, attempt: Attempt, now: Monotonic) -> Option<Duration> {
-        let next_of_group = self.next_result_of_group.get(&attempt.group);
+    fn wait(&mut self, attempt: Attempt, is_known: bool, now: Monotonic) -> Option<Duration> {
+        let groups = if is_known {
+            &mut self.known
+        } else {
+            &mut self.unknown
+        };
+        let group = attempt.name[0] % GROUPS;
+        let next_of_group = groups.next_results.get(&group);
         let own = next_of_group.map_or(Duration::ZERO, |it| it.since(now));
         if own > WAIT_MAX {
             return None;
@@ -151,9 +197,37 @@ impl Source {
         let shared = self.next_result.since(now).min(SHARED_WAIT_MAX);
         if attempt.is_failure {
             self.next_result = now.after(shared + INTERVAL);
-            (self.next_result_of_group).insert(attempt.group, now.after(own + INTERVAL));
+            let interval = groups.count_result(now);
+            groups.next_results.insert(group, now.after(own + interval));
         }
         Some(own.max(shared))
+    }
+}
+
+impl Groups {
+    fn new(now: Monotonic) -> Self {
+        Self {
+            window_start: now,
+            results: 0,
+            slow_until: Monotonic::ZERO,
+            next_results: BTreeMap::new(),
+        }
+    }
+
+    /// Counts a failure that gets a result, and returns the time for which it occupies its group.
+    fn count_result(&mut self, now: Monotonic) -> Duration {
+        if now.since(self.window_start) >= WINDOW {
+            (self.window_start, self.results) = (now, 0);
+        }
+        self.results = self.results.saturating_add(1);
+        if self.results > RESULTS_MAX {
+            self.slow_until = now.after(WINDOW);
+        }
+        if now < self.slow_until {
+            SLOW_INTERVAL
+        } else {
+            INTERVAL
+        }
     }
 }
 
@@ -230,8 +304,47 @@ mod tests {
             attempts.count(guess, LIMIT, at(2))
         };
         let waits: Vec<Duration> = (0..10_000).filter_map(guess).collect();
-        assert_eq!(waits.len(), 51 * usize::from(GROUPS));
+        // After the first 1,000, each of the 64 groups has room for about four more.
+        assert_eq!(waits.len(), 1_252);
         assert_eq!(waits.iter().filter(|it| it.as_secs() == 0).count(), 10);
+    }
+
+    /// Guesses once a millisecond for three minutes, while the known user bob logs in once a second.
+    /// Returns the number of results in each minute.
+    fn guess_steadily(name: impl Fn(u64) -> String) -> [u32; 3] {
+        let (mut attempts, mut results) = (limited("10.0.0.1"), [0; 3]);
+        let correct = attempt("10.0.0.1", "bob", false);
+        attempts.count(correct, LIMIT, at(1));
+        for (minute, results) in (0..).zip(&mut results) {
+            for millisecond in minute * 60_000..(minute + 1) * 60_000 {
+                let now = at(2).after(Duration::from_millis(millisecond));
+                let guess = attempt("10.0.0.1", &name(millisecond), true);
+                *results += u32::from(attempts.count(guess, LIMIT, now).is_some());
+                if millisecond % 1_000 == 999 {
+                    let wait = attempts.count(correct, LIMIT, now);
+                    assert!(wait.is_some_and(|it| it <= SHARED_WAIT_MAX), "{wait:?}");
+                }
+            }
+        }
+        results
+    }
+
+    #[test]
+    fn steady_guesses_for_many_names_slow_down_and_never_lock_out_a_known_user() {
+        let [first, _, last] = guess_steadily(|number| number.to_string());
+        assert!(first < 5_200, "{first}");
+        assert!(last.abs_diff(60 * 64) < 64, "{last}");
+        assert_eq!(guess_steadily(|_| "alice".to_owned())[2], 60 * 10);
+    }
+
+    #[test]
+    fn known_users_are_remembered_within_a_bound() {
+        let mut attempts = Attempts::default();
+        for number in 0..25_000 {
+            let login = attempt("10.0.0.1", &number.to_string(), false);
+            attempts.count(login, LIMIT, at(1));
+        }
+        assert_eq!(attempts.known.map(|it| it.len()), [5_000, KNOWN_MAX]);
     }
 
     #[test]
