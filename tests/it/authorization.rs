@@ -344,6 +344,47 @@ fn the_controller_judges_a_forwarded_request_by_its_client_and_audits_it() {
     );
 }
 
+/// Any of three voters may be the controller, so two of them forward.
+#[test]
+fn every_voter_applies_the_same_acls_and_the_controller_audits_the_change() {
+    let mut nodes = Nodes::reserve("acl-voters", 3);
+    let open = [AUTHORIZER, "allow.everyone.if.no.acl.found=true"].map(str::to_owned);
+    for id in 1..=3 {
+        nodes.spawn(id, &open);
+    }
+    let mut callers = [1, 2, 3].map(|id| {
+        nodes.await_log(id, " ready");
+        Caller::new(nodes.client_port(id).address(), "client")
+    });
+    // The first ACLs of the cluster and the topics close them to all other operations.
+    grant(&mut callers[0], (CLUSTER, ALTER));
+    nodes.run_ok(
+        "acl add --principal other --operation read --topic t --prefixed",
+        b"",
+    );
+    let names = ["t1", "t2", "t3"];
+    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
+    for (caller, name) in callers.iter_mut().zip(names) {
+        assert_eq!(create(caller, name), TOPIC.1.code());
+    }
+    grant(&mut callers[0], (CLUSTER, CREATE));
+    for (caller, name) in callers.iter_mut().zip(names) {
+        assert_eq!(create(caller, name), 0);
+    }
+    let controller = callers[0].call(&metadata("t1", false), 12).controller_id;
+    let controller = usize::try_from(controller).unwrap();
+    let rule = "Allow User:ANONYMOUS from 127.0.0.1 to Create Cluster";
+    for (id, name) in (1..).zip(names) {
+        let denied = nodes.await_log(controller, &format!("Topic:{name}"));
+        assert!(denied.contains("request denied"), "{denied}");
+        assert_eq!(denied.contains("forwarded"), id != controller, "{denied}");
+    }
+    for name in names {
+        let created = nodes.await_log(controller, &format!("created topic {name}"));
+        assert!(created.contains(rule), "{created}");
+    }
+}
+
 #[test]
 fn refusals_beyond_ten_a_second_are_only_counted() {
     let mut nodes = Nodes::reserve("acl-flood", 1);

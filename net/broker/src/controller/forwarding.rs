@@ -84,8 +84,7 @@ pub(crate) async fn create_topics(
     mut body: create_topics::Request,
     deadline: Monotonic,
 ) -> Option<create_topics::Response> {
-    /// The last version whose response does not list the configs of each topic.
-    const VERSION: i16 = 4;
+    const VERSION: i16 = Caller::CREATE_TOPICS_VERSION;
     if !is_controller_remote(shard) {
         return None;
     }
@@ -103,7 +102,7 @@ pub(super) async fn update_features(
     body: &update_features::Request,
     deadline: Monotonic,
 ) -> Option<update_features::Response> {
-    const VERSION: i16 = 1;
+    const VERSION: i16 = Caller::UPDATE_FEATURES_VERSION;
     if !is_controller_remote(shard) {
         return None;
     }

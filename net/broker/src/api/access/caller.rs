@@ -5,14 +5,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use bytes::Bytes;
 use controller::Image;
 use controller::acl::{Operation, Ruling, Subject};
+use controller::image::LEVEL_FEATURE;
 use server::Session;
 use types::Principal;
+use wire::Message as _;
 use wire::api::ApiKey;
 use wire::cluster::calls::Forward;
+use wire::messages::{create_topics, update_features};
 
 use super::on::Resource;
 use super::op::Op;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, is_internal};
 use crate::mutants::{self, Mutant};
 
 /// A client's status according to the settings of the node that it is connected to.
@@ -39,6 +42,13 @@ impl Caller {
         address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         standing: Standing::Trusted,
     };
+
+    /// The version in which every release sends its own CreateTopics. It is the last one whose
+    /// response does not list the configs of each topic.
+    pub(crate) const CREATE_TOPICS_VERSION: i16 = 4;
+
+    /// The version in which every release sends its own UpdateFeatures.
+    pub(crate) const UPDATE_FEATURES_VERSION: i16 = 1;
 
     /// Describes a client of this node.
     pub(crate) fn of(config: &NodeConfig, principal: Principal, address: IpAddr) -> Self {
@@ -75,7 +85,7 @@ impl Caller {
         let mut caller = Self::of(config, principal, address);
         let is_node = request.is_trusted
             && (&caller.principal, address) == (&Self::NODE.principal, Self::NODE.address)
-            && is_sent_by_nodes(request);
+            && is_sent_by_nodes(config, request);
         if is_node || mutants::is_on(Mutant::ForwardedClientTrusted) {
             caller.standing = Standing::Trusted;
         } else if request.is_checked && !config.has_authorizer() {
@@ -155,13 +165,28 @@ impl Caller {
 }
 
 /// Returns whether nodes send such a request on their own behalf. An older release without an
-/// authorizer forwards the requests of its anonymous clients as [`Caller::NODE`] too.
-fn is_sent_by_nodes(request: &Forward) -> bool {
-    matches!(
-        (ApiKey::from_wire(request.api_key), &*request.client_id),
-        (Some(ApiKey::CreateTopics | ApiKey::UpdateFeatures), "")
-            | (Some(ApiKey::ListOffsets), "metrics")
-    )
+/// authorizer forwards the requests of its anonymous clients as [`Caller::NODE`] too, so only what
+/// a client can also cause indirectly is allowed.
+fn is_sent_by_nodes(config: &NodeConfig, request: &Forward) -> bool {
+    let (body, version) = (&request.body, request.api_version);
+    let is_automatic = |topic: &create_topics::Topic| {
+        topic.assignments.is_empty() && (topic.configs.is_empty() || is_internal(&topic.name))
+    };
+    let is_upgrade = |update: &update_features::Update| {
+        update.feature == LEVEL_FEATURE && update.upgrade_type == update_features::UPGRADE
+    };
+    match (ApiKey::from_wire(request.api_key), &*request.client_id) {
+        (Some(ApiKey::CreateTopics), "") if version == Caller::CREATE_TOPICS_VERSION => {
+            let body = create_topics::Request::decode(body, version);
+            body.is_ok_and(|it| it.topics.iter().all(is_automatic))
+        }
+        (Some(ApiKey::UpdateFeatures), "") if version == Caller::UPDATE_FEATURES_VERSION => {
+            let body = update_features::Request::decode(body, version);
+            config.auto_finalizes && body.is_ok_and(|it| it.feature_updates.iter().all(is_upgrade))
+        }
+        (Some(ApiKey::ListOffsets), "metrics") => true,
+        _ => false,
+    }
 }
 
 fn is_super_user(config: &NodeConfig, principal: &Principal) -> bool {
@@ -185,7 +210,8 @@ mod tests {
 
     /// Returns the caller as a node with an authorizer and no super users sees it.
     fn forwarded(caller: &Caller, version: i16) -> Option<Caller> {
-        let request = caller.forward(ApiKey::CreateTopics, 7, "", Bytes::new());
+        let body = create_topics::Request::default().encode(4).unwrap();
+        let request = caller.forward(ApiKey::CreateTopics, 4, "", body.into_bytes());
         let bytes = encode(&request, version).ok()?.into_bytes();
         let (request, _) = decode(&bytes, version).unwrap();
         Some(Caller::of_forwarded(
@@ -238,6 +264,64 @@ mod tests {
         ] {
             let request = Caller::NODE.forward(key, 0, client_id, Bytes::new());
             assert!(!Caller::of_forwarded(&config, &request).is_trusted());
+        }
+    }
+
+    fn is_node_trusted(settings: &[&str], key: ApiKey, version: i16, body: Bytes) -> bool {
+        let config = NodeConfig::parse("", settings).unwrap();
+        let request = Caller::NODE.forward(key, version, "", body);
+        Caller::of_forwarded(&config, &request).is_trusted()
+    }
+
+    #[test]
+    fn a_node_is_trusted_only_with_the_topics_that_it_creates_automatically() {
+        for (name, configs, assignments, version, want) in [
+            ("a", 0, 0, 4, true),
+            ("__consumer_offsets", 1, 0, 4, true),
+            ("a", 1, 0, 4, false),
+            ("a", 0, 1, 4, false),
+            ("__consumer_offsets", 1, 1, 4, false),
+            ("a", 0, 0, 7, false),
+        ] {
+            let topic = create_topics::Topic {
+                name: name.to_owned(),
+                configs: vec![create_topics::Config::default(); configs],
+                assignments: vec![create_topics::Assignment::default(); assignments],
+                ..Default::default()
+            };
+            let body = create_topics::Request {
+                topics: vec![topic],
+                ..Default::default()
+            };
+            let bytes = body.encode(version).unwrap().into_bytes();
+            let is_trusted = is_node_trusted(&[ON], ApiKey::CreateTopics, version, bytes);
+            assert_eq!(is_trusted, want, "version {version}: {body:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_is_trusted_only_with_an_automatic_upgrade_of_the_level() {
+        let (manual, upgrade) = (
+            [ON, "features.auto.finalize=false"],
+            update_features::UPGRADE,
+        );
+        for (settings, feature, upgrade_type, want) in [
+            (&[ON][..], LEVEL_FEATURE, upgrade, true),
+            (&manual, LEVEL_FEATURE, upgrade, false),
+            (&[ON], LEVEL_FEATURE, upgrade + 1, false),
+            (&[ON], "group.version", upgrade, false),
+        ] {
+            let body = update_features::Request {
+                feature_updates: vec![update_features::Update {
+                    feature: feature.to_owned(),
+                    upgrade_type,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let bytes = body.encode(1).unwrap().into_bytes();
+            let is_trusted = is_node_trusted(settings, ApiKey::UpdateFeatures, 1, bytes);
+            assert_eq!(is_trusted, want, "{settings:?}: {body:?}");
         }
     }
 
