@@ -1,5 +1,6 @@
 //! A minimal HTTP client for the admin port.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -7,10 +8,11 @@ use std::time::Duration;
 
 use broker::causes::with_causes;
 use client::admin::NodeListener;
-use client::blocking::{Cluster, Socket};
+use client::blocking::{Cluster, Peer, Socket};
 use client::security::Security;
 use sasl::Credentials;
 use types::Secret;
+use wire::messages::api_versions;
 
 use crate::failure::Failure;
 use crate::port_owner;
@@ -33,32 +35,32 @@ pub(crate) struct AdminPort {
     own: NodeListener,
     /// The other addresses of the same node, which tell where it runs.
     others: Vec<NodeListener>,
+    /// The local users who may get credentials without TLS.
+    users: BTreeSet<u32>,
 }
 
 impl AdminPort {
     /// Finds the admin port among a node's listeners. `known` has further `host:port` addresses of
-    /// the node.
-    pub(crate) fn of(listeners: Vec<NodeListener>, known: &[String]) -> Option<Self> {
+    /// the node, and `users` is the result of [`trusted_users`].
+    pub(crate) fn of(
+        listeners: Vec<NodeListener>,
+        known: &[String],
+        users: &BTreeSet<u32>,
+    ) -> Option<Self> {
         let (admin, mut others): (Vec<_>, Vec<_>) =
             (listeners.into_iter()).partition(|it| it.name == ADMIN_LISTENER);
         // A loopback address for other nodes says nothing about where a node runs.
         let internal = others.split_off(others.len().min(1));
         others.extend(internal.into_iter().filter(|it| !is_loopback(it)));
-        others.extend(known.iter().filter_map(|address| {
-            let (host, port) = address.rsplit_once(':')?;
-            Some(NodeListener {
-                name: String::new(),
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port: port.parse().ok()?,
-            })
-        }));
+        others.extend(known.iter().filter_map(|it| listener_at(it)));
         let own = admin.into_iter().next()?;
-        Some(Self { own, others })
+        let users = users.clone();
+        Some(Self { own, others, users })
     }
 
     /// Fails for a loopback address of another machine, which would lead to some other program.
     fn check_reachable(&self) -> Result<(), Failure> {
-        if !is_loopback(&self.own) || self.others.iter().any(is_local) {
+        if !is_loopback(&self.own) || self.others.iter().any(|it| is_local(&it.host)) {
             return Ok(());
         }
         let hint = "run this command there, or set admin.listen to an address of that machine";
@@ -68,8 +70,11 @@ impl AdminPort {
     /// Returns whether a connection stays on this machine and ends at the node. Any local user can
     /// listen on a free port, for example if only the Kafka port is forwarded to this machine.
     fn is_private(&self, peer: SocketAddr) -> bool {
-        let is_node = |it: &NodeListener| is_local(it) && port_owner::is_same(it.port, peer.port());
-        peer.ip().to_canonical().is_loopback() && self.others.iter().any(is_node)
+        let is_node =
+            |it: &NodeListener| is_local(&it.host) && port_owner::is_same(it.port, peer.port());
+        peer.ip().to_canonical().is_loopback()
+            && port_owner::user(peer.port()).is_some_and(|it| self.users.contains(&it))
+            && self.others.iter().any(is_node)
     }
 }
 
@@ -79,14 +84,52 @@ impl fmt::Display for AdminPort {
     }
 }
 
+/// Returns root, this user, and the local users whose brokers have just accepted a login. All ports
+/// of a stopped node are free, so owning them proves nothing. `known` has the bootstrap addresses
+/// if the cluster has only one node.
+pub(crate) fn trusted_users(cluster: &mut Cluster, known: &[String]) -> BTreeSet<u32> {
+    let mut users = BTreeSet::from([0, rustix::process::geteuid().as_raw()]);
+    if !cluster.options().security.has_sasl() {
+        return users;
+    }
+    let brokers = cluster.metadata().brokers.clone().into_iter();
+    let mut peers: Vec<_> = brokers
+        .map(|(node, it)| (Peer::Node(node), it.host, it.port))
+        .collect();
+    // With several addresses, it is not known which one has responded.
+    if let [only] = known {
+        peers.extend(listener_at(only).map(|it| (Peer::Any, it.host, it.port)));
+    }
+    for (peer, host, port) in peers {
+        if is_local(&host)
+            && let Some(user) = port_owner::user(port).filter(|it| !users.contains(it))
+            && cluster
+                .call_at_most(peer, &api_versions::Request::default(), 0)
+                .is_ok()
+        {
+            users.insert(user);
+        }
+    }
+    users
+}
+
+fn listener_at(address: &str) -> Option<NodeListener> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some(NodeListener {
+        name: String::new(),
+        host: host.trim_matches(['[', ']']).to_owned(),
+        port: port.parse().ok()?,
+    })
+}
+
 fn is_loopback(listener: &NodeListener) -> bool {
     let address = listener.host.parse::<IpAddr>();
     address.map_or(listener.host == "localhost", |it| it.is_loopback())
 }
 
-/// Returns whether a listener's host is this machine. Only its own addresses can be bound.
-fn is_local(listener: &NodeListener) -> bool {
-    UdpSocket::bind((listener.host.as_str(), 0)).is_ok()
+/// Returns whether a host is this machine. Only its own addresses can be bound.
+fn is_local(host: &str) -> bool {
+    UdpSocket::bind((host, 0)).is_ok()
 }
 
 /// The TLS settings and the credentials for admin ports.
@@ -200,13 +243,17 @@ mod tests {
 
     /// Returns the request that a local admin port gets if the node's Kafka listener is `kafka`.
     fn request_head(kafka: NodeListener) -> Result<String, Failure> {
+        request_head_trusting(kafka, rustix::process::geteuid().as_raw())
+    }
+
+    fn request_head_trusting(kafka: NodeListener, trusted: u32) -> Result<String, Failure> {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let admin = listener(
             ADMIN_LISTENER,
             "127.0.0.1",
             server.local_addr().unwrap().port(),
         );
-        let port = AdminPort::of(vec![kafka, admin], &[]).unwrap();
+        let port = AdminPort::of(vec![kafka, admin], &[], &BTreeSet::from([trusted])).unwrap();
         let echo = move || {
             let (stream, _) = server.accept().unwrap();
             let (mut reader, mut head) = (BufReader::new(&stream), String::new());
@@ -233,6 +280,15 @@ mod tests {
         assert!(error.to_string().contains("on the node's own machine"));
         // Nothing listens on port 0, so the admin port belongs to another program.
         let head = request_head(listener("PLAINTEXT", "127.0.0.1", 0)).unwrap();
+        assert!(!head.contains("authorization"), "{head}");
+    }
+
+    #[test]
+    fn a_user_who_only_holds_the_ports_of_a_stopped_node_gets_no_password() {
+        let kafka = TcpListener::bind("127.0.0.1:0").unwrap();
+        let kafka = listener("SASL_SSL", "127.0.0.1", kafka.local_addr().unwrap().port());
+        let other = rustix::process::geteuid().as_raw() ^ 1;
+        let head = request_head_trusting(kafka, other).unwrap();
         assert!(!head.contains("authorization"), "{head}");
     }
 }

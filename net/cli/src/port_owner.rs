@@ -44,9 +44,13 @@ pub(crate) fn of(port: u16) -> Option<Owner> {
 
 /// Returns whether both ports are listened on by one user, and by one process if that is visible.
 pub(crate) fn is_same(one: u16, other: u16) -> bool {
-    let users = |port| -> BTreeSet<u32> { listening(port).iter().map(|it| it.user).collect() };
-    let owners = users(one);
-    owners.len() == 1 && owners == users(other) && of(one) == of(other)
+    user(one).is_some_and(|it| user(other) == Some(it)) && of(one) == of(other)
+}
+
+/// Returns the ID of the user who listens on `port`, if exactly one does.
+pub(crate) fn user(port: u16) -> Option<u32> {
+    let mut users: BTreeSet<u32> = listening(port).iter().map(|it| it.user).collect();
+    users.pop_first().filter(|_| users.is_empty())
 }
 
 /// A listening socket.

@@ -114,11 +114,12 @@ pub(crate) fn admin_addresses(
     let nodes = Admin::new(cluster).quorum()?.listeners;
     // A single node is also at the bootstrap address, even if it advertises that of a proxy.
     let known = if nodes.len() == 1 {
-        cluster.bootstrap()
+        cluster.bootstrap().to_vec()
     } else {
-        &[]
+        Vec::new()
     };
-    let admin = |(node, listeners)| (node, AdminPort::of(listeners, known));
+    let users = http::trusted_users(cluster, &known);
+    let admin = |(node, listeners)| (node, AdminPort::of(listeners, &known, &users));
     Ok(nodes.into_iter().map(admin).collect())
 }
 
