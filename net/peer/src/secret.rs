@@ -63,6 +63,11 @@ impl Secret {
         self.texts.iter().any(|it| is_short(it))
     }
 
+    /// Returns whether each of two lines is accepted on its own.
+    pub fn has_two_lines(&self) -> bool {
+        self.texts.len() > 1
+    }
+
     /// Derives a key from the first secret. Returns `None` if that is short, because whatever is
     /// computed from the key would allow guesses to be tested.
     pub fn derive(&self, purpose: &str) -> Option<Vec<u8>> {

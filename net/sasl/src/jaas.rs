@@ -9,6 +9,8 @@ use std::str::Chars;
 
 use types::Secret;
 
+use crate::providers;
+
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// One login module with its options.
@@ -16,6 +18,14 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 pub struct Entry {
     pub class: String,
     pub options: BTreeMap<String, Secret>,
+}
+
+impl Entry {
+    /// Returns whether the password of a PLAIN user is a shell variable without braces.
+    pub fn has_bare_variable(&self) -> bool {
+        let mut users = self.options.iter().filter(|it| it.0.starts_with("user_"));
+        users.any(|(_, password)| providers::is_bare_variable(password.expose()))
+    }
 }
 
 /// A syntax error. It quotes nothing, because any part of a malformed value may be a password.

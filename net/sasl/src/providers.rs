@@ -63,6 +63,23 @@ pub fn has_unexpanded_variable(value: &str) -> bool {
         || value.split("$(").skip(1).any(|it| it.contains(')'))
 }
 
+/// Returns whether a text in which no provider applies has `${` or `$(...)`.
+pub fn has_placeholder(text: &str) -> bool {
+    text.contains("${") || has_unexpanded_variable(text)
+}
+
+/// Returns whether a whole password is a shell variable without braces. Other passwords that begin
+/// with a dollar sign are common, so the name must be in upper case or refer to a secret.
+pub fn is_bare_variable(password: &str) -> bool {
+    let Some(name) = password.trim().trim_matches(['"', '\'']).strip_prefix('$') else {
+        return false;
+    };
+    let upper = name.to_ascii_uppercase();
+    name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
+        && (name.chars()).all(|it| it.is_ascii_alphanumeric() || it == '_')
+        && (name == upper || upper.contains("PASS") || upper.contains("SECRET"))
+}
+
 fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace(['_', '-'], ".")
 }
@@ -320,6 +337,16 @@ mod tests {
                 (Err(error), Err(want)) => assert!(error.contains(want), "{value}: {error}"),
                 (other, _) => panic!("{value}: {other:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn only_a_whole_password_that_looks_like_a_variable_is_one() {
+        for variable in ["$PW", "$ADMIN_2", "$adminPassword", "\"$A\" ", "$my_secret"] {
+            assert!(is_bare_variable(variable), "{variable}");
+        }
+        for password in ["$", "$ecret1", "PA$$WORD", "$2A$10", "$A!", "$100", "$A B"] {
+            assert!(!is_bare_variable(password), "{password}");
         }
     }
 

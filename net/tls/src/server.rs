@@ -30,6 +30,7 @@ pub struct ServerTls {
     config: Arc<ServerConfig>,
     chain: Vec<Certificate>,
     trusted: Vec<Certificate>,
+    trusts_key_store: bool,
 }
 
 impl ServerTls {
@@ -70,7 +71,12 @@ impl ServerTls {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)));
         disable_resumption(&mut config);
+        let trusts_key_store = client_auth != ClientAuth::None
+            && trusted.len() > 1
+            && trusted.iter().any(Certificate::may_issue)
+            && String::from_utf8_lossy(&contents.truststore).contains("PRIVATE KEY-----");
         Ok(Self {
+            trusts_key_store,
             config: Arc::new(config),
             chain: identity.chain,
             trusted,
@@ -95,6 +101,12 @@ impl ServerTls {
     /// Returns the certificates of the trust store.
     pub fn trusted(&self) -> &[Certificate] {
         &self.trusted
+    }
+
+    /// Returns whether the trust store is a PEM key store whose authorities vouch for clients. Kafka
+    /// trusts them too, but they may be there only because they have issued the key's certificate.
+    pub fn trusts_key_store(&self) -> bool {
+        self.trusts_key_store
     }
 
     /// Returns the issuer at which the chain ends, unless that is a root, or is in the trust store

@@ -1,5 +1,7 @@
 //! The admin port and the console obey the same users and ACLs as the Kafka listeners.
 
+use std::time::{Duration, Instant};
+
 use sasl::oauth::basic_authorization;
 use wire::messages::create_acls;
 
@@ -182,4 +184,49 @@ fn the_command_line_logs_in_to_a_local_admin_port_without_tls() {
     let top = node.run_ok(&format!("top --once --interval 100ms {login}"), b"");
     assert!(!top.contains("HTTP"), "{top}");
     node.await_log(1, "mechanism=\"Basic\"");
+}
+
+#[test]
+fn the_admin_port_has_the_strictest_limit_of_the_node_and_its_listeners() {
+    const KEY: &str = "connection.failed.authentication.max.per.minute";
+    for (of_node, of_listener) in [(1, 0), (0, 1), (1, 1_000)] {
+        let general = format!("{KEY}={of_node}");
+        let own = format!("listener.name.sasl_plaintext.{KEY}={of_listener}");
+        // Without SCRAM and the usual delay, only the limit takes time.
+        let fast = [
+            "sasl.enabled.mechanisms=PLAIN",
+            "connection.failed.authentication.delay.ms=0",
+        ];
+        let node = Secured::start("login-strictest", &[&general, &own, fast[0], fast[1]]);
+        let (wrong, started) = (basic_authorization("alice", "wrong"), Instant::now());
+        for _ in 0..7 {
+            assert_eq!(node.get("/metrics", Some(&wrong)).0, 401);
+        }
+        let right = basic_authorization("alice", &format!("{PASSWORD}alice"));
+        assert_eq!(node.get("/metrics", Some(&right)).0, 200);
+        assert!(started.elapsed() >= Duration::from_millis(600), "{own}");
+    }
+}
+
+#[test]
+fn a_dedicated_controller_accepts_the_passwords_of_its_enabled_scram_mechanisms() {
+    for (mechanisms, status) in [("SCRAM-SHA-512", 200), ("PLAIN", 401)] {
+        let mut node = Secured::reserve("login-controller", 1);
+        node.set(&[AUTHORIZER, "super.users=User:admin"]);
+        let mechanisms = format!("sasl.enabled.mechanisms={mechanisms}");
+        let own = [
+            "process.roles=controller",
+            "listen=127.0.0.1:0",
+            &mechanisms,
+        ];
+        node.spawn_with(1, &own);
+        node.await_log(1, "created the user admin");
+        let get = |user, password: &str| {
+            let header = basic_authorization(user, &format!("{PASSWORD}{password}"));
+            node.get("/metrics", Some(&header)).0
+        };
+        assert_eq!(get("admin", "admin"), status, "{mechanisms}");
+        assert_eq!([get("admin", "wrong"), get("alice", "alice")], [401, 401]);
+        assert_eq!(node.get("/metrics", None).0, 401);
+    }
 }

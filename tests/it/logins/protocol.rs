@@ -99,6 +99,28 @@ fn failures_look_alike_and_are_slowed_down() {
     assert!(started.elapsed() >= Duration::from_millis(500));
 }
 
+/// Otherwise a guesser would not need to wait for the results of its wrong passwords.
+#[test]
+fn a_correct_login_waits_behind_the_failures_of_its_address() {
+    let limit = "connection.failed.authentication.max.per.minute=1";
+    let node = Secured::start("login-waiting", &[limit]);
+    let mut callers: Vec<_> = (0..8).map(|_| node.caller()).collect();
+    for caller in &mut callers {
+        assert_eq!(handshake(caller, "PLAIN").error_code, 0);
+    }
+    let started = Instant::now();
+    for caller in &mut callers {
+        let auth_bytes = "\0alice\0wrong".into();
+        caller.send(&sasl_authenticate::Request { auth_bytes }, 2);
+    }
+    for _ in &callers {
+        node.await_log(1, "authentication failed");
+    }
+    // The first failure starts the limit, and the last may not have been counted yet.
+    assert!(log_in(&mut node.caller(), &plain("alice")).is_ok());
+    assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
 /// Returns how many of `count` simultaneous logins succeed. Each must get a verdict.
 fn at_once(node: &Secured, count: usize, credentials: &Credentials) -> usize {
     let address = node.address(1);

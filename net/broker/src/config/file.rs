@@ -27,11 +27,27 @@ pub(super) struct Given {
     keys: BTreeMap<&'static str, String>,
     /// These are checked last, because their meaning depends on the listeners.
     pub(super) security: GivenSecurity,
+    /// Whether `listen` is one address without a name, which its checked text does not show.
+    is_listener_unnamed: bool,
 }
 
 impl Given {
     pub(super) fn new() -> Self {
         Self::default()
+    }
+
+    /// Checks a value, and records it in place of an earlier one.
+    pub(super) fn set(
+        &mut self,
+        location: Location,
+        key: &Key,
+        typed: &str,
+    ) -> Result<(), NodeConfigError> {
+        self.keys.insert(key.name, check(location, key, typed)?);
+        if key.name == "listen" {
+            self.is_listener_unnamed = !typed.contains("://");
+        }
+        Ok(())
     }
 }
 
@@ -69,7 +85,16 @@ impl NodeConfig {
     /// Builds a configuration from individually valid values, and checks that they are consistent.
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
         let mut config = Self::from_given(given.keys);
+        let promised = given.security.first_protection();
         config.security = given.security.check(&config.listen)?;
+        let is_open = !config.security.has_tls_listener() && !config.security.authenticates();
+        if given.is_listener_unnamed
+            && is_open
+            && config.is_broker()
+            && let Some(key) = promised
+        {
+            return Err(NodeConfigError::Unnamed { key });
+        }
         let super_users = config.super_users.iter().flat_map(|it| it.split(';'));
         let mut super_users = super_users.map(str::trim).filter(|it| !it.is_empty());
         if let Some(entry) = super_users.find(|it| !it.contains(':')) {
@@ -109,7 +134,7 @@ pub(super) fn settings<S: AsRef<str>>(
         } else {
             let text = unquoted(value.trim());
             let key = find(location, name, &DeValue::String(text.into()))?;
-            given.insert(key.name, check(location, key, text)?);
+            given.set(location, key, text)?;
         }
     }
     Ok(())
@@ -152,7 +177,7 @@ pub(super) fn read(toml: &str, resolver: &Resolver) -> Result<Given, NodeConfigE
         }
         let key = find(location, &leaf.name, leaf.value)?;
         let typed = resolver.resolve(location, key.name, &text(location, key, leaf.value)?)?;
-        let text = check(location, key, &typed)?;
+        given.set(location, key, &typed)?;
         if let Some(first) = locations.insert(key.name, location) {
             let key = key.name;
             return Err(NodeConfigError::Duplicate {
@@ -161,7 +186,6 @@ pub(super) fn read(toml: &str, resolver: &Resolver) -> Result<Given, NodeConfigE
                 first,
             });
         }
-        given.insert(key.name, text);
     }
     Ok(given)
 }
@@ -241,7 +265,7 @@ fn find(
     Err(NodeConfigError::Unknown { location, unknown })
 }
 
-pub(super) fn check(location: Location, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
+fn check(location: Location, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
     key.read(typed).map_err(|refusal| NodeConfigError::Refused {
         location,
         key: key.name,

@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 
+use sasl::jaas;
 use sasl::providers::{self, Providers};
 use types::Secret;
 
@@ -74,7 +75,9 @@ impl Resolver {
                 "the value runs on into the setting {other}; look for a stray backslash or quote"
             )));
         }
-        if secrets::is_secret(key) && providers::has_unexpanded_variable(value) {
+        // A store does not open with a wrong password, but a user would get it.
+        let is_bare = is_jaas && jaas::parse(value).is_ok_and(|it| it.has_bare_variable());
+        if is_bare || secrets::is_secret(key) && providers::has_unexpanded_variable(value) {
             return Err(error(
                 "the value has a variable that nothing has replaced, and whose name would become \
                  the secret; use a config provider, as in ${env:NAME}"

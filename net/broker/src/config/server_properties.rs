@@ -3,7 +3,7 @@
 //!
 //! Security settings are passed on verbatim, to be checked together with those from other sources.
 
-use super::file::{Given, Ignored, Location, NodeConfigError, check};
+use super::file::{Given, Ignored, Location, NodeConfigError};
 use super::kafka_cluster::{self, Context};
 use super::kafka_names::{Equivalent, KAFKA_NAMES};
 use super::kafka_sources::{KafkaSetting, KafkaSettings};
@@ -85,9 +85,7 @@ impl Reader {
             self.ignore(property, format!("{} is already set", key.name));
             return Ok(());
         }
-        let text = check(property.location, key, typed)?;
-        self.given.insert(key.name, text);
-        Ok(())
+        self.given.set(property.location, key, typed)
     }
 
     /// Copies the properties that have the same name as a riverrun key.

@@ -228,10 +228,7 @@ impl<'a> Variable<'a> {
             let is_overridden = self.is_fallback && given.contains_key(key.name);
             if !is_empty && !is_overridden {
                 let value = resolve()?;
-                given.insert(
-                    key.name,
-                    file::check(location, key, file::unquoted(value.trim()))?,
-                );
+                given.set(location, key, file::unquoted(value.trim()))?;
             }
         } else if let Some(nearest) = advice::nearest_key(name) {
             if !is_empty {

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use peer::Secret;
+use sasl::providers;
 use types::{NodeId, VoterId};
 use wire::cluster::calls::Introduction;
 
@@ -46,6 +47,8 @@ pub enum SettingsError {
     },
     #[error("cluster.secret.file {path} is empty")]
     SecretEmpty { path: PathBuf },
+    #[error("cluster.secret.file {path} has a placeholder, whose text would become the secret")]
+    SecretPlaceholder { path: PathBuf },
     #[error(
         "node {node} is not in quorum.voters: set cluster.listen to the address on which other nodes reach it"
     )]
@@ -74,6 +77,9 @@ impl ClusterSettings {
         let secret = secret.trim();
         if secret.is_empty() {
             return Err(SettingsError::SecretEmpty { path });
+        }
+        if is_placeholder(secret) {
+            return Err(SettingsError::SecretPlaceholder { path });
         }
         Self::with_secret(config, secret).map(Some)
     }
@@ -127,5 +133,41 @@ impl ClusterSettings {
         let mut ids: Vec<NodeId> = self.voters.iter().map(|voter| voter.node).collect();
         ids.sort_unstable();
         ids
+    }
+}
+
+/// Returns whether a whole secret is a placeholder. A random one may contain `${` by chance, and a
+/// file with two lines must stay valid, so that a cluster can replace such a secret.
+fn is_placeholder(secret: &str) -> bool {
+    let secret = secret.trim_matches(['"', '\'']);
+    let is_enclosed = |(start, end)| secret.starts_with(start) && secret.ends_with(end);
+    !secret.contains('\n')
+        && ([("${", '}'), ("$(", ')')].into_iter().any(is_enclosed)
+            || providers::is_bare_variable(secret))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_placeholder_never_becomes_the_cluster_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let setting = format!("cluster.secret.file={}", file.path().display());
+        let config = NodeConfig::parse("", &["node.id=1", "quorum.voters=1@h:1", &setting]);
+        let config = config.unwrap();
+        for (secret, is_refused) in [
+            ("${file:/run/secrets/kafka.properties:cluster}\n", true),
+            ("$(openssl rand -hex 32)", true),
+            ("\"$CLUSTER_SECRET\"", true),
+            ("a$(b)c${d}", false),
+            ("${CLUSTER_SECRET}\n0123456789abcdef0123456789abcdef", false),
+        ] {
+            std::fs::write(&file, secret).unwrap();
+            match ClusterSettings::read(&config) {
+                Err(SettingsError::SecretPlaceholder { .. }) => assert!(is_refused, "{secret}"),
+                other => assert!(other.is_ok() && !is_refused, "{secret}"),
+            }
+        }
     }
 }

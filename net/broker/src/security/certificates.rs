@@ -93,6 +93,11 @@ impl Certificates {
         &self.0
     }
 
+    /// Returns a warning for each port that may trust more clients than its operator intends.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|it| it.warning())
+    }
+
     pub(crate) fn listener(&self, name: &str) -> Option<Arc<dyn Encryption>> {
         let found = self.0.iter().find(|it| it.name == name)?;
         Some(Arc::clone(found) as Arc<dyn Encryption>)
@@ -172,12 +177,25 @@ impl ListenerTls {
         Arc::clone(&lock(&self.current))
     }
 
+    fn warning(&self) -> Option<String> {
+        self.current().trusts_key_store().then(|| {
+            format!(
+                "listener {}: the trust store has a private key, and every authority in its chain \
+                 vouches for clients; use a file with only the certificates that you trust",
+                self.name
+            )
+        })
+    }
+
     /// Logs the certificate in use. This blocks, since it may read the system's authorities.
     pub(crate) fn announce(&self, message: &str) {
         let (listener, current) = (&self.name, self.current());
         let own = &current.chain()[0];
         let expires = format_time(own.not_after);
         tracing::info!(listener, subject = ?own.subject, %expires, "{message}");
+        if let Some(warning) = self.warning() {
+            tracing::warn!("{warning}");
+        }
         // Without a trust store, nothing says which authority the clients know.
         if !current.trusted().is_empty()
             && let Some(issuer) = current.unknown_issuer()

@@ -9,6 +9,7 @@ use controller::credential::{CredentialChange, USERS_MAX};
 use controller::image::LEVEL_SECURITY;
 use controller::{Reply, Request};
 use runtime::LogRateLimiter;
+use sasl::providers;
 use sasl::scram::{self, Credential, Hash};
 use types::{ByteCount, Secret};
 
@@ -38,6 +39,13 @@ pub(super) async fn read(path: &Path) -> Result<Passwords, String> {
     parsed.map_err(|reason| format!("{KEY} {}: {reason}", path.display()))
 }
 
+/// Fails as [`read`] would. This blocks.
+pub(super) fn check(path: &Path) -> Result<(), String> {
+    let text = providers::read_text(path).map_err(|error| error.to_string());
+    let parsed = text.and_then(|text| parse(&text).map(drop));
+    parsed.map_err(|reason| format!("{KEY} {}: {reason}", path.display()))
+}
+
 /// Parses `name:password` lines. Errors quote nothing, because a line may be only a password.
 fn parse(text: &str) -> Result<Passwords, String> {
     let mut passwords = Passwords::new();
@@ -50,7 +58,8 @@ fn parse(text: &str) -> Result<Passwords, String> {
         if !is_valid || password.is_empty() {
             return Err(format!("line {number} is not name:password"));
         }
-        if password.contains("${") || sasl::providers::has_unexpanded_variable(password) {
+        // The colon may be the one inside a placeholder.
+        if providers::has_placeholder(line) || providers::is_bare_variable(password) {
             return Err(format!(
                 "line {number} has a placeholder, whose text would become the password"
             ));
@@ -140,5 +149,21 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap_err(), want);
         }
+    }
+
+    #[test]
+    fn a_placeholder_never_becomes_a_user_or_a_password() {
+        for line in [
+            "admin:${env:ADMIN}",
+            "admin:${ADMIN}",
+            "admin:$(cat /a)",
+            "admin:$ADMIN",
+            "${env:FIRST_USERS}",
+            "${NAME}:hunter2",
+        ] {
+            let error = parse(&format!("a:b\n{line}")).unwrap_err();
+            assert!(error.starts_with("line 2 has a placeholder"), "{line}");
+        }
+        assert!(parse("a:$ecret\nb:pa$$word(1)").is_ok());
     }
 }

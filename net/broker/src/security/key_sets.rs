@@ -163,11 +163,34 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Removes the user information and the query from a URL.
+/// Removes the user information, the query and the fragment from a URL.
 fn without_secrets(url: &str) -> String {
-    let url = url.split_once('?').map_or(url, |(start, _)| start);
-    match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://{rest}"),
-        _ => url.to_owned(),
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (start, end) = rest.split_once(['?', '#']).unwrap_or((rest, ""));
+    // The at sign may follow a password that was not escaped, or be a part of the query.
+    if end.contains('@') {
+        return format!("{scheme}://[hidden]");
+    }
+    format!(
+        "{scheme}://{}",
+        start.rsplit('@').next().unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_logged_without_anything_that_could_be_a_secret() {
+        for (url, want) in [
+            ("https://h:1/keys", "https://h:1/keys"),
+            ("https://u:zq7/@7@h/keys?token=zq7", "https://h/keys"),
+            ("https://h/keys#zq7", "https://h/keys"),
+            ("https://u:zq7?7@h/keys", "https://[hidden]"),
+            ("https://h/keys?user=a@b&token=zq7", "https://[hidden]"),
+        ] {
+            assert_eq!(without_secrets(url), want);
+        }
     }
 }

@@ -22,7 +22,7 @@ use super::first_users;
 use super::key_sets::KeySource;
 use super::scram::stored_credential;
 use crate::api::audit;
-use crate::config::{KeyLocation, SaslConfig};
+use crate::config::{KeyLocation, NodeConfig, SaslConfig};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
@@ -159,6 +159,13 @@ impl Logins {
         let found = sources.iter().find(|(it, _)| it == location);
         found.map(|(_, source)| Rc::clone(source))
     }
+}
+
+/// Fails if a node would not start with its SASL settings or its first users. This blocks.
+pub fn check_logins(config: &NodeConfig) -> Result<(), String> {
+    SaslConfig::of_listeners(&config.security)?;
+    let path = config.security.node().text(first_users::KEY);
+    path.map_or(Ok(()), |it| first_users::check(Path::new(it)))
 }
 
 /// Waits until the node knows the cluster's users. Clients give up after a failed login, so a new

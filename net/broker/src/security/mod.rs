@@ -13,6 +13,7 @@ mod scram;
 pub(crate) use acls::{create_acls, delete_acls, describe_acls};
 pub(crate) use admin_logins::AdminLogin;
 pub use certificates::{CertificateError, Certificates, ListenerTls};
+pub use logins::check_logins;
 pub(crate) use logins::{Logins, SaslAuthenticator};
 #[cfg(test)]
 pub(crate) use metrics::SECURITY_METRICS;

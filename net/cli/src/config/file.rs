@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use broker::rpc::ClusterSettings;
-use broker::security::Certificates;
+use broker::security::{Certificates, check_logins};
 use serde_json::json;
 
 use crate::args::OutputFormat;
@@ -57,10 +57,20 @@ impl Loaded {
         for ignored in &self.ignored {
             tracing::warn!("{ignored}");
         }
-        if let Some(warning) = self.config.missing_secret_warning() {
+        if let Some(warning) = secret_warning(&self.config) {
             tracing::warn!("{warning}");
         }
     }
+}
+
+/// Returns a warning if the cluster has no secret, or two.
+fn secret_warning(config: &NodeConfig) -> Option<String> {
+    // No rule can tell every label from a weak secret that is being replaced.
+    const TWO: &str = "cluster.secret.file has two lines, and each alone lets a node join; unless \
+                       you are replacing the secret, keep only a random one";
+    let cluster = ClusterSettings::read(config).ok().flatten();
+    let has_two = cluster.is_some_and(|it| it.secret.has_two_lines());
+    (config.missing_secret_warning()).or_else(|| has_two.then(|| TWO.to_owned()))
 }
 
 /// Loads the file, if any, then applies the environment and `set`. A file whose name ends in
@@ -112,7 +122,11 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     let Loaded { config, ignored } = load(Some(&command.file), &command.set)?;
     // Run the same checks across keys as `serve` does.
     ClusterSettings::read(&config)?;
-    Certificates::load(&config)?;
+    let mut warnings: Vec<_> = Certificates::load(&config)?.warnings().collect();
+    warnings.extend(secret_warning(&config));
+    // This shell may lack the node's KAFKA_OPTS, so the file itself may still be right.
+    let refusal = check_logins(&config).err();
+    warnings.extend(refusal.map(|reason| format!("a node would not start here: {reason}")));
     let mut given: BTreeMap<&str, &str> = config.security.shown().collect();
     for (key, value) in config.all_given() {
         given.insert(key, value);
@@ -128,7 +142,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     for ignored in &ignored {
         writeln!(text, "{ignored}")?;
     }
-    if let Some(warning) = config.missing_secret_warning() {
+    for warning in &warnings {
         writeln!(text, "{warning}")?;
     }
     let ignored = ignored
@@ -140,6 +154,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
             "file": command.file,
             "configs": given,
             "ignored": ignored.collect::<Vec<_>>(),
+            "warnings": warnings,
         }),
     };
     Ok(report.print(command.output)?)

@@ -51,6 +51,15 @@ const OWN_LOGIN: &[&str] = &[
 /// The beginnings of listener names that promise a protection.
 const PROTECTED_NAMES: &[&str] = &["SSL", "TLS", "MTLS", "SASL"];
 
+/// The keys that have no purpose unless a listener uses TLS or SASL.
+const PROTECTIONS: &[&str] = &[
+    "ssl.keystore.location",
+    "ssl.keystore.key",
+    "ssl.client.auth",
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+];
+
 /// The reasons why some families of Kafka's settings are not supported.
 const UNSUPPORTED: &[(&str, &str)] = &[
     ("kerberos", "Kerberos is not supported"),
@@ -100,6 +109,17 @@ impl GivenSecurity {
         self.entries
             .insert(normalized(name), entry)
             .map(|it| it.location)
+    }
+
+    /// Returns a key which shows that the operator expects TLS or SASL on a listener.
+    pub(in crate::config) fn first_protection(&self) -> Option<&'static str> {
+        self.entries.iter().find_map(|(name, entry)| {
+            let (prefix, row) = find(name)?;
+            let value = unquoted(entry.value.expose().trim());
+            let is_on = !value.is_empty() && !value.eq_ignore_ascii_case("none");
+            Some(row.key.name)
+                .filter(|key| is_on && prefix != "admin." && PROTECTIONS.contains(key))
+        })
     }
 
     /// Checks all settings against the table and the node's client listeners.

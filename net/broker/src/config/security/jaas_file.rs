@@ -81,6 +81,9 @@ impl JaasFile {
             if modules.peek().is_none() && mechanism == Mechanism::Plain {
                 return Err(self.error(format!("its section {own} or {SECTION} needs {class}")));
             }
+            if modules.clone().any(jaas::Entry::has_bare_variable) {
+                return Err(self.unreplaced());
+            }
             // As in Kafka, the first module that has an option decides.
             let mut options = BTreeMap::new();
             for (name, value) in modules.flat_map(|it| &it.options) {
@@ -104,9 +107,6 @@ impl JaasFile {
 
     /// Replaces each `${name}` with a system property. As in Java, a missing one is an error.
     fn expand(&self, value: &str) -> Result<String, NodeConfigError> {
-        if value.split("$(").skip(1).any(|it| it.contains(')')) {
-            return Err(self.error("an option has a variable that nothing has replaced".to_owned()));
-        }
         let (mut expanded, mut rest) = (String::new(), value);
         while let Some((before, after)) = rest.split_once("${")
             && let Some((name, after)) = after.split_once('}')
@@ -114,10 +114,22 @@ impl JaasFile {
             let property = self.properties.get(name).ok_or_else(|| {
                 self.error("an option has a placeholder that no -D option defines".to_owned())
             })?;
+            if providers::is_bare_variable(property.expose()) {
+                return Err(self.unreplaced());
+            }
             expanded.extend([before, property.expose()]);
             rest = after;
         }
-        Ok(expanded + rest)
+        expanded.push_str(rest);
+        // The variable may be in the file, or in a property that Kubernetes was meant to fill.
+        if providers::has_placeholder(&expanded) {
+            return Err(self.unreplaced());
+        }
+        Ok(expanded)
+    }
+
+    fn unreplaced(&self) -> NodeConfigError {
+        self.error("an option has a variable that nothing has replaced".to_owned())
     }
 }
 

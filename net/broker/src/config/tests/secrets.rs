@@ -105,6 +105,7 @@ fn a_placeholder_never_becomes_a_password() {
         (&provider, "${env:ADMIN", "nothing has replaced"),
         (&provider, "$(cat /a)", "nothing has replaced"),
         (&provider, "$(ADMIN)", "nothing has replaced"),
+        ("", "$ADMIN_PASSWORD", "nothing has replaced"),
         ("config.providers=vault\n", "a", "cannot load Java classes"),
     ] {
         let text = format!("{LOGIN}{before}sasl.jaas.config={PLAIN} user_a=\"{password}\";");
@@ -117,7 +118,7 @@ fn a_placeholder_never_becomes_a_password() {
 fn a_jaas_file_supplies_the_users_that_no_setting_does() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let options = format!(
-        "-Dp=two -Djava.security.auth.login.config={}",
+        "-Dp=two -Dk=$(ADMIN) -Db=$ADMIN -Djava.security.auth.login.config={}",
         file.path().display()
     );
     let load = |content: &str, more: &str| {
@@ -142,6 +143,11 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
         ("KafkaServer {", "a section is not of the form"),
         ("KafkaServer { a.B required; };", "needs org.apache"),
         (&own.replace("${p}", "${q}"), "no -D option defines"),
+        (&own.replace("${p}", "$(cat /a)"), "nothing has replaced"),
+        (&own.replace("${p}", "${env:ADMIN"), "nothing has replaced"),
+        (&own.replace("${p}", "$ADMIN"), "nothing has replaced"),
+        (&own.replace("${p}", "${k}"), "nothing has replaced"),
+        (&own.replace("${p}", "${b}"), "nothing has replaced"),
     ] {
         let error = load(content, "").unwrap_err();
         assert!(
@@ -214,6 +220,46 @@ fn a_misspelling_never_turns_a_protection_off() {
         ("ssl.client.authrequired", "not supported"),
     ] {
         assert!(properties(line, &[]).unwrap_err().contains(want), "{line}");
+    }
+}
+
+#[test]
+fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
+    for protection in [
+        "ssl.keystore.location=/k",
+        "ssl.client.auth=required",
+        "sasl.enabled.mechanisms=PLAIN",
+        "listener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN",
+    ] {
+        let fallback = [("RIVERRUN_FALLBACK_LISTEN", "h:1")];
+        for refused in [
+            load(ConfigText::Toml(b"listen='h:1'"), &[], &[protection]),
+            load(ConfigText::Properties(b"listen=h:1"), &[], &[protection]),
+            load(ConfigText::None, &fallback, &[protection]),
+            load(
+                ConfigText::None,
+                &[],
+                &["listen=SSL://h:1", "listen=h:1", protection],
+            ),
+        ] {
+            let error = refused.unwrap_err();
+            assert!(error.contains("has no name"), "{protection}: {error}");
+        }
+        for accepted in [
+            &["listen=h:1", "listen=PLAINTEXT://h:1"][..],
+            &["listen=h:1,SASL_SSL://h:2"],
+            &["listen=h:1", "listener.security.protocol.map=PLAINTEXT:SSL"],
+            &["listen=h:1", "process.roles=controller"],
+        ] {
+            NodeConfig::parse("", &[accepted, &[protection]].concat()).unwrap();
+        }
+    }
+    for harmless in [
+        "admin.ssl.keystore.location=/k",
+        "ssl.client.auth=none",
+        "connection.failed.authentication.max.per.minute=5",
+    ] {
+        NodeConfig::parse("", &["listen=h:1", harmless]).unwrap();
     }
 }
 
