@@ -206,15 +206,6 @@ class Traffic:
         consumer.close()
         observer.close()
 
-    def _admin_with_controller(self) -> AdminClient:
-        """Returns a new client, after a few attempts to start from a node that knows a controller."""
-        for _ in range(5):
-            admin = AdminClient(self.common)
-            with suppress(KafkaException):
-                if admin.list_topics(timeout=1).controller_id >= 0:
-                    break
-        return admin
-
     def _administer(self) -> None:
         admin = AdminClient(self.common)
         topics = self.history.topics
@@ -230,9 +221,8 @@ class Traffic:
                     topics[name] = False
                 self.last_changed = began
             except KafkaException:
-                # The change may still have been applied. librdkafka keeps sending to the controller that it knows for as
-                # long as that node accepts connections, even if the node is cut off from the others.
-                admin = self._admin_with_controller()
+                # The change may still have been applied.
+                pass
             time.sleep(TOPIC_SECONDS)
         self.history.final_topics = set(admin.list_topics(timeout=10).topics)
 

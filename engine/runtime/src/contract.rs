@@ -19,7 +19,7 @@
 //! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
 //! | `File` | Like [`crate::File`], with the backend's own buffer and reader types. The only write method is `async fn write(&self, buffer, from: usize, position: u64, Synced) -> (AlignedBuffer, io::Result<usize>)`, which may be short. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
 //! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>` |
-//! | `isolate_directory`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
+//! | `isolate_directory`, `offload_disk_operations`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
 //! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |
 //! | `Listener` | `fn bind(SocketAddr) -> io::Result<Self>`, `local_addr(&self) -> SocketAddr`, `async accept(&self) -> io::Result<Accepted>` |
 //! | `Accepted` | `Send`, `peer_addr`, `local_addr`, `fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)>` and its inverse `async fn reunite(ReadHalf, WriteHalf)` |
@@ -33,7 +33,6 @@
 //! | `launch`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -274,14 +273,4 @@ pub fn is_disk_full(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
-}
-
-/// Acts on the listeners of this process without the shards that own them. Failures are ignored,
-/// because the supervisor repeats the calls for as long as it needs them.
-pub trait Ports {
-    /// Shuts down every connection that the listener at an address has accepted.
-    fn disconnect(&self, listener: SocketAddr);
-
-    /// Accepts the pending connections of a listener, sends `response` on each, and closes them.
-    fn refuse(&self, listener: SocketAddr, response: &[u8]);
 }

@@ -50,6 +50,18 @@ impl Default for Pacer {
     }
 }
 
+/// Where the computations of a handshake run.
+#[derive(Clone, Copy)]
+pub enum Pacing<'a> {
+    /// On the shard, at once. This suits the side that connects.
+    Immediate,
+    /// On the shard, in turn. This needs cheap keys, but proceeds whenever the shard does.
+    OnShard(&'a Pacer),
+    /// On the shard's low-priority thread, which other processes can starve. An RSA signature takes
+    /// milliseconds, which is too long to occupy the shard.
+    InBackground(&'a Pacer),
+}
+
 /// Runs the handshake of `cipher`. From then on, the two halves decrypt and encrypt.
 ///
 /// On failure, the peer has been told why, and the connection can only be closed.
@@ -58,16 +70,16 @@ pub async fn handshake(
     writer: &mut ChunkWriter,
     cipher: Box<dyn Cipher>,
 ) -> io::Result<()> {
-    paced_handshake(reader, writer, cipher, None, |_| {}).await
+    paced_handshake(reader, writer, cipher, Pacing::Immediate, |_| {}).await
 }
 
-/// Like [`handshake`], but computes in `pacer`, and passes the size of the received bytes that it
-/// holds to `holds` whenever that grows.
+/// Like [`handshake`], but computes as `pacing` says, and passes the size of the received bytes
+/// that it holds to `holds` whenever that grows.
 pub async fn paced_handshake(
     reader: &mut FrameReader,
     writer: &mut ChunkWriter,
     cipher: Box<dyn Cipher>,
-    pacer: Option<&Pacer>,
+    pacing: Pacing<'_>,
     mut holds: impl FnMut(ByteCount),
 ) -> io::Result<()> {
     let mut encrypted = Encrypted::new(cipher, &reader.take_buffered());
@@ -77,10 +89,10 @@ pub async fn paced_handshake(
         holds(received.into());
         let step = move || (encrypted.decrypt(&mut BytesMut::new()), encrypted);
         let stepped;
-        (stepped, encrypted) = match pacer {
-            // An RSA signature takes milliseconds, which is too long to occupy the shard.
-            Some(pacer) => pacer.in_turn(in_background(step)).await,
-            None => step(),
+        (stepped, encrypted) = match pacing {
+            Pacing::Immediate => step(),
+            Pacing::OnShard(pacer) => pacer.run(step).await,
+            Pacing::InBackground(pacer) => pacer.in_turn(in_background(step)).await,
         };
         let outgoing = encrypted.take_outgoing();
         writer.queue(Chunk::Memory(outgoing));

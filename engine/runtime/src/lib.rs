@@ -55,6 +55,7 @@ mod handshake;
 mod log_rate_limiter;
 mod mesh;
 mod oneshot;
+mod ports;
 mod process;
 mod queue;
 mod resolver;
@@ -80,22 +81,23 @@ pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, LaunchError, LaunchOptions, LockError, OpenMode,
-    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Ports, Queue, Signal, Stalls, Synced,
-    Transferred, is_disk_full,
+    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls, Synced, Transferred,
+    is_disk_full,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
-    isolate_directory, list_dir, lock_file, read_file, remove_dir_all, remove_file, rename,
-    sync_dir, write_file_durably,
+    isolate_directory, list_dir, lock_file, offload_disk_operations, read_file, remove_dir_all,
+    remove_file, rename, sync_dir, write_file_durably,
 };
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};
 pub use group::TaskGroup;
-pub use handshake::{Pacer, handshake, paced_handshake, simulated_cipher};
+pub use handshake::{Pacer, Pacing, handshake, paced_handshake, simulated_cipher};
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
+pub use ports::{NewCipher, Ports};
 pub use process::{
     ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, raise_limits,
     resident_memory,

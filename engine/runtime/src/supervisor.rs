@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::contract::Ports;
+use crate::ports::Ports;
 
 backend_enum!(
     #[expect(dead_code, reason = "held until it is dropped")]

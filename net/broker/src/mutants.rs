@@ -54,6 +54,8 @@ types::mutants! {
         StaleMetadataKeepsClients,
         /// A node that refuses a partition names itself as its leader in the error response.
         StaleLeaderHinted,
+        /// A leader that reaches the controller but none of its followers keeps its partitions.
+        DesertedLeaderStays,
         /// A leader whose disk is slow keeps its partitions.
         SlowLeaderStays,
         /// A leader whose disk is slow hands over even if its followers are just as slow.
@@ -70,5 +72,9 @@ types::mutants! {
 
         /// A refused batch holds back the later ones on its connection only if its sequence is 0.
         OnlySequenceZeroComesFirst,
+        /// A plain batch of a forgotten producer overtakes one that its shard has refused.
+        RefusedPlainBatchOvertaken,
+        /// A marker waits for a hung directory without a limit, and the later ones wait for it.
+        MarkerWaitsWithoutLimit,
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Accepted, Chunk, ChunkWriter, Connection, Either, FrameReader, Pacer, race};
+use runtime::{Accepted, Chunk, ChunkWriter, Connection, Either, FrameReader, Pacer, Pacing, race};
 use types::{ByteCount, NodeId, ShardId};
 use wire::api::VersionRange;
 use wire::cluster::{Challenge, Hello, Proof, VERSION_MAX, VERSION_MIN, Verdict, decode, encode};
@@ -230,7 +230,7 @@ async fn dial_with(
             return Err(Error::NoCommonVersion { node: peer.node });
         }
         if policy.encrypts(version, purpose, peer_asks) {
-            handshake.encrypt(None, |_| {}).await?;
+            handshake.encrypt(Pacing::Immediate, |_| {}).await?;
         }
         if !handshake.exchange_proofs(version, offered).await? {
             // Wait for the verdict, because closing with unread data could reset the connection and
@@ -257,7 +257,8 @@ async fn dial_with(
 /// Performs the server side of the handshake. On failure, sends the reason if possible and closes
 /// the connection.
 ///
-/// The TLS handshake is computed in `pacer`, and `holds` is told about its memory.
+/// The TLS handshake is computed in `pacer`, and `holds` is told about its memory. It stays on the
+/// shard, because leases depend on it and the keys of nodes are cheap.
 pub async fn admit(
     accepted: Accepted,
     own: &Identity,
@@ -294,7 +295,7 @@ pub async fn admit(
             return Err(unsupported);
         };
         if policy.encrypts(version, purpose, peer_asks) {
-            handshake.encrypt(Some(pacer), holds).await?;
+            handshake.encrypt(Pacing::OnShard(pacer), holds).await?;
         }
         // The listener proves first only in version 0, whose nodes know one secret.
         let offered = secret.candidates().next_back().expect("there is a secret");
@@ -319,6 +320,21 @@ pub async fn admit(
         })
     })
     .await
+}
+
+/// Returns the frame with which a listener that cannot run [`admit`] responds to a greeting. The
+/// other node fails with [`Error::Refused`]. Nothing authenticates the reason.
+pub fn refusal_frame(own: NodeId, reason: String) -> Vec<u8> {
+    let body = encoded(&Challenge {
+        version: VERSION_MAX,
+        node_id: own.0,
+        cluster_id: [0; 16],
+        shards: 1,
+        nonce: [0; 16],
+        refusal: Some(reason),
+    });
+    let length = i32::try_from(body.len()).expect("a reason is short");
+    [&length.to_be_bytes()[..], &body].concat()
 }
 
 async fn with_timeout<T>(handshake: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
@@ -398,11 +414,11 @@ impl<'a> Handshake<'a> {
     /// two nodes end up with different transcripts.
     async fn encrypt(
         &mut self,
-        pacer: Option<&Pacer>,
+        pacing: Pacing<'_>,
         holds: impl FnMut(ByteCount),
     ) -> Result<(), Error> {
         let (cipher, own) = self.secret.cipher(self.side)?;
-        runtime::paced_handshake(&mut self.reader, &mut self.writer, cipher, pacer, holds).await?;
+        runtime::paced_handshake(&mut self.reader, &mut self.writer, cipher, pacing, holds).await?;
         let peer = self.reader.peer_credential().ok_or(Error::NotAPeer)?.into();
         self.transcript.extend(match self.side {
             Side::Dialer => [own, peer],

@@ -24,6 +24,6 @@ mod secret;
 pub use calls::{Caller, Lost, Service, serve_calls};
 pub use handshake::{
     Admitted, Connected, ENCRYPTED_VERSION, Error, Identity, Policy, Purpose, admit, dial,
-    queue_frame,
+    queue_frame, refusal_frame,
 };
 pub use secret::Secret;

@@ -2,13 +2,15 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use peer::{
     Admitted, Caller, Connected, Error, Identity, Policy, Purpose, Secret, Service, dial,
     queue_frame,
 };
-use runtime::{Accepted, Chunk, ChunkWriter, FrameReader, Listener, Pacer, Queue};
+use runtime::{Accepted, Chunk, ChunkWriter, FrameReader, Listener, Pacer, Queue, Records};
 use types::{ByteCount, NodeId, ShardId};
 use wire::cluster::{Challenge, Hello, Proof, decode, encode};
 
@@ -385,3 +387,77 @@ runtime::both_backends!(
         assert!(caller.is_lost());
     }
 );
+
+runtime::both_backends!(a_refusal_frame_carries_its_reason, |_| async {
+    let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port is free");
+    let address = listener.local_addr();
+    let refusing = runtime::spawn(Queue::Latency, async move {
+        let accepted = listener.accept().await.and_then(Accepted::into_connection);
+        let mut halves = accepted.expect("the dialer connects").split();
+        receive(&mut halves).await;
+        let frame = peer::refusal_frame(NodeId(2), "why".to_owned());
+        halves.1.queue(Chunk::Memory(frame.into()));
+        halves.1.flush().await.expect("the dialer waits");
+        halves
+    });
+    let (own, secret, policy) = (node(1, 7), Secret::new("s"), Policy::default());
+    let dialed = dial(address, &own, &secret, policy, Purpose::Quorum, ShardId(0)).await;
+    assert!(matches!(dialed, Err(Error::Refused { reason }) if reason == "why"));
+    drop(refusing.await);
+});
+
+/// Occupies the thread that computes its handshake, until its channel is closed.
+#[cfg(feature = "uring")]
+struct Stuck(std::sync::mpsc::Receiver<()>, Arc<AtomicBool>);
+
+#[cfg(feature = "uring")]
+impl runtime::Cipher for Stuck {
+    fn decrypt(&mut self, _: &mut Records, _: &mut dyn FnMut(&[u8])) -> std::io::Result<()> {
+        self.1.store(true, Ordering::Relaxed);
+        self.0.recv().map_err(std::io::Error::other)
+    }
+
+    fn encrypt(&mut self, _: &mut Records, _: &[u8]) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn close(&mut self, _: &mut Records) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn is_handshaking(&self) -> bool {
+        true
+    }
+
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
+
+    fn peer_credential(&self) -> Option<&[u8]> {
+        None
+    }
+}
+
+#[test]
+#[cfg(feature = "uring")]
+fn nodes_connect_while_the_thread_for_client_handshakes_does_not_run() {
+    let test = |_: runtime::Mesh<(), ()>| async {
+        let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let client = runtime::connect(listener.local_addr()).await.unwrap();
+        let (_release, released) = std::sync::mpsc::channel();
+        let is_stuck = Arc::new(AtomicBool::new(false));
+        let cipher = Box::new(Stuck(released, Arc::clone(&is_stuck)));
+        let _client = runtime::spawn(Queue::Latency, async move {
+            let ((mut reader, mut writer), pacer) = (client.split(), Pacer::new());
+            let pacing = runtime::Pacing::InBackground(&pacer);
+            runtime::paced_handshake(&mut reader, &mut writer, cipher, pacing, |_| {}).await
+        });
+        while !is_stuck.load(Ordering::Relaxed) {
+            runtime::sleep(std::time::Duration::from_millis(1)).await;
+        }
+        let (connected, admitted) = handshake((node(1, 7), "s"), (node(2, 7), "s")).await;
+        assert_eq!(connected.unwrap().peer, node(2, 7));
+        assert_eq!(admitted.unwrap().peer, node(1, 7));
+    };
+    runtime::launch(&runtime::LaunchOptions::default(), test).unwrap();
+}

@@ -6,6 +6,7 @@
 //! | tiny frames | the first few tiny requests of each connection, which never wait | | |
 //! | control frames | requests other than Produce, Fetch and ListOffsets | 1/4 | 1/32 |
 //! | produce frames | Produce requests, until their batches are appended | 1/2 | |
+//! | stalled frames | Produce requests of connections whose appends have had to wait | 1/4 | |
 //! | fetch and lookup frames | Fetch and ListOffsets requests | 1/16 each | |
 //! | large frames | any request above [`SMALL_FRAME_MAX`] | 1/4 | |
 //! | slow frames | any request that arrives slowly | 1/4 | |
@@ -33,6 +34,7 @@ pub(crate) enum Account {
     TinyFrames,
     ControlFrames,
     ProduceFrames,
+    StalledFrames,
     FetchFrames,
     LookupFrames,
     LargeFrames,
@@ -50,10 +52,11 @@ pub(crate) enum Account {
 
 impl Account {
     /// All accounts in declaration order, so that an account is its own index.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::TinyFrames,
         Self::ControlFrames,
         Self::ProduceFrames,
+        Self::StalledFrames,
         Self::FetchFrames,
         Self::LookupFrames,
         Self::LargeFrames,
@@ -99,9 +102,11 @@ impl Account {
             // They are a fixed cost per connection, which does not count against the total.
             Self::TinyFrames => 0,
             Self::ProduceFrames | Self::FetchResponses | Self::QueuedResponses => total / 2,
-            Self::ControlFrames | Self::LargeFrames | Self::SlowFrames | Self::ControlResponses => {
-                total / 4
-            }
+            Self::ControlFrames
+            | Self::StalledFrames
+            | Self::LargeFrames
+            | Self::SlowFrames
+            | Self::ControlResponses => total / 4,
             Self::HeavyWork | Self::HeavyFetchWork => total / 8,
             Self::FetchFrames | Self::LookupFrames | Self::ParkedFrames | Self::ProduceWork => {
                 total / 16
@@ -125,6 +130,7 @@ impl Account {
             Self::TinyFrames
                 | Self::ControlFrames
                 | Self::ProduceFrames
+                | Self::StalledFrames
                 | Self::FetchFrames
                 | Self::LookupFrames
                 | Self::LargeFrames

@@ -1,6 +1,6 @@
 //! State shared between the two halves of a connection, and between all connections of a shard.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use runtime::{Pacer, Traffic};
@@ -37,6 +37,8 @@ pub(crate) struct Connection<S> {
     pub(crate) window: Window<Pending>,
     pub(crate) liveness: Liveness,
     pub(crate) traffic: Traffic,
+    /// The time until which its Produce requests use the account for stalled frames.
+    pub(crate) stalled_until: Cell<Monotonic>,
     /// Set if the connection is new and its listener is secured.
     pub(crate) ticket: Option<Ticket>,
 }

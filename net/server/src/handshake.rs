@@ -1,7 +1,7 @@
 //! The server side of a TLS handshake, within the limits for unauthenticated connections.
 
 use bytes::Bytes;
-use runtime::{Chunk, ChunkWriter, FrameReader, Pacer};
+use runtime::{Chunk, ChunkWriter, FrameReader, Pacer, Pacing};
 use types::{ByteCount, Principal};
 
 use crate::endpoint::Encryption;
@@ -40,7 +40,8 @@ pub async fn handshake(
         }
     }
     let holds = |received: ByteCount| ticket.charge(ByteCount(STATE_SIZE.0 + received.0));
-    let done = runtime::paced_handshake(reader, writer, encryption.cipher()?, Some(pacer), holds);
+    let pacing = Pacing::InBackground(pacer);
+    let done = runtime::paced_handshake(reader, writer, encryption.cipher()?, pacing, holds);
     done.await.map_err(|error| Error::Tls(error.to_string()))?;
     ticket.charge(STATE_SIZE);
     match reader.peer_credential() {

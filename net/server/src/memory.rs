@@ -266,8 +266,9 @@ impl Budget {
         let length = |ledger: &Ledger| ledger.queue.borrow().len();
         let waiting = self.ledgers.iter().map(length).sum();
         self.waiting.set(waiting);
-        // Slow senders wait only for each other.
+        // Slow senders and stalled producers wait only for each other.
         let apart = [
+            Account::StalledFrames,
             Account::SlowFrames,
             Account::ControlResponses,
             Account::FetchResponses,

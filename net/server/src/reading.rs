@@ -21,7 +21,7 @@ use crate::error::{Error, LoginError, RequestSummary};
 use crate::liveness::Reading;
 use crate::login::{self, LoginEnd};
 use crate::memory::Charge;
-use crate::receiving::receive;
+use crate::receiving::{note_appended, receive};
 use crate::service::{Outcome, Reply, Request, Service};
 use crate::session::Session;
 
@@ -172,6 +172,9 @@ async fn dispatch<S: Service>(
     };
     connection.budget.replace_frame(Some(charge));
     let reply = shared.service.call(session, request).await;
+    if api.key == ApiKey::Produce {
+        note_appended(connection, received);
+    }
     let charge = connection.budget.replace_frame(None);
     let charge = charge.expect("the service only shrinks the charge");
     let mut queued_charge = None;

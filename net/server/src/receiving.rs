@@ -4,12 +4,16 @@
 //! account for slow frames. While it waits for that account it is *parked*: nothing more is read,
 //! and it holds only the bytes that have arrived. If even those do not fit, it keeps its charge,
 //! and its connection is closed if it would keep other requests waiting for long.
+//!
+//! A Produce frame is held until it is appended, and only its content tells which disk it needs. A
+//! connection whose last appends had to wait therefore uses the account for stalled frames, so that
+//! the producers of a slow disk delay only each other.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::FrameReader;
-use types::ByteCount;
+use types::{ByteCount, Monotonic};
 use wire::api::ApiKey;
 
 use crate::account::Account;
@@ -29,6 +33,18 @@ const STEP: Duration = Duration::from_millis(100);
 const STEP_SIZE_MIN: ByteCount = ByteCount::kib(100);
 const SLOW_STEPS: u32 = 4;
 
+/// A connection counts as stalled for [`STALLED_FOR`] after an append that took [`STALL_MIN`].
+const STALL_MIN: Duration = Duration::from_millis(400);
+const STALLED_FOR: Duration = Duration::from_secs(5);
+
+/// Records the end of the appends of a Produce request that was `received` at that time.
+pub(crate) fn note_appended<S>(connection: &Connection<S>, received: Monotonic) {
+    let now = runtime::coarse_now();
+    if now >= received.after(STALL_MIN) {
+        connection.stalled_until.set(now.after(STALLED_FOR));
+    }
+}
+
 /// Waits for memory and for the frame whose `length` has been announced.
 pub(crate) async fn receive<S>(
     connection: &Connection<S>,
@@ -42,6 +58,7 @@ pub(crate) async fn receive<S>(
         charge.add(length);
         charge
     } else {
+        let is_stalled = runtime::coarse_now() < connection.stalled_until.get();
         if reader.peek::<2>().is_none() && Account::depends_on_key(length) {
             begin_frame(connection, length);
             let arrived = reader.wait_for_start(size_of::<i16>()).await;
@@ -50,7 +67,12 @@ pub(crate) async fn receive<S>(
         }
         let key = reader.peek().map(i16::from_be_bytes);
         let key = key.and_then(ApiKey::from_wire);
-        budget.charge_frame(length, key).await
+        match Account::of_frame(length, key) {
+            Account::ProduceFrames if is_stalled => {
+                budget.charge(Account::StalledFrames, length).await
+            }
+            account => budget.charge(account, length).await,
+        }
     };
     if !reader.has_frame() {
         begin_frame(connection, length);

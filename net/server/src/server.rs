@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::{Accepted, ChunkWriter, Either, FrameReader, Pacer, Queue, Task, Watch};
-use types::ShardId;
+use types::{Monotonic, ShardId};
 
 use crate::authenticator::CERTIFICATE_LOGIN;
 use crate::connection::{Connection, Shared};
@@ -211,6 +211,7 @@ impl<S: Service> Server<S> {
             session: Rc::new(session),
             budget: ResponseBudget::new(Rc::clone(&self.shared.budget)),
             window: Window::new(self.shared.options.requests_max),
+            stalled_until: Cell::new(Monotonic::ZERO),
             ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
         });
         let (mut reader, writer) = socket.split();

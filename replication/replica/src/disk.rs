@@ -18,7 +18,8 @@ const HANG_LIMIT_MIN: Duration = Duration::from_secs(2);
 const HANG_LIMIT_MAX: Duration = Duration::from_secs(30);
 const HISTORY: Duration = Duration::from_mins(1);
 
-/// A disk is slow after this many slow writes in a row, over at least this time.
+/// A disk is slow after this many slow writes in a row, over at least this time. Two writes suffice
+/// if they alone take that long.
 const SLOW_WRITES_MIN: u32 = 3;
 const SLOW_FOR: Duration = Duration::from_secs(5);
 
@@ -68,6 +69,8 @@ struct Streak {
     since: Monotonic,
     written_before: ByteCount,
     writes: u32,
+    /// The total duration of those writes.
+    waited: Duration,
     /// The lowest ratio of this disk's latency to that of the followers.
     factor: Option<u32>,
 }
@@ -184,6 +187,7 @@ impl DiskMonitor {
         self.last_slow.0 = self.waited;
         if let Some(streak) = &mut self.streak {
             streak.writes = streak.writes.saturating_add(1);
+            streak.waited += self.waited;
         }
         // A single hang must not make the next one harder to detect.
         let was_hang = has_handed_over && self.streak.is_none_or(|it| it.writes < 2);
@@ -228,6 +232,7 @@ impl DiskMonitor {
             since: now,
             written_before: self.previous.written,
             writes: 0,
+            waited: Duration::ZERO,
             factor: None,
         });
         streak.factor = streak.factor.into_iter().chain(factor).min();
@@ -239,7 +244,9 @@ impl DiskMonitor {
             (SLOW_FACTOR, SLOW_FOR)
         };
         let is_behind = streak.factor.map_or(is_lagging, |it| it >= factor_min);
-        if !is_behind || lasted < time_min || streak.writes < SLOW_WRITES_MIN {
+        let has_enough_writes = streak.writes >= SLOW_WRITES_MIN
+            || (streak.writes > 0 && streak.waited + self.waited >= time_min);
+        if !is_behind || lasted < time_min || !has_enough_writes {
             return false;
         }
         self.condition = self.condition.max(DiskCondition::Slow);

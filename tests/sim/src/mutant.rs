@@ -55,6 +55,14 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         "append-waits-without-limit",
         Mutant::Broker(Broker::AppendWaitsWithoutLimit),
     ),
+    (
+        "marker-waits-without-limit",
+        Mutant::Broker(Broker::MarkerWaitsWithoutLimit),
+    ),
+    (
+        "refused-plain-batch-overtaken",
+        Mutant::Broker(Broker::RefusedPlainBatchOvertaken),
+    ),
     ("padded-redo", Mutant::Storage(Storage::PaddedRedo)),
     (
         "stale-sync-moves-durable",
@@ -178,6 +186,10 @@ const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
     (
         "stale-leader-hinted",
         Mutant::Broker(Broker::StaleLeaderHinted),
+    ),
+    (
+        "deserted-leader-stays",
+        Mutant::Broker(Broker::DesertedLeaderStays),
     ),
     ("slow-leader-stays", Mutant::Broker(Broker::SlowLeaderStays)),
     (
@@ -408,6 +420,8 @@ mod tests {
             Storage::AbortedKeyMapped,
             Storage::TransactionNotSynced,
             Storage::CompactedTransactionReopened,
+            Storage::CopiedTransactionReopened,
+            Storage::GapKeepsSequences,
         ];
         assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));

@@ -131,6 +131,11 @@ impl Simulation {
         self.world.network.cut(from.id(), to.id(), now);
     }
 
+    /// Ends the connections between two nodes, as their dead peer timeout does during a cut.
+    pub fn expire_link(&self, one: &NodeHandle, other: &NodeHandle) {
+        self.world.network.reset_between(one.id(), other.id());
+    }
+
     /// Undoes [`Simulation::cut_link`].
     pub fn restore_link(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();

@@ -12,7 +12,7 @@ use super::clock::sleep_until;
 use super::context::Context;
 use super::executor::{Owner, TaskId};
 use super::world::World;
-use crate::contract::Ports;
+use crate::ports::{NewCipher, Ports};
 
 pub(crate) struct Supervisor {
     task: TaskId,
@@ -58,10 +58,11 @@ impl Ports for Context {
         network.reset_port(self.host.id, listener.port());
     }
 
-    fn refuse(&self, listener: SocketAddr, response: &[u8]) {
+    fn refuse(&self, listener: SocketAddr, response: &[u8], cipher: Option<NewCipher<'_>>) {
         let now = self.world.executor.now();
         while let Some(socket) = self.world.network.accept(self.host.id, listener.port()) {
-            if !response.is_empty() {
+            // No simulated client uses an encrypted admin port.
+            if !response.is_empty() && cipher.is_none() {
                 let response = Bytes::copy_from_slice(response);
                 socket.outgoing.write(response, now, Duration::ZERO);
             }

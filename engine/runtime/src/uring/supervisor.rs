@@ -2,6 +2,8 @@
 //!
 //! Sharing a handle for each connection would cost every healthy node a descriptor or a lock.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io::{self, Read as _};
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
@@ -9,17 +11,20 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
+use bytes::Buf as _;
 use socket2::Socket;
 
 use super::sys;
-use crate::contract::Ports;
+use crate::cipher::{BATCH_SIZE, Cipher, Records};
+use crate::ports::{NewCipher, Ports};
 
-/// The most connections that one call refuses, so that a flood cannot hold up the checks.
+/// The most connections that one call refuses and that wait for their response, so that a flood
+/// cannot hold up the checks.
 const REFUSALS_MAX: usize = 256;
 
-/// The time for which refused clients may still send their request. Closing a socket with unread
-/// data resets the connection, and the client could lose the response.
-const REQUEST_WAIT: Duration = Duration::from_millis(20);
+/// The interval at which refused connections are polled, and the number of polls of each.
+const STEP: Duration = Duration::from_millis(10);
+const STEPS_MAX: u32 = 500;
 
 pub(crate) struct Supervisor {
     /// Dropping it ends the thread.
@@ -34,15 +39,38 @@ impl Supervisor {
         let (running, stopped) = mpsc::channel();
         let builder = thread::Builder::new().name("supervisor".to_owned());
         builder.spawn(move || {
-            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                check(&ProcessPorts);
+            let ports = ProcessPorts::default();
+            while stopped.recv_timeout(ports.serve(interval)) == Err(RecvTimeoutError::Timeout) {
+                check(&ports);
             }
         })?;
         Ok(Self { _running: running })
     }
 }
 
-struct ProcessPorts;
+#[derive(Default)]
+struct ProcessPorts {
+    /// The oldest comes first.
+    refusals: RefCell<VecDeque<Refusal>>,
+}
+
+impl ProcessPorts {
+    /// Serves the refused connections for up to `time`, and returns what is left of it.
+    fn serve(&self, mut time: Duration) -> Duration {
+        let mut refusals = self.refusals.borrow_mut();
+        loop {
+            refusals.retain_mut(|it| match it.advance() {
+                Ok(is_open) => is_open,
+                Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+            });
+            if refusals.is_empty() || time < STEP {
+                return time;
+            }
+            thread::sleep(STEP);
+            time -= STEP;
+        }
+    }
+}
 
 impl Ports for ProcessPorts {
     fn disconnect(&self, listener: SocketAddr) {
@@ -51,7 +79,7 @@ impl Ports for ProcessPorts {
         }
     }
 
-    fn refuse(&self, listener: SocketAddr, response: &[u8]) {
+    fn refuse(&self, listener: SocketAddr, response: &[u8], cipher: Option<NewCipher<'_>>) {
         let is_listener = |it: &Socket| it.is_listener().unwrap_or(false);
         let Some(listener) = sockets_at(listener).find(is_listener) else {
             return;
@@ -63,14 +91,79 @@ impl Ports for ProcessPorts {
             pending.for_each(drop);
             return;
         }
-        let respond = |it: &Socket| it.set_nonblocking(true).is_ok() && it.send(response).is_ok();
-        let responded: Vec<Socket> = pending.filter(respond).collect();
-        if !responded.is_empty() {
-            thread::sleep(REQUEST_WAIT);
+        let mut refusals = self.refusals.borrow_mut();
+        refusals.extend(pending.filter_map(|it| Refusal::new(it, response, cipher).ok()));
+        let excess = refusals.len().saturating_sub(REFUSALS_MAX);
+        refusals.drain(..excess);
+    }
+}
+
+/// A connection that gets a fixed response.
+struct Refusal {
+    socket: Socket,
+    cipher: Option<Box<dyn Cipher>>,
+    records: Records,
+    /// `None` once it is among the outgoing records.
+    response: Option<Vec<u8>>,
+    steps: u32,
+}
+
+impl Refusal {
+    fn new(socket: Socket, response: &[u8], cipher: Option<NewCipher<'_>>) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        Ok(Self {
+            socket,
+            cipher: cipher.map(|start| start()).transpose()?,
+            records: Records::default(),
+            response: Some(response.to_vec()),
+            steps: 0,
+        })
+    }
+
+    /// Reads and writes once, and returns whether the connection stays open. The client closes it
+    /// first, because closing with unread data would reset it, and could lose the response.
+    fn advance(&mut self) -> io::Result<bool> {
+        self.steps += 1;
+        if self.steps > STEPS_MAX || self.records.incoming.len() > BATCH_SIZE {
+            return Ok(false);
         }
-        for mut socket in responded {
-            let _unread = socket.read(&mut [0; 16 * 1024]);
+        self.send()?;
+        let mut received = [0; 16 * 1024];
+        let count = self.socket.read(&mut received)?;
+        if count > 0 && self.response.is_some() {
+            self.receive(&received[..count])?;
+            self.send()?;
         }
+        Ok(count > 0)
+    }
+
+    fn receive(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let records = &mut self.records;
+        let Some(cipher) = &mut self.cipher else {
+            records
+                .outgoing
+                .extend(self.response.take().iter().flatten());
+            return Ok(());
+        };
+        records.incoming.extend_from_slice(bytes);
+        let mut has_request = false;
+        cipher.decrypt(records, &mut |_| has_request = true)?;
+        if let Some(response) = self.response.take_if(|_| has_request) {
+            cipher.encrypt(records, &response)?;
+            cipher.close(records)?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        let outgoing = &mut self.records.outgoing;
+        while !outgoing.is_empty() {
+            outgoing.advance(self.socket.send(outgoing)?);
+            if outgoing.is_empty() && self.response.is_none() {
+                self.socket.shutdown(Shutdown::Write)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -112,22 +205,47 @@ mod tests {
         let mut other_client = TcpStream::connect(other_address).unwrap();
         let _accepted = listener.accept().unwrap();
         let (mut other_accepted, _) = other.accept().unwrap();
-        ProcessPorts.disconnect(address);
+        ProcessPorts::default().disconnect(address);
         assert_eq!(client.read(&mut [0]).unwrap(), 0);
         other_accepted.write_all(b"x").unwrap();
         assert_eq!(other_client.read(&mut [0]).unwrap(), 1);
         TcpStream::connect(address).expect("the listener stays open");
     }
 
-    #[test]
-    fn a_pending_connection_gets_the_response() {
-        let (listener, address) = listen();
+    /// Refuses a client, and returns all that it receives after sending `request`.
+    fn refused(request: &[u8], cipher: Option<NewCipher<'_>>) -> Vec<u8> {
+        let ((listener, address), ports) = (listen(), ProcessPorts::default());
         listener.set_nonblocking(true).unwrap();
         let mut client = TcpStream::connect(address).unwrap();
-        client.write_all(b"request").unwrap();
-        ProcessPorts.refuse(address, b"response");
-        let mut response = String::new();
-        client.read_to_string(&mut response).unwrap();
-        assert_eq!(response, "response");
+        ports.refuse(address, b"response", cipher);
+        ports.serve(Duration::ZERO);
+        client.write_all(request).unwrap();
+        let reading = thread::spawn(move || {
+            let mut response = Vec::new();
+            client.read_to_end(&mut response).map(|_| response)
+        });
+        assert!(!ports.serve(Duration::from_mins(1)).is_zero());
+        reading.join().unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_pending_connection_gets_the_response() {
+        assert_eq!(refused(b"request", None), b"response");
+    }
+
+    #[test]
+    #[cfg(feature = "sim")]
+    fn an_encrypted_connection_gets_the_response_after_its_handshake() {
+        use crate::sim::SimulatedCipher;
+
+        let (mut client, mut records) = (SimulatedCipher::new([1; 32]), Records::default());
+        client.decrypt(&mut records, &mut |_| {}).unwrap();
+        client.encrypt(&mut records, b"request").unwrap();
+        let server: NewCipher<'_> = &|| Ok(Box::new(SimulatedCipher::new([2; 32])));
+        records.incoming = refused(&records.outgoing, Some(server))[..].into();
+        let mut response = Vec::new();
+        (client.decrypt(&mut records, &mut |it| response.extend_from_slice(it))).unwrap();
+        assert_eq!(response, b"response");
+        assert!(client.is_closed_by_peer());
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use runtime::sim::SimulatedCipher;
 use runtime::{
     Accepted, AlignedBuffer, Chunk, ChunkWriter, File, FrameReader, Listener, OpenMode, Pacer,
-    Queue, both_backends, connect, handshake, paced_handshake, spawn, timeout,
+    Pacing, Queue, both_backends, connect, handshake, paced_handshake, spawn, timeout,
 };
 use types::ByteCount;
 
@@ -30,7 +30,14 @@ async fn pair() -> (Halves, Halves) {
     let (mut reader, mut writer) = accepted.into_connection().expect("it is open").split();
     assert_eq!(reader.peek_bytes().await.expect("it is open")[0], 22);
     let (cipher, pacer) = (Box::new(SimulatedCipher::new([2; 32])), Pacer::new());
-    let done = paced_handshake(&mut reader, &mut writer, cipher, Some(&pacer), |_| {}).await;
+    let done = paced_handshake(
+        &mut reader,
+        &mut writer,
+        cipher,
+        Pacing::InBackground(&pacer),
+        |_| {},
+    )
+    .await;
     done.expect("the handshake succeeds");
     assert_eq!(reader.peer_credential(), Some(vec![1; 32]));
     (client.await, (reader, writer))

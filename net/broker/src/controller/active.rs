@@ -18,7 +18,7 @@ use controller::{
 };
 use quorum::Change;
 use runtime::{Queue, TaskGroup};
-use types::{Monotonic, NodeId, TopicPartition, VoterId};
+use types::{Monotonic, NodeId, ShardId, TopicPartition, VoterId};
 use wire::cluster::calls::{CallRejection, Introduction, NodeFault};
 
 use super::driver::ControllerDriver;
@@ -27,7 +27,7 @@ use super::roster::{DesiredMembers, Roster};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
-use crate::shard::Cause;
+use crate::shard::{Cause, hung_shard_reason};
 
 /// The interval between checks for work that no event triggers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -300,10 +300,15 @@ impl ActiveController {
         faults.extend(fault.filter(is_valid).map(|it| (node, (it, now))));
     }
 
-    /// Returns the faults that brokers report.
+    /// Returns the faults that brokers report. One whose shard 0 is hung sends no heartbeats, and
+    /// reports that by refusing connections.
     pub(super) fn faults(&self) -> Vec<NodeFault> {
         let faults = self.faults.borrow();
-        faults.values().map(|(fault, _)| fault.clone()).collect()
+        let hung = self.dialer.hung_nodes(FAULT_EXPIRY).into_iter();
+        let hung = hung.filter(|node| !faults.contains_key(node));
+        let hung = hung.map(|node| Cause::HungShard.of(node, hung_shard_reason(ShardId(0))));
+        let reported = faults.values().map(|(fault, _)| fault.clone());
+        reported.chain(hung).collect()
     }
 
     /// Returns whether an active broker would hand preferred leadership straight back.

@@ -8,8 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorum::{Replica, TICK};
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
-use types::Monotonic;
+use types::{Monotonic, NodeId};
 use wire::cluster::calls::{Heartbeat, HeartbeatResponse, NodeFault};
 
 use super::driver::ControllerDriver;
@@ -68,12 +69,23 @@ impl BrokerHealth {
             let (progress, written) = self.vitals.writes(0);
             let sample = DiskSample {
                 pending: self.controller.quorum().sync_age(),
-                syncs: 0,
+                syncs: self.controller.quorum().sync_count(),
                 progress,
                 written,
             };
-            (self.metadata_log.borrow_mut()).observe(sample, runtime::now(), Peers::default);
+            (self.metadata_log.borrow_mut()).observe(sample, runtime::now(), || self.peers());
             self.publish();
+        }
+    }
+
+    /// Returns what the other voters reveal about the disk of a controller. A dedicated one has no
+    /// partitions to compare by.
+    fn peers(&self) -> Peers {
+        let node = self.config.node_id;
+        let latency = || voter_latency(&self.controller.quorum().status().voters, node);
+        Peers {
+            follower_latency: self.controller.leads().then(latency).flatten(),
+            is_lagging: false,
         }
     }
 
@@ -165,8 +177,9 @@ impl BrokerHealth {
         });
         // A controller waits for its own shards and its own disk in every decision. Two voters
         // cannot elect one of them without the other.
+        let is_outlier = self.vitals.is_outlier(0) || self.metadata_log.borrow().is_outlier();
         let cannot_lead = self.vitals.hung_shard().is_some()
-            || (self.vitals.is_outlier(0) && self.controller.leader() == Some(node));
+            || (is_outlier && self.controller.leader() == Some(node));
         quorum.abstain(cannot_lead && quorum.status().voters.len() > 2);
 
         let own = self.fault();
@@ -190,5 +203,37 @@ impl BrokerHealth {
             tracing::info!("the fault of this node has ended");
         }
         self.logged.replace(fault.cloned());
+    }
+}
+
+/// Returns the longest time since a voter other than the `leader` had the whole log on disk.
+fn voter_latency(voters: &[Replica], leader: NodeId) -> Option<Duration> {
+    let others = voters.iter().filter(|it| it.id.node() != leader);
+    let ticks = others.map(|it| it.caught_up.unwrap_or(u64::MAX)).max()?;
+    Some(TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::VoterId;
+
+    use super::*;
+
+    fn latency(caught_up: &[Option<u64>]) -> Option<Duration> {
+        let voter = |(&caught_up, node)| Replica {
+            id: VoterId::new(NodeId(node), [1; 16]),
+            log_end: None,
+            last_contact: Some(0),
+            caught_up,
+        };
+        let voters: Vec<Replica> = caught_up.iter().zip(1..).map(voter).collect();
+        voter_latency(&voters, NodeId(1))
+    }
+
+    #[test]
+    fn a_controller_compares_its_disk_with_the_slowest_other_voter() {
+        assert_eq!(latency(&[Some(40), Some(1), Some(3)]), Some(TICK * 3));
+        assert!(latency(&[Some(0), Some(1), None]) > Some(Duration::from_hours(1)));
+        assert_eq!(latency(&[Some(0)]), None);
     }
 }

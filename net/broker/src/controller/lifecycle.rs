@@ -311,8 +311,12 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Resigns leadership of partitions, or eligibility to lead them, because of a disk problem.
-    pub(crate) async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
+    /// Resigns leadership of partitions, or eligibility to lead them, because of a fault. Returns a
+    /// revision of the metadata that has the outcome, unless the request has failed.
+    pub(crate) async fn resign(
+        &self,
+        partitions: Vec<(TopicPartition, Resignation)>,
+    ) -> Option<u64> {
         let resigned = |(id, resignation): (TopicPartition, _)| ResignedPartition {
             topic_id: id.topic,
             partition: id.partition.get(),
@@ -328,10 +332,11 @@ impl BrokerLifecycle {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             partitions: partitions.into_iter().map(resigned).collect(),
         };
-        if let Err(error) = self.call_controller(&call).await {
-            let reason = with_causes(&error);
+        let applied = self.call_controller(&call).await.inspect_err(|error| {
+            let reason = with_causes(error);
             tracing::debug!(reason, "could not report a resignation to the controller");
-        }
+        });
+        u64::try_from(applied.ok()?.revision).ok()
     }
 
     /// Reports the log ends of leaderless partitions to the controller.

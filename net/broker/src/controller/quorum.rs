@@ -42,6 +42,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A disk counts as failed while a sync has been running for longer than this.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// A member that has not run for this long may have missed an election.
+const STALL: Duration = Duration::from_secs(1);
+
 /// The time without commits from the leader after which contact counts as lost. It spans many
 /// heartbeats.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -153,8 +156,11 @@ pub(crate) struct QuorumDriver<S> {
     pending_commit: Cell<Option<(u64, Monotonic)>>,
     /// The start time of the sync in progress.
     syncing_since: Cell<Option<Monotonic>>,
+    sync_count: Cell<u64>,
     /// The arrival of the leader's last message.
     heard_at: Cell<Monotonic>,
+    /// The last time that the timer or a message woke the member.
+    woken_at: Cell<Monotonic>,
     abstains: Cell<bool>,
     refusals: PeerWarnings,
 }
@@ -192,7 +198,9 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             current_at: Cell::new(runtime::now()),
             pending_commit: Cell::new(None),
             syncing_since: Cell::new(None),
+            sync_count: Cell::new(0),
             heard_at: Cell::new(runtime::now()),
+            woken_at: Cell::new(runtime::now()),
             abstains: Cell::new(false),
             refusals: PeerWarnings::new("this node forms no quorum with another"),
         };
@@ -259,6 +267,10 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
     pub(crate) fn sync_age(&self) -> Duration {
         let since = self.syncing_since.get();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
+    }
+
+    pub(crate) fn sync_count(&self) -> u64 {
+        self.sync_count.get()
     }
 
     /// Sets whether this node leaves the leadership to others.
@@ -480,6 +492,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 self.syncing_since.set(Some(runtime::now()));
                 let synced = self.sync().await;
                 self.syncing_since.set(None);
+                self.sync_count.update(|count| count + 1);
                 match synced {
                     Ok(()) => {
                         self.member.borrow_mut().persisted(write_id);
@@ -558,6 +571,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             if self.has_left() {
                 continue;
             }
+            self.check_stall();
             let is_older_copy = |generations| self.state.is_older_copy(from, generations);
             let received =
                 (self.member.borrow_mut()).receive_checked(from, &message, is_older_copy);
@@ -590,6 +604,15 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         }
     }
 
+    /// Tells the member if it has not run for a long time. Call this before a tick or a message.
+    fn check_stall(&self) {
+        let now = runtime::now();
+        if now.since(self.woken_at.replace(now)) >= STALL {
+            self.member.borrow_mut().on_stall();
+            self.process_outputs();
+        }
+    }
+
     fn record_contact(&self, from: VoterId) {
         let member = self.member.borrow();
         if member.role() != (Role::Follower { leader: from }) {
@@ -608,6 +631,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 .wait_until(|&needs_ticks| needs_ticks)
                 .await;
             runtime::sleep(TICK).await;
+            self.check_stall();
             if self.is_suspended() {
                 continue;
             }

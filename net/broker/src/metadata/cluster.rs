@@ -72,7 +72,7 @@ fn is_valid_software(text: &str) -> bool {
 
 /// Returns the node ID of the active controller, or -1 if it is unknown. Clients cannot reach a
 /// dedicated controller, so they are sent to this broker, which forwards their requests.
-pub(super) fn controller_id(shard: &Shard) -> i32 {
+fn controller_id(shard: &Shard) -> i32 {
     let image = shard.image();
     match shard.controller_node.get() {
         Some(node)
@@ -84,6 +84,27 @@ pub(super) fn controller_id(shard: &Shard) -> i32 {
         }
         node => node.map_or(NO_NODE, |node| node.0),
     }
+}
+
+/// Returns the node to which a client should send admin requests. Any broker forwards them.
+///
+/// librdkafka ignores -1 and stays with the last node that was named, so a node that may be cut off
+/// names another one. A new client has no such node yet, and is told what this node knows.
+pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
+    let (known, own, timeout) = (
+        controller_id(shard),
+        shard.node(),
+        shard.config.session_timeout,
+    );
+    let is_dead_end = (known == NO_NODE || known == own.0)
+        && shard.vitals().standing().is_doubtful(timeout)
+        && runtime::now().since(session.opened()) >= timeout;
+    if !is_dead_end {
+        return known;
+    }
+    let others = brokers(shard, session).filter(|it| !it.is_fenced && it.node != own);
+    let next = others.map(|it| it.node).min_by_key(|&it| (it < own, it));
+    next.map_or(known, |it| it.0)
 }
 
 /// Returns the client's authorized operations on the cluster, which are none without Describe.

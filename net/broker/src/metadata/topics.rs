@@ -12,7 +12,7 @@ use wire::messages::metadata::{
 };
 use wire::messages::topic::TopicRef;
 
-use super::cluster::{brokers, cluster_operations, controller_id};
+use super::cluster::{admin_target, brokers, cluster_operations};
 use super::departures::Departures;
 use crate::admin::auto_create;
 use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
@@ -73,7 +73,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
             })
             .collect(),
         cluster_id: Some(shard.cluster_id().to_owned()),
-        controller_id: controller_id(shard),
+        controller_id: admin_target(shard, session),
         topics,
         cluster_authorized_operations: if body.include_cluster_authorized_operations {
             cluster_operations(context)

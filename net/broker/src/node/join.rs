@@ -19,6 +19,7 @@ use wire::cluster::calls::{self, RegisterBroker};
 
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
+use super::supervisor::ClusterAddress;
 use super::worker::Worker;
 use crate::controller::{
     ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, LevelError, MessageQueue,
@@ -235,6 +236,7 @@ async fn listen(
         ShardSink(shard.mesh.clone()),
     );
     let bound = bind(settings).await?;
+    shard.register(Rc::new(ClusterAddress(bound.local_addr())));
     shard.tasks.spawn(Queue::Latency, listener.serve(bound));
     Ok(Transport {
         calls: Rc::new(RpcClient::new(Rc::clone(&dialer))),

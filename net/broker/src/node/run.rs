@@ -78,6 +78,10 @@ pub fn run(shard: Rc<Shard>, plan: Arc<Plan>) -> Pin<Box<dyn Future<Output = ()>
 }
 
 async fn run_worker(shard: Rc<Shard>, plan: Arc<Plan>) {
+    if plan.cluster.is_some() {
+        // A shard that waits for a hung disk could not report it, and would itself count as hung.
+        runtime::offload_disk_operations();
+    }
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     shard.register(Rc::new(audit::Backlog(Arc::clone(&plan.audit_backlog))));
     node.start_background();
@@ -107,7 +111,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let listening = Listening {
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
-        has_admin_tls: shard.service::<Certificates>().admin().is_some(),
+        admin_tls: shard.service::<Certificates>().admin(),
     };
     announce_listening(plan, &listening);
     let connections = Rc::new(TaskGroup::new());

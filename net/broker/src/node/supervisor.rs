@@ -8,11 +8,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Ports, Supervisor};
+use runtime::{NewCipher, Ports, Supervisor};
+use server::Encryption;
 use types::ShardId;
 
 use super::plan::{Milestone, Plan};
 use crate::mutants::{Mutant, is_on};
+use crate::rpc::hung_refusal;
 use crate::shard::{Shard, Vitals, hung_shard_reason};
 
 /// The interval between pulses, and between checks of them.
@@ -63,8 +65,11 @@ pub(super) struct Listening {
     /// In the order of the configured listeners.
     pub(super) clients: Vec<SocketAddr>,
     pub(super) admin: Option<SocketAddr>,
-    pub(super) has_admin_tls: bool,
+    pub(super) admin_tls: Option<Arc<dyn Encryption>>,
 }
+
+/// The bound address for other nodes. It is a service of shard 0 in a cluster.
+pub(super) struct ClusterAddress(pub(super) SocketAddr);
 
 /// Supervises the shards until the result is dropped.
 pub(super) fn supervise(
@@ -76,6 +81,7 @@ pub(super) fn supervise(
         plan: Arc::clone(plan),
         vitals: Arc::clone(&shard.vitals()),
         listening,
+        cluster: shard.try_service::<ClusterAddress>().map(|it| it.0),
         pulses: vec![(0, 0); shard.router.shards().into()],
     };
     runtime::supervise(interval(plan), move |ports| supervision.check(ports))
@@ -85,6 +91,7 @@ struct Supervision {
     plan: Arc<Plan>,
     vitals: Arc<Vitals>,
     listening: Listening,
+    cluster: Option<SocketAddr>,
     /// The last pulse count of each shard, and the number of checks since it changed. Counting
     /// checks instead of time ignores pauses of the whole process.
     pulses: Vec<(u64, u32)>,
@@ -108,7 +115,10 @@ impl Supervision {
             }
             return;
         };
-        self.get_out_of_the_way(shard, ports);
+        self.drop_clients(ports);
+        if shard == ShardId(0) {
+            self.respond_for_first_shard(before != Some(shard), ports);
+        }
         if before.is_none() {
             let seconds = EXIT_AFTER.as_secs();
             tracing::error!(%shard, "a shard is hung: the node exits unless it runs within {seconds} s");
@@ -124,18 +134,32 @@ impl Supervision {
         (limit.max(interval(&self.plan) * CHECKS_MIN)).max(TIME_PER_PARTITION * partitions)
     }
 
-    fn get_out_of_the_way(&self, shard: ShardId, ports: &dyn Ports) {
+    fn drop_clients(&self, ports: &dyn Ports) {
         // The clients of a standalone node have nowhere else to go.
         if self.plan.cluster.is_some() && !is_on(Mutant::HungShardKeepsClients) {
             for &listener in &self.listening.clients {
-                ports.refuse(listener, &[]);
+                ports.refuse(listener, &[], None);
                 ports.disconnect(listener);
             }
         }
-        // Shard 0 serves the admin port. Over TLS, closing the connection has to do.
-        if let Some(admin) = self.listening.admin.filter(|_| shard == ShardId(0)) {
-            let response = (!self.listening.has_admin_tls).then(|| unavailable(shard));
-            ports.refuse(admin, response.unwrap_or_default().as_bytes());
+    }
+
+    /// Reports the hang on the admin port and to other nodes, both of which shard 0 serves.
+    fn respond_for_first_shard(&self, is_new: bool, ports: &dyn Ports) {
+        if let Some(admin) = self.listening.admin {
+            let tls = self.listening.admin_tls.as_ref();
+            let cipher = tls.map(|tls| || tls.cipher());
+            let cipher = cipher.as_ref().map(|it| -> NewCipher<'_> { it });
+            ports.refuse(admin, unavailable(ShardId(0)).as_bytes(), cipher);
+        }
+        if let Some(cluster) = self.cluster {
+            if is_new {
+                // The controller learns the cause when it connects again.
+                ports.disconnect(cluster);
+            }
+            let node = self.plan.config.node_id;
+            let refusal = peer::refusal_frame(node, hung_refusal(node));
+            ports.refuse(cluster, &refusal, None);
         }
     }
 }

@@ -6,18 +6,21 @@ use std::time::Duration;
 
 use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
-use runtime::{Queue, TaskGroup};
+use runtime::{Queue, TaskGroup, race};
 use storage::ShardStore;
-use types::ByteCount;
+use types::{ByteCount, TopicPartition};
 
-use super::repair::resign;
 use super::replicas::Replicas;
+use crate::controller::with_lifecycle;
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// The bounds on the interval between checks of the node's standing.
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
+
+/// The interval between checks for leaders without followers.
+const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the condition of a store's disk, and hands over the leadership of its partitions while
 /// it is full, hung or slow. Runs until the store goes offline.
@@ -57,12 +60,10 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
         if (is_behind || stays_full) && resigning.is_empty() {
-            let resignation = Resignation::Leadership { successor: None };
-            let elected = replicas.elected(&store).into_iter();
-            let elected: Vec<_> = elected.map(|id| (id, resignation)).collect();
+            let elected = replicas.elected(&store);
             if !elected.is_empty() {
                 // The samples must go on while the controller is slow to respond.
-                resigning.spawn(Queue::Latency, resign(Rc::clone(&shard), elected));
+                resigning.spawn(Queue::Latency, hand_over(Rc::clone(&shard), elected));
             }
         }
     }
@@ -70,8 +71,50 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
     vitals.set_outlier(own, false);
 }
 
-/// Makes the shard's replicas refuse clients while they are cut off. Never returns.
+/// Resigns the leadership of partitions. Callers repeat this for as long as the cause persists.
+///
+/// A slow disk delays the metadata with the new leaders by seconds, so the partitions are refused
+/// from the controller's response on.
+async fn hand_over(shard: Rc<Shard>, partitions: Vec<TopicPartition>) {
+    let resignation = Resignation::Leadership { successor: None };
+    let resignations = partitions.iter().map(|&id| (id, resignation)).collect();
+    let resigned = with_lifecycle(
+        &shard.mesh,
+        |it| async move { it.resign(resignations).await },
+    );
+    if let Some(revision) = resigned.await.flatten() {
+        (shard.service::<Replicas>()).handed_over(&partitions, revision);
+    }
+}
+
+/// Reacts to lost contact with the controller or with followers. Never returns.
 pub(crate) async fn watch_contact(shard: Rc<Shard>) {
+    race(watch_standing(&shard), watch_followers(&shard)).await;
+}
+
+/// Hands over the partitions whose followers cannot reach this node. Their `acks=all` writes would
+/// otherwise fail for as long as that lasts.
+async fn watch_followers(shard: &Rc<Shard>) {
+    let (replicas, timeout) = (shard.service::<Replicas>(), shard.config.session_timeout);
+    loop {
+        runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
+        if shard.vitals().standing().is_doubtful(timeout) || is_on(Mutant::DesertedLeaderStays) {
+            continue;
+        }
+        let deserted = replicas.deserted(timeout).await;
+        if !deserted.is_empty() {
+            tracing::warn!(
+                shard = %shard.id(),
+                partitions = deserted.len(),
+                "handing over: the followers cannot connect to this node's cluster.listen"
+            );
+            hand_over(Rc::clone(shard), deserted).await;
+        }
+    }
+}
+
+/// Makes the shard's replicas refuse clients while they are cut off.
+async fn watch_standing(shard: &Shard) {
     let (vitals, replicas) = (Arc::clone(&shard.vitals()), shard.service::<Replicas>());
     let timeout = shard.config.session_timeout;
     let interval = (timeout / 8).clamp(CONTACT_CHECK_INTERVAL_MIN, CONTACT_CHECK_INTERVAL_MAX);
@@ -79,7 +122,7 @@ pub(crate) async fn watch_contact(shard: Rc<Shard>) {
     loop {
         runtime::sleep(interval).await;
         let standing = vitals.standing();
-        let is_doubtful = standing.is_doubtful(timeout);
+        let is_doubtful = standing.is_doubtful(timeout) || replicas.awaits_handover();
         // A healthy node visits no partition.
         if !std::mem::replace(&mut was_doubtful, is_doubtful) && !is_doubtful {
             continue;

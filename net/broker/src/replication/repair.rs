@@ -166,7 +166,7 @@ async fn repair(
 }
 
 /// Sends resignations to the controller. Callers repeat them for as long as the cause persists.
-pub(super) async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
+async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
     with_lifecycle(&shard.mesh, |lifecycle| async move {
         lifecycle.resign(partitions).await;
     })

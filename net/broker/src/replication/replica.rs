@@ -27,7 +27,7 @@ use wire::cluster::calls::LogEnd;
 
 use super::buffers::Records;
 use super::conditions::durability;
-use super::contact::Contact;
+use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
 use super::truncation;
 use crate::causes::with_causes;
@@ -101,6 +101,9 @@ pub(super) struct ReplicaDriver {
     /// again, and each change of the metadata notifies it too.
     interruptions: Watch<u64>,
     contact: Cell<Contact>,
+    handover: RefCell<Handover>,
+    /// The leader epoch that this replica has resigned, and the revision that has its successor.
+    resigned: Cell<Option<(LeaderEpoch, u64)>>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
@@ -130,6 +133,8 @@ impl ReplicaDriver {
             is_busy: Cell::new(false),
             interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
+            handover: RefCell::default(),
+            resigned: Cell::new(None),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
             sent_marks: RefCell::default(),

@@ -65,11 +65,15 @@ pub(crate) struct Replicas {
     on_role_change: OnRoleChange,
     /// The number of role changes of this shard's replicas.
     leader_changes: Cell<u64>,
+    /// The revision of the metadata that has this shard's latest handover.
+    handover_revision: Cell<u64>,
     /// Set when replication starts.
     dialer: OnceCell<Rc<Dialer>>,
     is_started: Cell<bool>,
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
+    /// The number of open connections from each follower node, and the time of its last change.
+    connections: RefCell<BTreeMap<NodeId, (usize, Monotonic)>>,
     proposals: RefCell<Vec<calls::Proposal>>,
     has_proposals: Watch<()>,
     /// The local partitions that have no leader.
@@ -99,10 +103,12 @@ impl Replicas {
             lag_time_max,
             on_role_change,
             leader_changes: Cell::new(0),
+            handover_revision: Cell::new(0),
             dialer: OnceCell::new(),
             is_started: Cell::new(false),
             drivers: RefCell::default(),
             fetchers: RefCell::default(),
+            connections: RefCell::default(),
             proposals: RefCell::default(),
             has_proposals: Watch::new(()),
             leaderless: RefCell::default(),
@@ -216,6 +222,55 @@ impl Replicas {
             runtime::yield_if_due().await;
         }
         refused
+    }
+
+    /// Returns the partitions that this node leads without any of their in-sync followers, although
+    /// the controller hears from those.
+    ///
+    /// A follower that waits for its disk is silent too, so only a missing connection counts. One
+    /// that has died is fenced before `session_timeout` has passed here.
+    pub(super) async fn deserted(&self, session_timeout: Duration) -> Vec<TopicPartition> {
+        let disconnected: BTreeSet<NodeId> = {
+            let (image, connections) = (self.image.borrow(), self.connections.borrow());
+            let is_gone = |&(count, at): &(usize, Monotonic)| {
+                count == 0 && runtime::now().since(at) >= session_timeout
+            };
+            let brokers = image.brokers();
+            let active = brokers.filter(|(_, it)| it.is_active() && !it.is_dedicated_controller());
+            let others = active.map(|(node, _)| node).filter(|&it| it != self.node);
+            (others.filter(|it| connections.get(it).is_none_or(is_gone))).collect()
+        };
+        let mut deserted = Vec::new();
+        if disconnected.len() < 2 {
+            return deserted;
+        }
+        for driver in self.all() {
+            if self.is_current(&driver) && driver.is_deserted(&disconnected, session_timeout) {
+                deserted.push(driver.partition().id());
+            }
+            runtime::yield_if_due().await;
+        }
+        deserted
+    }
+
+    /// Records that the controller has processed the resignation of partitions in `revision`.
+    pub(super) fn handed_over(&self, partitions: &[TopicPartition], revision: u64) {
+        self.handover_revision.update(|known| known.max(revision));
+        let drivers = self.drivers.borrow();
+        for driver in partitions.iter().filter_map(|id| drivers.get(id)) {
+            driver.handed_over(revision);
+        }
+    }
+
+    /// Returns whether the shard has yet to apply the metadata of a handover.
+    pub(super) fn awaits_handover(&self) -> bool {
+        self.image.borrow().revision() < self.handover_revision.get()
+    }
+
+    fn count_connections(&self, node: NodeId, change: fn(usize) -> usize) {
+        let mut connections = self.connections.borrow_mut();
+        let count = connections.get(&node).map_or(0, |it| it.0);
+        connections.insert(node, (change(count), runtime::now()));
     }
 
     fn is_current(&self, driver: &Rc<ReplicaDriver>) -> bool {
@@ -343,11 +398,13 @@ impl Replicas {
             writer,
         } = connected;
         let mailbox = Rc::new(Mailbox::new());
+        self.count_connections(peer.node, |count| count + 1);
         race(
             self.receive(peer.node, reader, version, &mailbox),
             self.send(peer.node, writer, version, &mailbox),
         )
         .await;
+        self.count_connections(peer.node, |count| count - 1);
         for driver in self.all() {
             driver.on_disconnect(&mailbox);
         }

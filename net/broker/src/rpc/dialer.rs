@@ -15,7 +15,7 @@ use controller::Image;
 use controller::image::LEVEL_SECURITY;
 use peer::{Connected, Error, Identity, Policy, Purpose};
 use runtime::Resolver;
-use types::{NodeId, ShardId};
+use types::{Monotonic, NodeId, ShardId};
 
 use super::settings::ClusterSettings;
 use crate::mutants::{Mutant, is_on};
@@ -48,6 +48,8 @@ pub struct Dialer {
     reached: RefCell<BTreeMap<NodeId, SocketAddr>>,
     /// The nodes about which [`Self::note_version`] has warned.
     unencrypted: RefCell<BTreeSet<NodeId>>,
+    /// The last time that each node refused a connection with [`hung_refusal`].
+    hung: RefCell<BTreeMap<NodeId, Monotonic>>,
     resolver: Resolver,
 }
 
@@ -66,6 +68,7 @@ impl Dialer {
             introduced: RefCell::default(),
             reached: RefCell::default(),
             unencrypted: RefCell::default(),
+            hung: RefCell::default(),
             resolver: Resolver::default(),
         }
     }
@@ -202,7 +205,12 @@ impl Dialer {
             purpose,
             shard,
         ));
-        let connected = dialed.await?;
+        let dialed = dialed.await;
+        if matches!(&dialed, Err(Error::Refused { reason }) if *reason == hung_refusal(node)) {
+            self.hung.borrow_mut().insert(node, runtime::now());
+        }
+        let connected = dialed?;
+        self.hung.borrow_mut().remove(&node);
         if connected.peer.node != node {
             let other = connected.peer.node;
             let text = format!("expected node {node} at {address}, but found node {other}");
@@ -211,6 +219,14 @@ impl Dialer {
         self.reached.borrow_mut().insert(node, address);
         self.note_version(node, connected.version);
         Ok(connected)
+    }
+
+    /// Returns the nodes that have reported a hang of shard 0 within `time`. Such a report is not
+    /// authenticated, so it may only explain why a node is silent.
+    pub(crate) fn hung_nodes(&self, time: Duration) -> Vec<NodeId> {
+        let mut hung = self.hung.borrow_mut();
+        hung.retain(|_, at| runtime::now().since(*at) < time);
+        hung.keys().copied().collect()
     }
 
     /// Probes whether a node's process has exited, which shows as a refused connection. This cannot
@@ -238,6 +254,11 @@ impl Dialer {
 pub(crate) fn registered_address(image: &Image, node: NodeId) -> Option<HostPort> {
     let endpoint = image.broker(node)?.internal_endpoints.first()?;
     Some((endpoint.host.clone(), endpoint.port))
+}
+
+/// Returns the reason with which a node refuses other nodes while its shard 0 is hung.
+pub(crate) fn hung_refusal(node: NodeId) -> String {
+    format!("shard 0 of node {node} does not run")
 }
 
 /// Returns whether the connection was refused, which means that the node's process has exited.

@@ -7,5 +7,5 @@ mod settings;
 pub(crate) use calls::PeerWarnings;
 pub use calls::{CallError, RpcClient};
 pub use dialer::Dialer;
-pub(crate) use dialer::{is_refused, registered_address};
+pub(crate) use dialer::{hung_refusal, is_refused, registered_address};
 pub use settings::{ClusterSettings, SettingsError};

@@ -83,6 +83,44 @@ runtime::both_backends!(
 );
 
 runtime::both_backends!(
+    producers_that_wait_for_a_slow_disk_delay_no_other,
+    |_dir| async move {
+        // Produce frames get 2 MiB, which fits 8 of these requests.
+        const SIZE: usize = 250 * 1024;
+        let host = Host::start(ServerOptions {
+            memory_max: ByteCount::mib(4),
+            ..ServerOptions::default()
+        });
+        let mut stalled = Vec::new();
+        for _ in 0..12 {
+            let mut client = host.client().await;
+            client.send(&[produce(1, b"w\x01", 100)]).await;
+            stalled.push(client);
+        }
+        within(host.service.calls.wait_until(|&calls| calls == 12)).await;
+        // This is the time that the disk takes.
+        runtime::sleep(Duration::from_millis(500)).await;
+        host.service.open(1);
+        let again = stalled.iter_mut().map(async |client| {
+            assert_eq!(client.response().await.0, 1);
+            client.send(&[produce(2, b"w\x02", SIZE)]).await;
+            assert_eq!(client.response().await.0, 2);
+        });
+        let other = async {
+            within(host.service.calls.wait_until(|&calls| calls >= 16)).await;
+            runtime::sleep(SETTLED).await;
+            let mut client = host.client().await;
+            client.send(&[produce(3, b"n", SIZE)]).await;
+            assert_eq!(client.response().await.0, 3);
+            host.service.open(2);
+            std::future::pending::<()>().await;
+        };
+        runtime::race(runtime::join_all(again.collect()), other).await;
+        host.assert_memory_released().await;
+    }
+);
+
+runtime::both_backends!(
     large_frames_do_not_take_the_memory_of_small_ones,
     |_dir| async move {
         let memory_max = ByteCount::mib(8);

@@ -81,6 +81,20 @@ fn a_slow_leader_hands_over_after_five_seconds() {
 }
 
 #[test]
+fn a_write_just_below_the_hang_limit_does_not_delay_the_handover() {
+    for later_ms in [2_100, 4_000, 6_000] {
+        let mut disk = Disk::with_followers(Some(14));
+        assert_eq!(disk.run(FOREVER, 2), None);
+        assert_eq!(
+            disk.run(later_ms, 60),
+            Some(3_500),
+            "{later_ms} ms per write"
+        );
+        assert_eq!(disk.monitor.condition(), DiskCondition::Slow);
+    }
+}
+
+#[test]
 fn no_leader_hands_over_if_all_disks_are_slow() {
     for write_ms in [300, 1_000, 3_000, 10_000] {
         let mut disk = Disk::with_followers(Some(write_ms));

@@ -137,6 +137,14 @@ impl Network {
         count
     }
 
+    /// Resets every connection between two hosts.
+    pub(crate) fn reset_between(&self, one: HostId, other: HostId) {
+        let links = self.links.borrow();
+        for link in links.iter().filter(|it| it.pipe(one, other).is_some()) {
+            link.pipes.iter().for_each(Pipe::reset);
+        }
+    }
+
     /// Resets every connection that a port has accepted.
     pub(crate) fn reset_port(&self, host: HostId, port: u16) {
         let links = self.links.borrow();

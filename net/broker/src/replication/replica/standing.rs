@@ -4,10 +4,12 @@
 //! on its followers, which stop fetching once they know of a new one. An idle partition has no
 //! traffic, so the leader responds to parked fetches to make them fetch again.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::ReplicaState;
+use types::NodeId;
 
 use super::{Machine, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
@@ -39,12 +41,50 @@ impl ReplicaDriver {
             && contact.is_lost(timeout, now)
             && (!leads || self.can_be_replaced())
             && !is_on(Mutant::IsolatedLeaderServes);
-        let is_cut_off = standing.is_withdrawn || is_isolated;
+        let is_cut_off = standing.is_withdrawn || is_isolated || self.has_successor();
         if self.partition.is_cut_off() != is_cut_off {
             self.partition.set_cut_off(is_cut_off);
             self.follow();
         }
         self.partition.is_cut_off() && self.is_elected()
+    }
+
+    /// Records that the controller has processed this leader's resignation in `revision`. It has
+    /// changed nothing if there is no other in-sync replica.
+    pub(in super::super) fn handed_over(&self, revision: u64) {
+        let image = self.image.borrow();
+        let partition = image.partition(self.id());
+        let moved = partition.filter(|it| it.leader == Some(self.node) && it.isr().count() > 1);
+        self.resigned
+            .set(moved.map(|it| (it.leader_epoch, revision)));
+    }
+
+    /// Returns whether another replica leads, which the local metadata does not show yet.
+    fn has_successor(&self) -> bool {
+        let image = self.image.borrow();
+        let current = image.partition(self.id()).map(|it| it.leader_epoch);
+        let is_pending = |(epoch, revision)| current == Some(epoch) && image.revision() < revision;
+        self.resigned.get().is_some_and(is_pending)
+    }
+
+    /// Returns whether this leader should hand over because all of its in-sync followers are among
+    /// the `disconnected` brokers. A single follower is as likely to be at fault as the leader.
+    pub(in super::super) fn is_deserted(
+        &self,
+        disconnected: &BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> bool {
+        let Machine::Leader(leader) = &*self.machine.borrow() else {
+            return false;
+        };
+        let (image, now) = (self.image.borrow(), runtime::now());
+        let replicas = image.partition(self.id()).into_iter();
+        let followers = (replicas.flat_map(|it| &it.replicas))
+            .filter(|it| it.node != self.node && it.state == ReplicaState::InSync);
+        followers.clone().count() >= 2
+            && followers.clone().all(|it| disconnected.contains(&it.node))
+            && self.contact.get().silence(now) >= timeout
+            && self.handover.borrow_mut().begin(leader.epoch(), now)
     }
 
     /// Returns whether the controller could elect another replica.

@@ -25,6 +25,12 @@ pub(super) enum Fault {
         out: bool,
         back: bool,
     },
+    /// Like [`Self::Cut`], but the victim keeps its contact with the only voter, which has no
+    /// replica.
+    CutFromFollowers {
+        out: bool,
+        back: bool,
+    },
     /// Every sync of every node takes this long.
     AllDisksSlow(Duration),
     /// Every disk writes only this much per second, and the producers saturate it.
@@ -49,10 +55,13 @@ impl Fault {
         match self {
             Self::HungDirectory(_) => &["hung_disk"],
             Self::SlowDirectory(..) => &["slow_disk", "hung_disk"],
-            Self::HungShard(1..) => &["hung_shard"],
+            Self::HungShard(_) => &["hung_shard"],
             Self::BlockedPort => &["no_metadata"],
-            Self::HungShard(0) | Self::Cut { .. } => &["no_heartbeat"],
-            Self::AllDisksSlow(_) | Self::AllDisksCapped(_) | Self::ControllerOutage { .. } => &[],
+            Self::Cut { .. } => &["no_heartbeat"],
+            Self::CutFromFollowers { .. }
+            | Self::AllDisksSlow(_)
+            | Self::AllDisksCapped(_)
+            | Self::ControllerOutage { .. } => &[],
         }
     }
 }
@@ -77,6 +86,8 @@ impl Plan {
         let fault = draw_fault(shards, directories, rng);
         let (nodes, brokers, voters, victim) = if let Fault::ControllerOutage { .. } = fault {
             (4, 3, vec![3], 3)
+        } else if let Fault::CutFromFollowers { .. } = fault {
+            (4, 3, vec![3], rng.index(3))
         } else {
             // The fourth node has no vote, and leaves a partition without the victim.
             let nodes = rng.pick(&[3, 4]);
@@ -103,15 +114,14 @@ fn draw_fault(shards: u16, directories: Directories, rng: &mut Rng) -> Fault {
         Directories::Two => rng.pick(&["/", FIRST_DIRECTORY, SECOND_DIRECTORY]),
     };
     let sync_time = Duration::from_millis(rng.pick(&[700, 1_000, 1_500, 3_000]));
-    match rng.between(1, 14) {
+    let (out, back) = rng.pick(&[(true, false), (false, true), (true, true)]);
+    match rng.between(1, 15) {
         1..=2 => Fault::HungDirectory(directory),
         3..=4 => Fault::SlowDirectory(directory, sync_time),
         5..=6 => Fault::HungShard(rng.pick(&[0, shards - 1, shards - 1])),
         7..=8 => Fault::BlockedPort,
-        9..=10 => {
-            let (out, back) = rng.pick(&[(true, false), (false, true), (true, true)]);
-            Fault::Cut { out, back }
-        }
+        9..=10 => Fault::Cut { out, back },
+        15 => Fault::CutFromFollowers { out, back },
         11 => Fault::AllDisksSlow(sync_time),
         12 => Fault::AllDisksCapped(ByteCount::mib(2)),
         _ => Fault::ControllerOutage {

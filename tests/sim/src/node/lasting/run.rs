@@ -20,7 +20,7 @@ use crate::history::Event;
 use crate::node::admin::Admin;
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::context::ClientContext;
-use crate::node::script::FIRST_DIRECTORY;
+use crate::node::script::{Directories, FIRST_DIRECTORY};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
@@ -34,7 +34,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const FENCING_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// The time within which a slow disk must stop delaying clients.
-const SLOW_DISK_TIME_MAX: Duration = Duration::from_secs(12);
+const SLOW_DISK_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The time after which the kernel ends a connection between nodes that are cut off.
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The longest pause for the clients of a leader that is cut off only from its followers.
+const DESERTED_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The longest pause of a client while all disks are slow, in syncs.
+const SLOW_SYNCS_MAX: u32 = 4;
+
+/// The time without progress after which a node with several directories fails new appends.
+const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The time for which an isolated leader may acknowledge records that are then lost.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(3);
@@ -139,7 +151,12 @@ impl Run<'_> {
 
         let (epochs, start) = (self.leader_epochs(), self.simulation.now());
         self.inject();
-        self.simulation.run_for(FENCING_TIME_MAX);
+        self.simulation.run_for(DEAD_PEER_TIMEOUT);
+        if let Fault::CutFromFollowers { .. } = self.plan.fault {
+            let victim = &self.nodes[self.plan.victim].node;
+            (self.cut_off()).for_each(|it| self.simulation.expire_link(victim, it));
+        }
+        (self.simulation).run_for(FENCING_TIME_MAX.saturating_sub(DEAD_PEER_TIMEOUT));
         self.check_fencing();
         let rest = FAULT_TIME.saturating_sub(FENCING_TIME_MAX);
         self.simulation.run_for(rest);
@@ -269,6 +286,14 @@ impl Run<'_> {
         (self.client_hosts).push(self.simulation.spawn_node(&name, 1, main));
     }
 
+    /// Returns the nodes that a cut separates from the victim.
+    fn cut_off(&self) -> impl Iterator<Item = &NodeHandle> {
+        let spares_voters = matches!(self.plan.fault, Fault::CutFromFollowers { .. });
+        let others = (0..self.nodes.len()).filter(|&it| it != self.plan.victim);
+        let cut_off = others.filter(move |it| !(spares_voters && self.plan.voters.contains(it)));
+        cut_off.map(|it| &self.nodes[it].node)
+    }
+
     fn inject(&self) {
         let victim = &self.nodes[self.plan.victim].node;
         let all = || self.nodes.iter().map(|it| &it.node);
@@ -277,8 +302,8 @@ impl Run<'_> {
             Fault::SlowDirectory(path, time) => victim.set_disk(slow_syncs(path, time)),
             Fault::HungShard(shard) => self.simulation.pause_shard(victim, ShardId(shard)),
             Fault::BlockedPort => self.simulation.block_port(victim, CLUSTER_PORT),
-            Fault::Cut { out, back } => {
-                for other in all().filter(|it| it.name() != victim.name()) {
+            Fault::Cut { out, back } | Fault::CutFromFollowers { out, back } => {
+                for other in self.cut_off() {
                     if out {
                         self.simulation.cut_link(victim, other);
                     }
@@ -336,10 +361,12 @@ impl Run<'_> {
         }
     }
 
-    /// Returns what the clients of a partition may notice, or `None` if all disks are slow.
+    /// Returns what the clients of a partition may notice, or `None` if all disks are saturated.
     fn bounds(&self, nodes: &[usize]) -> Option<Bounds> {
         let (pause_max, calm_after) = match self.plan.fault {
-            Fault::AllDisksSlow(_) | Fault::AllDisksCapped(_) => return None,
+            Fault::AllDisksCapped(_) => return None,
+            Fault::AllDisksSlow(time) => (PAUSE_MAX.max(time * SLOW_SYNCS_MAX), FAULT_TIME),
+            Fault::CutFromFollowers { .. } => (DESERTED_PAUSE_MAX, DESERTED_PAUSE_MAX),
             _ if !nodes.contains(&self.plan.victim) => (CALM_PAUSE_MAX, Duration::ZERO),
             Fault::SlowDirectory(..) => (PAUSE_MAX, SLOW_DISK_TIME_MAX),
             _ => (PAUSE_MAX, PAUSE_MAX),
@@ -377,10 +404,11 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether a client of a spared partition may get an error. A request does not wait for
-    /// a disk that has made no progress for seconds, even if all disks are like that.
+    /// Returns whether a client of a spared partition may get an error. With several directories, a
+    /// request does not wait for one that has made no progress for seconds, even if all are like that.
     fn excuses(&self, code: i16) -> bool {
-        matches!(self.plan.fault, Fault::AllDisksSlow(_))
+        matches!(self.plan.fault, Fault::AllDisksSlow(time) if time > STALL_MAX)
+            && self.plan.directories == Directories::Two
             && code == ErrorCode::KafkaStorageError.code()
     }
 
@@ -419,10 +447,11 @@ impl Run<'_> {
     }
 
     /// Checks that the consumers have every acknowledged record. With `acks=1`, those of the first
-    /// moments of the fault are exempt, and those that a slow leader has when it hands over.
+    /// moments of the fault are exempt, and those that a leader has when it hands over.
     fn check_records(&mut self, during: &Range<Monotonic>) {
         let loss_time = match self.plan.fault {
             Fault::SlowDirectory(..) => SLOW_DISK_TIME_MAX,
+            Fault::CutFromFollowers { .. } => DESERTED_PAUSE_MAX,
             _ => LOSS_TIME_MAX,
         };
         let is_exempt = |at: Monotonic| at < during.start.after(loss_time);
