@@ -54,6 +54,8 @@ struct LoadResult {
     snapshot: Option<(u64, Offset)>,
     /// The end offset of the snapshot.
     known: Offset,
+    /// The end of the snapshot, or of the last batch or hole after it.
+    next: Offset,
 }
 
 /// Loads a log, unless it is already loaded.
@@ -158,6 +160,7 @@ async fn read_state(
         holes: Vec::new(),
         snapshot: None,
         known: Offset::ZERO,
+        next: end.first_segment,
     };
     let first = SegmentPosition {
         segment: end.first_segment,
@@ -169,7 +172,7 @@ async fn read_state(
         snapshot.epochs.drop_empty(snapshot.next);
         let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
         from = resume_point(&snapshot, &result.closed, end, is_missing);
-        result.known = snapshot.next;
+        (result.known, result.next) = (snapshot.next, snapshot.next);
         result.epochs = snapshot.epochs;
         result.producers = snapshot.producers;
         if let Some(transactions) = &mut result.transactions {
@@ -267,7 +270,8 @@ async fn newest_snapshot(
 /// Returns whether compaction may have removed the marker of a transaction that is open in the
 /// snapshot. A scan from there would leave the transaction open.
 fn may_miss_marker(snapshot: &Snapshot, end: &LogEnd) -> bool {
-    snapshot.segment < end.segment
+    // The active segment lacks a marker only if it was copied from a compacted log.
+    (snapshot.segment < end.segment || end.tombstones_removed <= end.next)
         && snapshot.next < end.tombstones_removed
         && snapshot.transactions.open().next().is_some()
 }
@@ -452,6 +456,7 @@ impl LoadResult {
             {
                 transactions.skip(&hole);
             }
+            self.next = self.next.max(hole.next);
             self.holes.push(hole);
         }
     }
@@ -459,6 +464,12 @@ impl LoadResult {
     fn record(&mut self, found: &Found, has_producers: bool) {
         if found.next <= self.known {
             return;
+        }
+        if found.first > std::mem::replace(&mut self.next, found.next) {
+            self.producers.record_gap(found.first);
+        }
+        if found.is_empty && found.producer.is_none() {
+            self.producers.record_gap(found.next);
         }
         self.epochs.record(found.epoch, found.first);
         if let Some(transactions) = &self.transactions {

@@ -64,5 +64,9 @@ types::mutants! {
         LastStableGuessed,
         /// A batch whose marker was compacted away opens a transaction.
         CompactedTransactionReopened,
+        /// The same, but only while a follower copies the batch.
+        CopiedTransactionReopened,
+        /// A producer's last batch before a gap in the offsets determines its next sequence.
+        GapKeepsSequences,
     }
 }

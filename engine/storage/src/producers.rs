@@ -99,6 +99,9 @@ pub(crate) struct Producers {
     pinned_by_last_offset: BTreeSet<(Offset, ProducerId)>,
     /// The producers with an open transaction, which are never evicted.
     pinned: BTreeSet<ProducerId>,
+    /// The end of the last offsets that were skipped. Compaction keeps a producer's last batch only
+    /// while its replica knows the producer, so any batch may have been there.
+    gap_end: Option<Offset>,
 }
 
 impl Producers {
@@ -143,7 +146,26 @@ impl Producers {
                 None => return Ok(SequenceCheck::New),
             }
         };
+        let is_ahead = producer.epoch > state.epoch || producer.base_sequence.follows(want);
+        if is_ahead && first == FirstSequence::Any && self.precedes_gap(state) {
+            return Ok(SequenceCheck::New);
+        }
         expect_sequence(producer, want)
+    }
+
+    /// Records that the log has no batches in some offsets that end at `end`.
+    pub(crate) fn record_gap(&mut self, end: Offset) {
+        self.gap_end = self.gap_end.max(Some(end));
+    }
+
+    pub(crate) fn gap_end(&self) -> Option<Offset> {
+        self.gap_end
+    }
+
+    /// Returns whether a producer may have written later batches than those that the log has.
+    pub(crate) fn precedes_gap(&self, state: &ProducerState) -> bool {
+        self.gap_end.is_some_and(|end| state.end() < end)
+            && !mutants::is_on(Mutant::GapKeepsSequences)
     }
 
     /// Records a batch that was appended or found by recovery. This takes logarithmic time, even if
@@ -171,6 +193,7 @@ impl Producers {
 
     /// Merges in batches that loading missed, at any offsets.
     pub(crate) fn merge(&mut self, missed: Self) {
+        self.gap_end = self.gap_end.max(missed.gap_end);
         for (id, mut state) in missed.states {
             match self.remove(id) {
                 Some(known) if known.epoch > state.epoch => state = known,
@@ -253,21 +276,12 @@ impl Producers {
         }
     }
 
-    /// Like [`Producers::expire`], but by the timestamp of each producer's last batch, as after a
-    /// restart.
-    pub(crate) fn expire_by_timestamp(&mut self, oldest: TimestampMs) {
-        while let Some(state) = self.oldest().and_then(|id| self.states.get(&id))
-            && state.batches.back().is_some_and(|it| it.timestamp < oldest)
-        {
-            self.evict_oldest();
-        }
-    }
-
     /// Drops the batches that extend beyond `end`.
     ///
     /// A producer with no remaining batch is removed. The caller must restore the batches that the
     /// dropped ones had displaced.
     pub(crate) fn truncate(&mut self, end: Offset) {
+        self.gap_end = self.gap_end.map(|gap_end| gap_end.min(end));
         let beyond: Vec<ProducerId> = self.beyond(end).map(|(id, _)| id).collect();
         for id in beyond {
             let state = self.remove(id);

@@ -21,6 +21,8 @@ use crate::transactions::{StoredTransactions, Transactions};
 /// The version for a log that has never had a transaction, which earlier releases can read.
 const VERSION_PLAIN: u32 = 1;
 const VERSION_TRANSACTIONS: u32 = 2;
+/// The version for a log whose producer state has skipped a gap in the offsets.
+const VERSION_GAP: u32 = 3;
 
 const MAGIC: [u8; 8] = *b"rrsnap\n\0";
 const HEADER_SIZE: usize = size_of::<RawHeader>();
@@ -50,6 +52,13 @@ struct Body {
 struct BodyWithTransactions {
     body: Body,
     transactions: StoredTransactions,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct BodyWithGap {
+    body: Body,
+    transactions: Option<StoredTransactions>,
+    gap_end: i64,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -108,9 +117,18 @@ pub(crate) fn file_name(sequence: u64) -> &'static str {
 impl Snapshot {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = self.body();
-        let (version, archive) = match StoredTransactions::of(&self.transactions) {
-            None => (VERSION_PLAIN, rkyv::to_bytes::<rancor::Error>(&body)),
-            Some(transactions) => {
+        let transactions = StoredTransactions::of(&self.transactions);
+        let (version, archive) = match (transactions, self.producers.gap_end()) {
+            (transactions, Some(gap_end)) => {
+                let all = BodyWithGap {
+                    body,
+                    transactions,
+                    gap_end: gap_end.get(),
+                };
+                (VERSION_GAP, rkyv::to_bytes::<rancor::Error>(&all))
+            }
+            (None, None) => (VERSION_PLAIN, rkyv::to_bytes::<rancor::Error>(&body)),
+            (Some(transactions), None) => {
                 let both = BodyWithTransactions { body, transactions };
                 (VERSION_TRANSACTIONS, rkyv::to_bytes::<rancor::Error>(&both))
             }
@@ -145,6 +163,16 @@ impl Snapshot {
                 let both =
                     rkyv::from_bytes::<BodyWithTransactions, rancor::Error>(&aligned).ok()?;
                 (both.body, both.transactions.restore()?)
+            }
+            VERSION_GAP => {
+                let all = rkyv::from_bytes::<BodyWithGap, rancor::Error>(&aligned).ok()?;
+                let transactions = match all.transactions {
+                    Some(stored) => stored.restore()?,
+                    None => Transactions::default(),
+                };
+                let mut snapshot = Self::from_body(raw.sequence.get(), &all.body, transactions)?;
+                snapshot.producers.record_gap(Offset::new(all.gap_end)?);
+                return Some(snapshot);
             }
             _ => return None,
         };
@@ -291,6 +319,17 @@ mod tests {
     fn the_golden_snapshot_with_transactions_is_read() {
         let bytes = crate::golden::golden("snapshot_v2.bin", &with_transactions().to_bytes());
         assert_eq!(Snapshot::from_bytes(&bytes), Some(with_transactions()));
+    }
+
+    #[test]
+    fn the_golden_snapshot_with_a_gap_is_read() {
+        let [plain, golden] = [snapshot(), with_transactions()].map(|mut snapshot| {
+            snapshot.producers.record_gap(Offset::ZERO.advance(7));
+            snapshot
+        });
+        let bytes = crate::golden::golden("snapshot_v3.bin", &golden.to_bytes());
+        assert_eq!(Snapshot::from_bytes(&bytes), Some(golden));
+        assert_eq!(Snapshot::from_bytes(&plain.to_bytes()), Some(plain));
     }
 
     #[test]

@@ -339,6 +339,7 @@ impl Rewriter {
             };
             let bytes = empty_batch(first, count, epoch);
             self.put(&bytes, indexed, first.advance(count)).await?;
+            self.producers.record_gap(self.next);
         }
         Ok(())
     }
@@ -350,6 +351,9 @@ impl Rewriter {
         self.output.write(bytes).await.map_err(Stop::Write)?;
         self.length += ByteCount::of(bytes).0;
         self.leaves_gaps |= batch.offset > self.next;
+        if batch.offset > self.next {
+            self.producers.record_gap(batch.offset);
+        }
         (self.next, self.epoch) = (next, batch.epoch);
         if let Ok(header) = BatchHeader::read(bytes)
             && let Some(producer) = Producer::of(header)

@@ -14,10 +14,11 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::{CopyError, Offline};
-use crate::log_core::LoadState;
+use crate::frame::Entry;
+use crate::log_core::{LoadState, LogState};
 use crate::mutants::{self, Mutant};
 use crate::tail::copy_batch;
-use crate::transactions::Event;
+use crate::transactions::{Event, end_before_gap};
 
 impl Log {
     /// Copies whole batches from the leader unchanged, and returns the new log end offset.
@@ -45,8 +46,12 @@ impl Log {
             .iter()
             .any(|batch| batch.header().producer_id().is_some());
         self.admit_copy(&batches, has_producers)?;
+        let mut removed = pending_removal(&self.core.state.borrow());
         for (batch, epoch) in self.check_copy(&batches)? {
             self.store_copy(bytes, &batch, epoch, now);
+            if removed.take_if(|it| *it <= batch.end_offset()).is_some() {
+                self.end_compacted_transactions();
+            }
         }
         if has_producers {
             self.shared.recount_producers(&self.core);
@@ -132,6 +137,18 @@ impl Log {
         self.extend(new, now);
     }
 
+    /// Takes the batches before the last gap out of the open transactions, as a scan does. Call this
+    /// once the log has reached the last marker or tombstone that the leader has removed.
+    fn end_compacted_transactions(&self) {
+        let moved = {
+            let state = &mut *self.core.state.borrow_mut();
+            end_before_gap(&mut state.transactions, &mut state.producers);
+            state.progress()
+        };
+        self.core.publish(moved);
+        self.shared.recount_producers(&self.core);
+    }
+
     /// Implements [`Mutant::CopyRestamped`].
     fn restamp(&self, new: &mut NewBatch, offset_count: u32) {
         let state = self.core.state.borrow();
@@ -141,6 +158,19 @@ impl Log {
         stamp(&mut bytes, new.first, new.epoch);
         new.bytes = bytes.freeze();
     }
+}
+
+/// Returns the leader's [`Log::tombstones_removed`], unless the log has already reached it.
+fn pending_removal(state: &LogState) -> Option<Offset> {
+    let submitted = state
+        .controls
+        .iter()
+        .filter_map(|control| match control.entry {
+            Entry::Tombstones { removed } => Some(removed),
+            _ => None,
+        });
+    let removed = submitted.fold(state.staged_end.tombstones_removed, Offset::max);
+    (removed > state.end).then_some(removed)
 }
 
 /// Splits bytes into whole batches.

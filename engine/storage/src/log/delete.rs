@@ -68,6 +68,12 @@ impl Log {
         Ok(self.positions().start)
     }
 
+    /// Returns whether `offset` is deleted, or is being deleted. Until the deletion is durable, a
+    /// read at that offset may return nothing instead of an error.
+    pub fn is_deleted(&self, offset: Offset) -> bool {
+        offset < self.core.state.borrow().start
+    }
+
     /// Rolls a new segment at the durable end if everything before it is to be deleted.
     ///
     /// On a full disk, accepted batches may be waiting for space in the old segment. They are not

@@ -93,10 +93,11 @@ impl Log {
         // An empty epoch that an older one has replaced may be started again.
         state.durable_epoch = state.durable_epoch.min(new.epoch);
         if new.first > state.end {
-            // Compaction removes the last batch of a producer that has expired on the leader. The
-            // sequence of an earlier batch would then reject the producer's next one.
-            let oldest = before(now, self.shared.options.producer_expiry);
-            state.producers.expire_by_timestamp(oldest);
+            state.producers.record_gap(new.first);
+        }
+        if new.is_empty && new.producer.is_none() {
+            // A repair fills gaps with such batches.
+            state.producers.record_gap(new.next);
         }
         if let Some(event) = new.event {
             self.record_event(state, event, (new.first, new.next), now);

@@ -20,7 +20,8 @@ pub struct ProducerTransactions {
     pub open: Option<OpenTransaction>,
     /// The latest decision of the producer's markers.
     pub last_decision: Option<EpochOffset>,
-    /// The epoch and the last sequence of the producer's last batch.
+    /// The epoch and the last sequence of the producer's last batch, unless compaction may have
+    /// removed a later one.
     pub last_batch: Option<(ProducerEpoch, Sequence)>,
 }
 
@@ -88,6 +89,20 @@ impl Log {
         Ok(())
     }
 
+    /// Returns whether [`Log::load_producers`] has to read from disk.
+    pub fn needs_producers_loaded(&self) -> bool {
+        let state = self.core.state.borrow();
+        state.needs_load() || state.lacks_transactions()
+    }
+
+    /// Loads the log if its producers or transactions are unknown.
+    pub async fn load_producers(&self) -> Result<(), ReadError> {
+        if self.needs_producers_loaded() {
+            Box::pin(self.load()).await?;
+        }
+        Ok(())
+    }
+
     /// Lists the open transactions, oldest first. Call [`Log::load_transactions`] first.
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.core.state.borrow().transactions.open().collect()
@@ -108,6 +123,7 @@ impl Log {
         let known = state.producers.get(producer);
         let of_batches = known.map(|it| it.epoch);
         let epoch = of_batches.max(open.map(|it| it.epoch));
+        let known = known.filter(|it| !state.producers.precedes_gap(it));
         Ok(ProducerTransactions {
             epoch: epoch.max(marker.map(|it| it.epoch)),
             open,

@@ -15,6 +15,7 @@ use types::{Offset, ProducerId, TimestampMs};
 
 use super::tracker::{Event, OpenTransaction, Transactions};
 use crate::mutants::{self, Mutant};
+use crate::producers::Producers;
 
 /// Follows a scan, to find the open transactions that began before a removal.
 #[derive(Debug)]
@@ -92,6 +93,30 @@ impl CompactedPrefix {
                     transactions.begin(rest);
                 }
             }
+        }
+    }
+}
+
+/// Like [`CompactedPrefix::finish`], for a follower that has just copied the log up to its
+/// `tombstones_removed`. A transaction with later batches continues at the end of the gap.
+pub(crate) fn end_before_gap(transactions: &mut Transactions, producers: &mut Producers) {
+    let is_kept = mutants::is_on(Mutant::CopiedTransactionReopened);
+    let Some(gap_end) = producers.gap_end().filter(|_| !is_kept) else {
+        return;
+    };
+    let earlier = transactions.open().take_while(|open| open.first < gap_end);
+    for open in earlier.collect::<Vec<_>>() {
+        transactions.remove_open(open.producer);
+        let last = producers
+            .get(open.producer)
+            .and_then(|it| it.batches.back());
+        if last.is_some_and(|last| last.first >= gap_end) {
+            transactions.begin(OpenTransaction {
+                first: gap_end,
+                ..open
+            });
+        } else {
+            producers.set_pinned(open.producer, false);
         }
     }
 }

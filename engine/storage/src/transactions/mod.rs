@@ -11,7 +11,7 @@ mod stored;
 mod summary;
 mod tracker;
 
-pub(crate) use compacted::CompactedPrefix;
+pub(crate) use compacted::{CompactedPrefix, end_before_gap};
 pub(crate) use memory::AbortedMemory;
 pub(crate) use stored::StoredTransactions;
 pub use summary::AbortedTransaction;

@@ -33,7 +33,7 @@ async fn plain(log: &Log, key: &str) {
 }
 
 /// Copies single batches from log 1 to log 0. Those that are left out count as compacted away.
-async fn copy(node: &Node, offsets: impl IntoIterator<Item = i64>) {
+pub(crate) async fn copy(node: &Node, offsets: impl IntoIterator<Item = i64>) {
     let (log, leader) = (node.log(0), node.log(1));
     for at in offsets {
         let found = found_in(&leader, offset(at), offset(at + 1)).await.unwrap();

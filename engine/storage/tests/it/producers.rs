@@ -6,6 +6,7 @@ use storage::{AppendError, Duplicate, Log, StoreOptions};
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
 use crate::support::*;
+use crate::transactions::remove_files;
 
 fn producer(sequence: i32) -> Producer {
     Producer {
@@ -255,22 +256,43 @@ both_backends!(
 );
 
 both_backends!(
-    a_copy_forgets_an_expired_producer_whose_last_batch_may_be_gone,
+    a_producer_whose_last_batch_may_be_gone_continues_at_a_later_sequence,
     |dir| async move {
-        let node = Node::open(&dir, 1).await;
-        let log = node.log(0);
-        let long_ago = NOW.0 - 48 * 3_600_000;
-        for (id, timestamp, at) in [(77, long_ago, 0), (1, NOW.0, 1), (2, NOW.0, 5)] {
-            let producer = Producer {
-                id: ProducerId(id),
-                ..producer(0)
+        for (restarts, keeps_snapshots) in [(false, true), (true, true), (true, false)] {
+            let dir = dir.join(format!("{restarts}-{keeps_snapshots}"));
+            let mut node = Node::open(&dir, 1).await;
+            for (id, at) in [(77, 0), (1, 1), (2, 5)] {
+                let producer = Producer {
+                    id: ProducerId(id),
+                    ..producer(0)
+                };
+                let mut bytes = batch_of(&[NOW.0], 100, 1, Some(producer)).to_vec();
+                record::stamp(&mut bytes, offset(at), epoch(0));
+                node.log(0).copy(&bytes.into(), NOW).unwrap();
+            }
+            if restarts {
+                node.close().await;
+                remove_files(&dir, |name| !keeps_snapshots && name.contains("snapshot")).await;
+                node = Node::open(&dir, 1).await;
+            }
+            let log = node.log(0);
+            assert_eq!(send_first_batch(&log, 1).await, Duplicate::Yes);
+            let after_gap = Producer {
+                id: ProducerId(2),
+                ..producer(4)
             };
-            let mut bytes = batch_of(&[timestamp], 100, 1, Some(producer)).to_vec();
-            record::stamp(&mut bytes, offset(at), epoch(0));
-            log.copy(&bytes.into(), NOW).unwrap();
+            let refused = append(&log, &batch_of(&[NOW.0], 100, 1, Some(after_gap))).await;
+            assert!(matches!(
+                refused,
+                Err(AppendError::OutOfOrderSequence { want: 1, .. })
+            ));
+            assert_eq!(send(&log, 4).await, Ok((6, Duplicate::No)));
+            let refused = send(&log, 8).await;
+            assert!(matches!(
+                refused,
+                Err(AppendError::OutOfOrderSequence { want: 6, .. })
+            ));
+            node.close().await;
         }
-        assert_eq!(producer_ids(&log).await, [1, 2]);
-        assert_eq!(send(&log, 4).await, Ok((6, Duplicate::No)));
-        node.close().await;
     }
 );

@@ -13,6 +13,7 @@ use storage::{
 use types::TransactionResult::{self, Abort, Commit};
 use types::{ByteCount, EpochOffset, Marker, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
+use crate::aborted::copy;
 use crate::compaction::compacted;
 use crate::damage::{found_in, only_segment};
 use crate::support::*;
@@ -188,12 +189,17 @@ async fn compact(node: &Node, now: i64) {
     compactor.run_next(TimestampMs(now)).await.unwrap();
 }
 
-/// Runs random appends, commits, truncations, compactions and restarts against the model.
-async fn random_history(dir: &Path, mut seed: u64, is_compacted: bool) {
-    let mut random = move |below: i64| {
+/// Returns a generator of numbers below its argument.
+fn random_numbers(mut seed: u64) -> impl FnMut(i64) -> i64 {
+    move |below| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33).cast_signed() % below
-    };
+    }
+}
+
+/// Runs random appends, commits, truncations, compactions and restarts against the model.
+async fn random_history(dir: &Path, seed: u64, is_compacted: bool) {
+    let mut random = random_numbers(seed);
     let config = if is_compacted {
         compacted
     } else {
@@ -258,6 +264,88 @@ both_backends!(committed_reads_match_the_history, check_histories);
 async fn check_histories(dir: PathBuf) {
     for seed in 0..4 {
         random_history(&dir.join(seed.to_string()), seed, seed % 2 == 1).await;
+    }
+}
+
+/// Writes a random history to log 1. Returns it with the offsets that a compacted and repaired
+/// replica has, and the end of the last marker that this replica has removed.
+async fn repaired_history(
+    node: &Node,
+    mut random: impl FnMut(i64) -> i64,
+) -> (Model, Vec<i64>, i64) {
+    let (leader, mut model) = (node.log(1), Model::default());
+    for step in 0..40 {
+        let id = random(4);
+        if step == 0 || (step < 39 && random(2) == 0) {
+            let key = step.to_string();
+            write(&leader, id, &key).await;
+            model.0.push((id, Ok(key)));
+        } else {
+            let result = if random(3) == 0 { Abort } else { Commit };
+            end(&leader, id, 0, result).await;
+            model.0.push((id, Err(result)));
+        }
+    }
+    let is_marker = |at: i64| model.0[usize::try_from(at).unwrap()].1.is_err();
+    let last = (0..model.last_stable(40).min(25 + random(14))).rfind(|&at| is_marker(at));
+    let removed = last.map_or(0, |at| at + 1);
+    let committed = model.committed(0, removed);
+    let is_kept = |&at: &i64| {
+        at >= removed
+            || committed.iter().any(|it| it.0 == at)
+            || (is_marker(at) && Some(at) != last && random(2) == 0)
+    };
+    let kept = (0..40).filter(is_kept).collect();
+    (model, kept, removed)
+}
+
+both_backends!(a_copy_of_a_repaired_log_matches_the_history, check_copies);
+
+/// A repair can restore the superseded batches of a transaction whose marker is gone.
+async fn check_copies(dir: PathBuf) {
+    for seed in 0..12 {
+        let (dir, mut random) = (dir.join(seed.to_string()), random_numbers(seed));
+        let config = compacted(ByteCount::kib([2, 64][usize::from(random(2) == 0)]));
+        let mut node = open(&dir, config).await;
+        let (model, kept, removed) = repaired_history(&node, &mut random).await;
+        node.log(0).set_tombstones_removed(offset(removed));
+        for offsets in kept.chunks(usize::try_from(5 + random(35)).unwrap()) {
+            copy(&node, offsets.iter().copied()).await;
+            match random(4) {
+                0 => node.close().await,
+                1 => {
+                    node.close().await;
+                    remove_files(&dir, |name| name.contains("snapshot")).await;
+                }
+                2 => node.kill(),
+                _ => continue,
+            }
+            node = open(&dir, config).await;
+        }
+        let (log, stable) = (node.log(0), model.last_stable(40));
+        let seen = consume(&log, 0, 1_500).await.unwrap();
+        assert_eq!(log.positions().last_stable.get(), stable, "seed {seed}");
+        let committed = model.committed(0, stable);
+        assert!(seen.iter().all(|it| committed.contains(it)), "seed {seed}");
+        let has_marker = |it: Option<(i64, _)>| it.is_some_and(|it| kept.contains(&it.0));
+        for (at, key, _) in model.records().filter(|it| has_marker(it.2)) {
+            let record = (at, key.clone());
+            assert_eq!(
+                seen.contains(&record),
+                committed.contains(&record),
+                "seed {seed}"
+            );
+        }
+        // A producer whose last batch is gone has moved on to a later sequence.
+        for id in 0..4 {
+            let own = (0..)
+                .zip(&model.0)
+                .filter(|(_, it)| it.0 == id && it.1.is_ok());
+            if own.last().is_some_and(|(at, _)| !kept.contains(&at)) {
+                append(&log, &data(id, 0, 5, "next", true)).await.unwrap();
+            }
+        }
+        node.close().await;
     }
 }
 
@@ -474,7 +562,11 @@ mod mutants {
     #[test]
     fn each_is_caught() {
         let histories: fn() = || on_sim("histories", check_histories);
-        let cases: [(Mutant, fn()); 7] = [
+        let copies: fn() = || on_sim("copies", check_copies);
+        let cases: [(Mutant, fn()); 10] = [
+            (Mutant::CompactedTransactionReopened, copies),
+            (Mutant::CopiedTransactionReopened, copies),
+            (Mutant::GapKeepsSequences, copies),
             (Mutant::StableBeforeMarkerCommitted, histories),
             (Mutant::MissingSummaryIsEmpty, histories),
             (Mutant::TruncatedMarkerStillEnds, histories),
