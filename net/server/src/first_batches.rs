@@ -31,6 +31,8 @@ struct First {
     received: Monotonic,
     /// The latest batch that came behind it.
     follower: Option<Sequence>,
+    /// The error that the batches behind it get.
+    error: Option<ErrorCode>,
 }
 
 impl FirstBatches {
@@ -51,6 +53,7 @@ impl FirstBatches {
             sequence,
             received,
             follower: None,
+            error: None,
         };
         self.0.entry(key(topic, partition)).or_insert(first);
         if self.0.len() > PARTITIONS_MAX {
@@ -90,21 +93,35 @@ impl FirstBatches {
 
     /// Records the result of the partition's next batch, and forgets the partition unless the
     /// client will retry.
-    pub fn record_result(&mut self, topic: &TopicRef<'_>, partition: i32, code: ErrorCode) {
-        let will_be_retried = matches!(
-            code,
-            ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::NotLeaderOrFollower
-                | ErrorCode::NotEnoughReplicas
-                | ErrorCode::NotEnoughReplicasAfterAppend
-                | ErrorCode::KafkaStorageError
-                | ErrorCode::RequestTimedOut
-                | ErrorCode::OutOfOrderSequenceNumber
-        );
-        if !will_be_retried && !self.is_empty() {
-            self.0.remove(&key(topic, partition));
+    ///
+    /// Returns a retriable error for a batch that was held back. Its client may have had the first
+    /// batch stored by another broker, and would then take a sequence error as fatal.
+    pub fn record_result(
+        &mut self,
+        topic: &TopicRef<'_>,
+        partition: i32,
+        code: ErrorCode,
+    ) -> Option<ErrorCode> {
+        if self.is_empty() {
+            return None;
         }
+        let key = key(topic, partition);
+        let first = self.0.get_mut(&key)?;
+        match code {
+            ErrorCode::OutOfOrderSequenceNumber => return first.follower.and(first.error),
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::RequestTimedOut => first.error = Some(code),
+            ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::CorruptMessage => {}
+            _ => {
+                self.0.remove(&key);
+            }
+        }
+        None
     }
 }
 
@@ -174,6 +191,23 @@ mod tests {
         let behind =
             [6, 7, 10, 11, 10].map(|it| batches.is_behind(&topic("a"), 0, sequence(it), NOW));
         assert_eq!(behind, [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn any_number_of_held_back_batches_can_be_retried() {
+        let (refusal, gap) = (
+            ErrorCode::NotLeaderOrFollower,
+            ErrorCode::OutOfOrderSequenceNumber,
+        );
+        let mut batches = after(5);
+        assert_eq!(batches.record_result(&topic("a"), 0, refusal), None);
+        // Four were in flight. The client sends the others after another leader has stored those.
+        for number in 6..15 {
+            assert!(batches.is_behind(&topic("a"), 0, sequence(number), NOW));
+            assert_eq!(batches.record_result(&topic("a"), 0, gap), Some(refusal));
+        }
+        assert!(!batches.is_behind(&topic("a"), 0, sequence(10), NOW));
+        assert_eq!(batches.record_result(&topic("a"), 0, gap), None);
     }
 
     #[test]

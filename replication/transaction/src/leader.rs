@@ -28,10 +28,8 @@ pub struct ProducerView {
     pub open: Option<ProducerEpoch>,
     /// The latest decision among the producer's markers.
     pub last_decision: Option<EpochOffset>,
-    /// The epoch and the last sequence of the producer's last batch.
+    /// The epoch and the last sequence of the producer's last batch, if the log knows them.
     pub last_batch: Option<(ProducerEpoch, Sequence)>,
-    /// Whether the log starts after offset 0.
-    pub has_deleted_records: bool,
 }
 
 /// The result of offering a confirmation.

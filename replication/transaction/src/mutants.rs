@@ -45,6 +45,8 @@ types::mutants! {
         MarkerRestartsSequences,
         /// A version 2 producer must start at sequence 0, even if its batches were deleted.
         DeletionRestartsSequences,
+        /// The same, but only if the log still has a marker of the producer.
+        ExpiryRestartsSequences,
         /// A batch of an unknown producer is appended although an earlier one was refused.
         RefusedBatchOvertaken,
         /// A marker is appended again.

@@ -1,4 +1,4 @@
-//! Decides which batch of a transaction comes first in a log that has no sequences of its producer.
+//! Decides which batch comes first in a log that has no sequences of its producer.
 //!
 //! The log may have forgotten the producer, so any sequence can be the next one. But if the leader
 //! refused one batch and appended the one behind it, every retry of the first would be out of order
@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ProducerEpoch, ProducerId, Sequence};
+use types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 use crate::identity::{Producer, Protocol};
 use crate::leader::ProducerView;
@@ -21,39 +21,65 @@ pub enum FirstBatch {
     Accepted,
     /// An earlier batch is missing.
     OutOfOrder,
-    /// An earlier batch is either missing or deleted. The leader refuses this one with a retriable
+    /// An earlier batch is either missing or forgotten. The leader refuses this one with a retriable
     /// error, and a client repeats it only after all earlier ones have succeeded.
     MustBeRepeated,
 }
 
 /// The lowest sequence that a leader has refused and not appended since, for each producer.
 #[derive(Debug, Default)]
-pub struct RefusedSequences(BTreeMap<ProducerId, (ProducerEpoch, Sequence)>);
+pub struct RefusedSequences {
+    /// The latest leader epoch for which this node has received a batch.
+    leader_epoch: Option<LeaderEpoch>,
+    lowest: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+}
 
 impl RefusedSequences {
+    pub fn is_empty(&self) -> bool {
+        self.lowest.is_empty()
+    }
+
+    /// Call this for each batch, with the epoch in which the metadata named this node as the leader.
+    /// It drops the refusals if another leader may have stored those batches since. Returns `false`
+    /// if the same holds for this batch, whose refusal must then not be recorded.
+    pub fn enter(&mut self, epoch: LeaderEpoch) -> bool {
+        let latest = self.leader_epoch.unwrap_or(epoch);
+        if epoch > latest.next() {
+            self.lowest.clear();
+        }
+        self.leader_epoch = Some(latest.max(epoch));
+        epoch.next() >= latest
+    }
+
+    /// Returns whether a batch would overtake one that was refused.
+    pub fn is_behind(&self, (producer, sequence): (Producer, Sequence)) -> bool {
+        self.lowest(producer).is_some_and(|it| sequence.follows(it))
+            && !is_on(Mutant::RefusedBatchOvertaken)
+    }
+
+    /// Returns what applies to a transactional batch.
     pub fn check(
         &self,
         (producer, sequence): (Producer, Sequence),
         protocol: Protocol,
         log: ProducerView,
     ) -> FirstBatch {
-        let lowest = self.lowest(producer);
-        let is_behind = lowest.is_some_and(|it| sequence.follows(it));
-        let may_be_deleted = log.has_deleted_records
-            && log.epoch.is_none()
-            && !is_on(Mutant::DeletionRestartsSequences);
+        let may_be_forgotten = log.last_batch.is_none()
+            && !is_on(match log.epoch {
+                Some(_) => Mutant::ExpiryRestartsSequences,
+                None => Mutant::DeletionRestartsSequences,
+            });
         match protocol {
-            Protocol::V1 if is_behind && !is_on(Mutant::RefusedBatchOvertaken) => {
-                FirstBatch::OutOfOrder
-            }
+            Protocol::V1 if self.is_behind((producer, sequence)) => FirstBatch::OutOfOrder,
             _ if sequence == Sequence::ZERO => FirstBatch::Accepted,
             Protocol::V1 if log.epoch.is_some() && is_on(Mutant::MarkerRestartsSequences) => {
                 FirstBatch::OutOfOrder
             }
             Protocol::V1 => FirstBatch::Accepted,
-            // Each version 2 transaction starts at sequence 0, and its producer is not evicted.
-            Protocol::V2 if !may_be_deleted => FirstBatch::OutOfOrder,
-            Protocol::V2 if lowest == Some(sequence) => FirstBatch::Accepted,
+            Protocol::V2 if !may_be_forgotten => FirstBatch::OutOfOrder,
+            // A version 2 transaction starts at sequence 0, unless the previous one ended with a
+            // version 1 EndTxn. DeleteRecords can also remove its first batches.
+            Protocol::V2 if self.lowest(producer) == Some(sequence) => FirstBatch::Accepted,
             Protocol::V2 => FirstBatch::MustBeRepeated,
         }
     }
@@ -65,31 +91,34 @@ impl RefusedSequences {
             epoch < producer.epoch || (epoch == producer.epoch && sequence.follows(other))
         };
         let is_stored = log.last_batch.is_some_and(|it| !precedes(it));
-        let is_superseded = self.0.get(&producer.id).is_some_and(|&(epoch, lowest)| {
-            epoch > producer.epoch || (epoch == producer.epoch && sequence.follows(lowest))
-        });
+        let is_superseded = self
+            .lowest
+            .get(&producer.id)
+            .is_some_and(|&(epoch, lowest)| {
+                epoch > producer.epoch || (epoch == producer.epoch && sequence.follows(lowest))
+            });
         if is_stored || is_superseded {
             return;
         }
-        self.0.insert(producer.id, (producer.epoch, sequence));
-        if self.0.len() > PRODUCERS_MAX {
-            self.0.pop_first();
+        self.lowest.insert(producer.id, (producer.epoch, sequence));
+        if self.lowest.len() > PRODUCERS_MAX {
+            self.lowest.pop_first();
         }
     }
 
     /// Records that the log now has the producer's sequences.
     pub fn appended(&mut self, producer: Producer) {
         if self
-            .0
+            .lowest
             .get(&producer.id)
             .is_some_and(|it| it.0 <= producer.epoch)
         {
-            self.0.remove(&producer.id);
+            self.lowest.remove(&producer.id);
         }
     }
 
     fn lowest(&self, producer: Producer) -> Option<Sequence> {
-        let &(epoch, lowest) = self.0.get(&producer.id)?;
+        let &(epoch, lowest) = self.lowest.get(&producer.id)?;
         (epoch == producer.epoch).then_some(lowest)
     }
 }

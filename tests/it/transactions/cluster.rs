@@ -1,8 +1,9 @@
 //! Transactions on three nodes.
 
-use wire::messages::create_topics;
+use types::{ErrorCode, Sequence};
+use wire::messages::{create_topics, produce};
 
-use super::producer::{PROTOCOLS, Producer, Protocol, TOPIC, check, eventually};
+use super::producer::{PROTOCOLS, Producer, Protocol, TOPIC, call, check, eventually};
 use crate::support::Caller;
 use crate::support::nodes::Nodes;
 
@@ -59,6 +60,69 @@ fn transactions_continue_after_their_coordinator_is_killed() {
 }
 
 #[test]
+fn a_batch_that_times_out_behind_a_confirmation_is_not_overtaken() {
+    let mut nodes = start("txn-queued");
+    let addresses = [1, 2, 3].map(|id| nodes.client_port(id).address());
+    let mut producer = Producer::start(&addresses, "queued", Protocol::V1);
+    let (frozen, leader) = (coordinator(&nodes), coordinator(&nodes) % 3 + 1);
+    let assignment = |partition_index| create_topics::Assignment {
+        partition_index,
+        broker_ids: vec![leader.try_into().unwrap()],
+    };
+    let create = create_topics::Request {
+        topics: vec![create_topics::Topic {
+            name: TOPIC.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: [0, 1].map(assignment).into(),
+            configs: Vec::new(),
+        }],
+        timeout_ms: 10_000,
+        validate_only: false,
+    };
+    let connect = || Caller::new(addresses[leader - 1], "producer");
+    assert_eq!(connect().call(&create, 7).topics[0].error_code, 0);
+    producer.send(1, "elsewhere").unwrap();
+    let added = call(&addresses, &producer.add_request(0), 3, |it| {
+        it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+    });
+    added.unwrap();
+    let code = |it: produce::Response| check(it.responses[0].partition_responses[0].error_code);
+    let request = |number, value| producer.write_request(0, Sequence::new(number).unwrap(), value);
+    let (first, second) = (request(100, "first"), request(101, "second"));
+
+    // A batch of an unknown producer ID takes the turn until the coordinator is replaced.
+    let stranger = Producer {
+        id: producer.id + 1,
+        ..producer.clone()
+    };
+    nodes.signal(frozen, "-STOP");
+    let mut connection = connect();
+    connection.send(&stranger.write_request(0, Sequence::ZERO, "blocking"), 11);
+    connection.send(
+        &produce::Request {
+            timeout_ms: 0,
+            ..first
+        },
+        11,
+    );
+    assert!(code(connection.receive::<produce::Request>(11)).is_err());
+    let timed_out = code(connection.receive::<produce::Request>(11));
+    assert_eq!(timed_out, Err(ErrorCode::RequestTimedOut));
+    nodes.kill(frozen);
+    let overtaking = eventually(|| {
+        let result = code(connect().call(&second, 11));
+        (!result.is_err_and(ErrorCode::is_retriable)).then_some(result)
+    });
+    assert_eq!(overtaking, Err(ErrorCode::OutOfOrderSequenceNumber));
+    producer.sequences[0] = Sequence::new(100).unwrap();
+    producer.write(0, "first").unwrap();
+    producer.write(0, "second").unwrap();
+    producer.commit().unwrap();
+    assert_eq!(producer.settled(0), ["first", "second"]);
+}
+
+#[test]
 fn a_new_coordinator_needs_neither_the_previous_partitions_nor_a_new_connection() {
     let mut nodes = start("txn-inherited");
     let addresses = [1, 2, 3].map(|id| nodes.client_port(id).address());
@@ -100,7 +164,7 @@ fn a_new_coordinator_needs_neither_the_previous_partitions_nor_a_new_connection(
                 let end =
                     |it: &mut Caller| check(it.call(&producer.end_request(true), 4).error_code);
                 let mut results = connections.iter_mut().map(end);
-                results.find(|it| !it.is_err_and(types::ErrorCode::is_retriable))
+                results.find(|it| !it.is_err_and(ErrorCode::is_retriable))
             });
             assert_eq!(ended, Ok(()));
         } else {

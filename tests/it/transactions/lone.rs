@@ -294,6 +294,26 @@ fn a_forgotten_producer_continues_at_any_sequence_but_in_order() {
 }
 
 #[test]
+fn a_forgotten_producer_continues_version_2_writes_after_a_version_1_commit() {
+    let node = Node::start("txn-mixed");
+    let mut producer = node.producer("mixed", Protocol::V2);
+    // Partition 0 knows nothing of the producer, and partition 1 has only its marker.
+    node.caller().call(&producer.add_request(1), 3);
+    assert_eq!(
+        node.caller()
+            .call(&producer.end_request(true), 4)
+            .error_code,
+        0
+    );
+    for partition in [0, 1] {
+        producer.sequences[usize::from(partition)] = Sequence::new(100).unwrap();
+        producer.write(partition, "continued").unwrap();
+    }
+    producer.commit().unwrap();
+    assert_eq!([0, 1].map(|it| producer.settled(it)), [["continued"]; 2]);
+}
+
+#[test]
 fn a_standby_commits_on_a_connection_that_is_older_than_its_predecessor() {
     let node = Node::start("txn-standby");
     let mut connection = node.caller();

@@ -101,6 +101,20 @@ impl Producer {
     /// Writes one record without adding its partition.
     pub(super) fn write(&mut self, partition: u8, value: &str) -> Result<(), ErrorCode> {
         let sequence = self.sequences[usize::from(partition)];
+        let request = self.write_request(partition, sequence, value);
+        call(&self.nodes, &request, self.version(11), |it| {
+            it.responses[0].partition_responses[0].error_code
+        })?;
+        self.sequences[usize::from(partition)] = sequence.after(1);
+        Ok(())
+    }
+
+    pub(super) fn write_request(
+        &self,
+        partition: u8,
+        sequence: Sequence,
+        value: &str,
+    ) -> m::produce::Request {
         let producer = record::Producer {
             id: ProducerId(self.id),
             epoch: ProducerEpoch(self.epoch),
@@ -115,7 +129,7 @@ impl Producer {
             headers: &[],
         };
         builder.push(&record).unwrap();
-        let request = m::produce::Request {
+        m::produce::Request {
             transactional_id: Some(self.name.clone()),
             acks: -1,
             timeout_ms: 10_000,
@@ -127,12 +141,7 @@ impl Producer {
                 }],
                 ..Default::default()
             }],
-        };
-        call(&self.nodes, &request, self.version(11), |it| {
-            it.responses[0].partition_responses[0].error_code
-        })?;
-        self.sequences[usize::from(partition)] = sequence.after(1);
-        Ok(())
+        }
     }
 
     /// Commits the group's offset of partition 0 in the transaction.

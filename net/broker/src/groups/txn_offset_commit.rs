@@ -11,7 +11,7 @@ use wire::messages::{offset_commit as plain, txn_offset_commit as message};
 
 use super::coordinators::Coordinators;
 use super::offset_commit::{codes, commit, validate_commit};
-use super::routing::{allowed_group, partition_of};
+use super::routing::{PendingResponse, allowed_group, partition_of};
 use crate::api::{HandlerResult, RequestContext, decode, op, outcome, respond};
 use crate::partition::AppendRejection;
 use crate::shard::Shard;
@@ -149,9 +149,10 @@ async fn commit_here(
             .service::<Coordinators>()
             .submit(id.partition, request)
         {
-            Ok(response) => match response.await {
+            Ok(response) => match PendingResponse::Local(response).committed().await {
                 Ok(GroupResponse::OffsetCommit(committed)) => committed,
-                Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
+                Ok(_) => Err(GroupError::NotCoordinator),
+                Err(error) => Err(error),
             },
             Err(error) => Err(error),
         },

@@ -15,7 +15,7 @@ use storage::{
     ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
     FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
 };
-use transaction::{Confirmations, RefusedSequences, TransactionError};
+use transaction::{Confirmations, TransactionError};
 use types::{
     ByteCount, LeaderEpoch, Marker, Monotonic, NodeId, Offset, TimestampMs, TopicPartition,
 };
@@ -57,7 +57,6 @@ pub struct Partition {
     traffic: Cell<Traffic>,
     /// The confirmed transactions, and the leader epoch for which they are confirmed.
     pub(super) confirmations: RefCell<(LeaderEpoch, Confirmations)>,
-    pub(super) refused: RefCell<RefusedSequences>,
     /// Called when this leader appends a marker.
     pub(super) on_marker: RefCell<Option<MarkerListener>>,
 }
@@ -242,7 +241,6 @@ impl Partition {
             config: RefCell::new(config),
             traffic: Cell::default(),
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
-            refused: RefCell::default(),
             on_marker: RefCell::new(None),
         }
     }
@@ -293,10 +291,6 @@ impl Partition {
         if self.role.get() != role {
             if let Role::Leader(epoch) = self.role.get() {
                 self.last_led.set(Some((epoch, self.high_watermark())));
-            }
-            if role == Role::Follower {
-                // The next leader may store the refused batches.
-                self.refused.take();
             }
             self.role.set(role);
             // Waiting fetches check the role when they wake, which saves each a second registration.
@@ -599,8 +593,12 @@ impl Partition {
         };
         let tombstones_removed = self.log.tombstones_removed();
         let read = self.log.read(from, limits).await?;
-        if self.log.tombstones_removed() != tombstones_removed || until > self.high_watermark() {
-            // The batches may have values whose tombstones are gone now, or the log was reset.
+        if self.log.tombstones_removed() != tombstones_removed
+            || until > self.high_watermark()
+            || self.log.is_deleted(from)
+        {
+            // The batches may have values whose tombstones are gone now, or the log was reset, or
+            // deleted batches would be taken for compacted ones.
             return Err(PartitionError::NotAvailable);
         }
         let mut batches = Vec::with_capacity(read.size.as_usize());

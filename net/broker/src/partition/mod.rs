@@ -2,6 +2,7 @@
 
 mod handle;
 mod read;
+mod refusals;
 mod role;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ mod waits;
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
 pub use read::PartitionData;
+pub(crate) use refusals::Refusals;
 pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;

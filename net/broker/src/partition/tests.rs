@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use controller::Image;
@@ -217,6 +218,37 @@ fn the_latest_offset_is_unavailable_until_the_replica_leads() {
                 .await
                 .is_ok()
         );
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_repair_gets_no_empty_range_while_its_records_are_being_deleted() {
+    on_uring("deleting", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        partition.follow(&entry(Some(1), 0, &[1]), NodeId(1));
+        let appended = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        let (from, until) = (Offset::ZERO, appended.unwrap().end);
+        partition.log().durable_to(until).await.unwrap();
+        let mut deletion = Box::pin(partition.log().delete_prefix(until));
+        // The deletion is suspended while it waits for the journal.
+        let begun = std::future::poll_fn(|context| {
+            assert!(deletion.as_mut().poll(context).is_pending());
+            if partition.log().is_deleted(from) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        begun.await;
+        let read = partition
+            .execute(PartitionOp::Batches { from, until })
+            .await;
+        assert!(
+            matches!(read, Err(PartitionError::NotAvailable)),
+            "{read:?}"
+        );
+        deletion.await.unwrap();
         store.close().await.unwrap();
     });
 }

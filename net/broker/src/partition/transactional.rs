@@ -7,10 +7,10 @@ use std::cell::RefMut;
 use bytes::Bytes;
 use storage::{AppendContext, AppendError, FirstSequence};
 use transaction::{
-    Admission, Claim, Confirmation, Confirmations, FirstBatch, Producer, ProducerView, Protocol,
+    Admission, Claim, Confirmation, Confirmations, Producer, ProducerView, Protocol,
     TransactionError,
 };
-use types::{LeaderEpoch, Marker, Offset, ProducerId, Sequence, TimestampMs};
+use types::{LeaderEpoch, Marker, Offset, ProducerId, TimestampMs};
 
 use super::handle::{Acks, AppendRejection, AppendedBatch, Partition};
 use super::role::Role;
@@ -80,14 +80,13 @@ impl Partition {
         RefMut::map(held, |held| &mut held.1)
     }
 
-    fn producer_view(&self, producer: ProducerId) -> Result<ProducerView, AppendError> {
+    pub(crate) fn producer_view(&self, producer: ProducerId) -> Result<ProducerView, AppendError> {
         let known = self.log().producer_transactions(producer)?;
         Ok(ProducerView {
             epoch: known.epoch,
             open: known.open.map(|open| open.epoch),
             last_decision: known.last_decision,
             last_batch: known.last_batch,
-            has_deleted_records: self.log().positions().start > Offset::ZERO,
         })
     }
 
@@ -98,34 +97,6 @@ impl Partition {
         };
         self.confirmations_in(epoch)
             .admits_batch(producer, protocol)
-    }
-
-    /// Returns what applies to a transactional batch if the log lacks its producer's sequences.
-    pub(crate) fn check_first_batch(
-        &self,
-        batch: (Producer, Sequence),
-        protocol: Protocol,
-    ) -> FirstBatch {
-        // The append reports why the log is not available.
-        let view = self.producer_view(batch.0.id).unwrap_or_default();
-        self.refused.borrow().check(batch, protocol, view)
-    }
-
-    /// Records whether a transactional batch was appended, for [`Self::check_first_batch`].
-    pub(crate) fn record_result(
-        &self,
-        batch: (Producer, Sequence),
-        result: &Result<AppendedBatch, AppendRejection>,
-    ) {
-        match result {
-            Ok(_) => self.refused.borrow_mut().appended(batch.0),
-            Err(AppendRejection::Transaction(error)) if !error.is_temporary() => {}
-            Err(_) if self.role() == Role::Follower => {}
-            Err(_) => {
-                let view = self.producer_view(batch.0.id).unwrap_or_default();
-                self.refused.borrow_mut().refused(batch, view);
-            }
-        }
     }
 
     /// Like [`Self::append`], for a batch of a transaction that must still be confirmed.

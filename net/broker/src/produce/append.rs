@@ -7,6 +7,7 @@ use std::rc::Rc;
 use runtime::{LocalQueue, Queue, Receiver, Responder, Sender, oneshot};
 use types::{ByteCount, Monotonic, TopicPartition};
 
+use super::order;
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendRejection, AppendedBatch, GaveUp, Partition};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
@@ -102,6 +103,8 @@ impl AppendQueue {
             if let Some(index) = lane_of(&part) {
                 shares[index].0.push(slot);
                 shares[index].1.push(part);
+            } else {
+                order::record_result(&self.shard, &part, &results[slot]);
             }
         }
         let mut waiting: Vec<(Vec<usize>, Receiver<Results>)> = Vec::new();
@@ -147,9 +150,9 @@ impl AppendQueue {
             .0
             .saturating_mul(senders);
         if lane.size.get() > size_max {
-            let results = queued.parts.iter().map(|_| Err(AppendRejection::TimedOut));
+            let results = time_out_each(&self.shard, &queued.parts);
             let targets = Targets::of(&queued.parts);
-            return queued.done.finish(&self.shard, targets, results.collect());
+            return queued.done.finish(&self.shard, targets, results);
         }
         lane.size.update(|size| size + size_of_parts(&queued.parts));
         // A closed queue drops the responder, which fails the request.
@@ -217,16 +220,29 @@ pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results 
     let now = runtime::wall_clock();
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
-        outcomes.push(match shard.partition(part.partition) {
+        let result = match shard.partition(part.partition) {
             Some(partition) => {
-                let append = pin!(partition.append(&part.records, now, part.first_sequence));
+                let first_sequence = order::first_sequence(shard, part);
+                let append = pin!(partition.append(&part.records, now, first_sequence));
                 append_in_time(shard, &partition, part.deadline, append).await
             }
             None => Err(missing(shard, part.partition)),
-        });
+        };
+        order::record_result(shard, part, &result);
+        outcomes.push(result);
         runtime::yield_if_due().await;
     }
     outcomes
+}
+
+/// Refuses batches that have no time left to be appended.
+pub(super) fn time_out_each(shard: &Shard, parts: &[AppendPart]) -> Results {
+    let time_out = |part| {
+        let result = Err(AppendRejection::TimedOut);
+        order::record_result(shard, part, &result);
+        result
+    };
+    parts.iter().map(time_out).collect()
 }
 
 /// Runs an append, unless its directory is hung or it has to wait beyond `deadline`. The batch is

@@ -17,7 +17,7 @@ use server::{
     DeferredReply, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
 };
 use types::limits::CLUSTER_PARTITIONS_MAX;
-use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, TopicPartition};
+use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, NodeId, PartitionIndex, TopicPartition};
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
 use wire::messages::topic::TopicRef;
@@ -77,6 +77,9 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     let ack = dispatch.ack;
     let records = record_size(&by_owner);
     let appends = pending::start_all(shard, by_owner, dispatch).await;
+    for (slots, _) in appends.iter().filter(|(_, pending)| pending.has_failed()) {
+        sequences::note_unsent(session, &view, slots, request.received);
+    }
     // A request that is mostly something other than records is not worth copying.
     if (is_scarce || size >= RELEASED_SIZE_MIN)
         && records >= size.0 / 2
@@ -220,14 +223,15 @@ fn plan(
             };
             // Limit duplicates, because each entry holds its result in memory until the response is
             // sent.
-            let known = known.and_then(|id| {
+            let known = known.and_then(|(id, epoch)| {
                 if slot >= FEW_PARTITIONS && !seen.insert(id) && !repeats.take() {
                     return Err(ErrorCode::InvalidRequest);
                 }
-                Ok(id)
+                Ok((id, epoch))
             });
             let records = partition.records.as_ref();
-            let checked = known.and_then(|id| check_records(shard, view, id, records).map(|()| id));
+            let checked =
+                known.and_then(|it| check_records(shard, view, it.0, records).map(|()| it));
             let first_sequence = sequences::first_sequence(
                 session,
                 (&topic.topic, partition.index),
@@ -235,12 +239,13 @@ fn plan(
                 checked.is_err(),
                 received,
             );
-            match checked.map(|id| (id, partition.records.unwrap_or_default())) {
-                Ok((partition, records)) => {
+            match checked.map(|it| (it, partition.records.unwrap_or_default())) {
+                Ok(((partition, leader_epoch), records)) => {
                     let part = AppendPart {
                         partition,
                         records,
                         first_sequence,
+                        leader_epoch,
                         deadline: disk_deadline(view, received),
                     };
                     by_owner.push(shard.router.owner(partition), slot, part);
@@ -284,16 +289,18 @@ fn writable<'a>(
     Ok(topic)
 }
 
-/// Looks up a partition and checks that this node leads it.
-fn locate(topic: &Topic, index: i32, node: NodeId) -> Result<TopicPartition, ErrorCode> {
+/// Looks up a partition and its leader epoch, and checks that this node leads it.
+fn locate(
+    topic: &Topic,
+    index: i32,
+    node: NodeId,
+) -> Result<(TopicPartition, LeaderEpoch), ErrorCode> {
     let index = PartitionIndex::new(index);
     let found = index.and_then(|index| Some((index, topic.partition(index)?)));
     let (partition, entry) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     check_leader(entry, node, -1)?;
-    Ok(TopicPartition {
-        topic: topic.id,
-        partition,
-    })
+    let topic = topic.id;
+    Ok((TopicPartition { topic, partition }, entry.leader_epoch))
 }
 
 /// Returns the error, if any, that applies to every partition of the request.

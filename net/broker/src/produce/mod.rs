@@ -4,6 +4,7 @@ mod append;
 mod error;
 mod handler;
 mod handover;
+mod order;
 mod pending;
 mod producers;
 mod sequences;

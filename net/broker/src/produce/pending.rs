@@ -104,6 +104,11 @@ impl PendingAppend {
         )
     }
 
+    /// Returns whether the batches may never have reached their owner.
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.stage, Stage::Failed(_))
+    }
+
     /// Waits until the owner has appended the batches, and has it wait for their acknowledgement.
     async fn await_append(
         &mut self,

@@ -16,7 +16,8 @@ use crate::shard::Shard;
 /// this for a connection's requests in order, even for partitions that are not on this node.
 ///
 /// Tracking every batch would slow down plain writes. So of those, only a producer's very first
-/// batch and one that `is_refused` already hold back the batches behind them.
+/// batch and one that `is_refused` already hold back the batches behind them. The partition's shard
+/// does the same for the batches that it refuses.
 pub(super) fn first_sequence(
     session: &Session,
     (topic, index): (&TopicRef<'_>, i32),
@@ -39,6 +40,30 @@ pub(super) fn first_sequence(
     FirstSequence::Any
 }
 
+/// Holds back the batches behind those in `slots`, which did not reach their shard in time.
+pub(super) fn note_unsent(
+    session: &Session,
+    view: &RequestView,
+    slots: &[usize],
+    received: Monotonic,
+) {
+    let mut numbers = 0..;
+    for topic in view.topics() {
+        for (partition, slot) in topic.partitions.zip(&mut numbers) {
+            let header = partition
+                .records
+                .as_ref()
+                .and_then(|it| BatchHeader::read(it).ok());
+            if let Some(producer) = header.and_then(Producer::of)
+                && slots.binary_search(&slot).is_ok()
+            {
+                let sequence = producer.base_sequence;
+                (session.first_batches()).note(&topic.topic, partition.index, sequence, received);
+            }
+        }
+    }
+}
+
 /// Adjusts the error codes of batches that follow a rejected batch.
 ///
 /// This must see a connection's responses in order, so call it from a [`server::Reply::Later`].
@@ -57,11 +82,12 @@ pub(super) fn adjust_errors<'a>(
             let Some(code) = ErrorCode::from_wire(outcome.error_code) else {
                 continue;
             };
-            first_batches.record_result(&topic.topic, requested.index, code);
+            let held_back = first_batches.record_result(&topic.topic, requested.index, code);
             if let Ok(topic) = id
                 && let Some(partition) = PartitionIndex::new(requested.index)
             {
                 let adjusted = rejected.record_result(TopicPartition { topic, partition }, code);
+                let adjusted = held_back.filter(|_| adjusted == code).unwrap_or(adjusted);
                 if adjusted != code {
                     outcome.error_code = adjusted.code();
                     outcome.error_message = None;

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 
-use record::BatchHeader;
 use runtime::Queue;
 use storage::FirstSequence;
 use transaction::{Claim, FirstBatch, Producer, Protocol, TransactionError, TransactionalId};
 use types::{Sequence, ShardId, TimestampMs};
 
-use super::append::{Results, Targets, acknowledge_each, append_each, append_in_time};
+use super::append::{
+    Results, Targets, acknowledge_each, append_each, append_in_time, time_out_each,
+};
+use super::order;
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
 use crate::shard::{AppendPart, Pending, Shard};
 use crate::transactions::{Transactions, confirm};
@@ -46,10 +48,7 @@ pub(super) async fn start(
             let has_waited = turn.begin().await;
             // Without this, retries would pile up while the coordinator is unreachable.
             if has_waited && matches!(acks, Acks::InSyncBy(deadline) if deadline < runtime::now()) {
-                return parts
-                    .iter()
-                    .map(|_| Err(AppendRejection::TimedOut))
-                    .collect();
+                return time_out_each(&shard, &parts);
             }
             let appended = append(&shard, &id, protocol, &parts).await;
             drop(turn);
@@ -83,10 +82,12 @@ async fn append(
             let result = if let Some(refusal) = refusals.remove(&slot) {
                 Err(refusal)
             } else {
-                let append = pin!(append_in_order(partition, part, *batch, protocol, now));
+                let append = pin!(append_in_order(
+                    shard, partition, part, *batch, protocol, now
+                ));
                 append_in_time(shard, partition, part.deadline, append).await
             };
-            partition.record_result(*batch, &result);
+            order::record_result(shard, part, &result);
             results.push(result);
         } else {
             // `Partition::append` rejects a transactional batch, should the partition appear now.
@@ -99,13 +100,14 @@ async fn append(
 
 /// Appends a batch, unless it would overtake an earlier one.
 async fn append_in_order(
+    shard: &Shard,
     partition: &Partition,
     part: &AppendPart,
     batch: (Producer, Sequence),
     protocol: Protocol,
     now: TimestampMs,
 ) -> Result<AppendedBatch, AppendRejection> {
-    let first = match partition.check_first_batch(batch, protocol) {
+    let first = match order::check_transactional(shard, part, batch, protocol) {
         FirstBatch::Accepted => part.first_sequence,
         FirstBatch::OutOfOrder => FirstSequence::Zero,
         FirstBatch::MustBeRepeated => {
@@ -151,9 +153,6 @@ async fn confirm_all(
 
 /// Returns the producer and sequence number of a transactional batch, or `None` for any other.
 fn producer_of(part: &AppendPart) -> Option<(Producer, Sequence)> {
-    let header = BatchHeader::read(&part.records).ok()?;
-    let producer = record::Producer::of(header)?;
-    let identity = Producer::new(producer.id.0, producer.epoch.0);
-    let is_transactional = header.attributes().is_transactional();
-    is_transactional.then_some((identity, producer.base_sequence))
+    let (batch, is_transactional) = order::batch_of(part)?;
+    is_transactional.then_some(batch)
 }

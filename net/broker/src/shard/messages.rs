@@ -15,7 +15,7 @@ use coordinator::GroupError;
 use runtime::Mesh;
 use server::IncomingConnection;
 use storage::FirstSequence;
-use types::{ByteCount, Monotonic, NodeId, Offset, PartitionIndex, TopicPartition};
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, TopicPartition};
 
 use crate::metrics::ShardReport;
 use crate::partition::{
@@ -101,6 +101,8 @@ pub struct AppendPart {
     /// frame.
     pub(crate) records: Bytes,
     pub(crate) first_sequence: FirstSequence,
+    /// The epoch in which the sender's metadata names this node as the leader.
+    pub(crate) leader_epoch: LeaderEpoch,
     /// The time until which the request waits for this node's disk.
     pub(crate) deadline: Monotonic,
 }

@@ -30,7 +30,7 @@ use super::vitals::{Cause, Vitals, hung_shard_reason};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, TopicConfig, is_internal};
 use crate::metrics::ShardReport;
-use crate::partition::{Partition, Role};
+use crate::partition::{Partition, Refusals, Role};
 use crate::rpc::{ClusterSettings, Dialer};
 
 /// The time that a stopping node waits for appended records to be committed.
@@ -64,6 +64,7 @@ pub struct Shard {
     pub(crate) blocking_work: BlockingWork,
     /// The logs with a read that its request has abandoned and that has not completed yet.
     pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
+    pub(crate) refusals: Refusals,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
     directory_id: Cell<Option<[u8; 16]>>,
@@ -95,6 +96,7 @@ impl Shard {
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
             abandoned_reads: Rc::default(),
+            refusals: Refusals::default(),
             controller_node: Cell::new(None),
             image: Rc::new(RefCell::new(Image::empty())),
             cluster_id: OnceCell::new(),

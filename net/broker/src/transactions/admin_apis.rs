@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::Pattern;
 use runtime::Queue;
@@ -11,7 +12,7 @@ use transaction::{
     Description, Listed, PartitionName, Producer, Request as Coordinated, Response,
     TransactionError, TransactionState, TransactionalId,
 };
-use types::{ErrorCode, PartitionIndex, TimestampMs, TopicPartition};
+use types::{ErrorCode, Monotonic, PartitionIndex, TimestampMs, TopicPartition};
 use wire::messages::{describe_transactions, list_transactions, write_txn_markers};
 
 use super::error::coordinator_code;
@@ -19,6 +20,7 @@ use super::leader::resolve;
 use super::producer_apis::allowed_id;
 use super::routing::submit;
 use super::service::Transactions;
+use super::waits;
 use crate::api::{
     Access, HandlerResult, RequestContext, decode, limit_repeats, on, op, outcome, respond,
 };
@@ -27,6 +29,12 @@ use crate::shard::Shard;
 
 /// Kafka's states that are valid in a filter, although no transaction here is ever in them.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+/// The longest that ListTransactions matches its pattern.
+const MATCHING_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The length of the IDs that a helper thread matches at a time, unless one ID is longer.
+const MATCHING_LENGTH_MAX: usize = 4_096;
 
 /// Handles DescribeTransactions.
 pub(crate) async fn describe_transactions(
@@ -89,7 +97,6 @@ struct Filter {
     states: BTreeSet<String>,
     producers: BTreeSet<i64>,
     started_before: Option<TimestampMs>,
-    pattern: Option<Pattern>,
 }
 
 impl Filter {
@@ -99,7 +106,6 @@ impl Filter {
             && self
                 .started_before
                 .is_none_or(|limit| it.started < Some(limit))
-            && (self.pattern.as_ref()).is_none_or(|pattern| pattern.matches(it.id.as_str()))
     }
 }
 
@@ -127,29 +133,68 @@ pub(crate) async fn list_transactions(
                 states,
                 producers: body.producer_id_filters.into_iter().collect(),
                 started_before: (body.duration_filter >= 0).then(limit),
-                pattern,
             };
-            list(context.shard, Arc::new(filter))
-                .await
-                .map_err(coordinator_code)
+            list_visible(context, filter, pattern).await
         }
         Err(_) => Err(ErrorCode::InvalidRegularExpression),
     };
     match listed {
         Ok(listed) => {
-            let is_visible =
-                |it: &Listed| context.permits(op::Describe, on::TransactionalId(it.id.as_str()));
             let entry = |it: Listed| list_transactions::Transaction {
                 transactional_id: it.id.as_str().to_owned(),
                 producer_id: it.producer.0,
                 transaction_state: it.state.name().to_owned(),
             };
-            response.transaction_states =
-                listed.into_iter().filter(is_visible).map(entry).collect();
+            response.transaction_states = listed.into_iter().map(entry).collect();
         }
         Err(code) => response.error_code = code.code(),
     }
     respond(&response, request.version, outcome([response.error_code]))
+}
+
+async fn list_visible(
+    context: &RequestContext<'_>,
+    filter: Filter,
+    pattern: Option<Pattern>,
+) -> Result<Vec<Listed>, ErrorCode> {
+    let listed = list(context.shard, Arc::new(filter)).await;
+    let mut listed = listed.map_err(coordinator_code)?;
+    listed.retain(|it| context.permits(op::Describe, on::TransactionalId(it.id.as_str())));
+    let Some(pattern) = pattern else {
+        return Ok(listed);
+    };
+    let deadline = runtime::now().after(MATCHING_TIME_MAX);
+    let matching = keep_matching(listed, |it| it.id.as_str(), pattern, deadline);
+    matching.await.ok_or(ErrorCode::RequestTimedOut)
+}
+
+/// Matches names on a helper thread, because a pattern can take too long for a shard. Other work
+/// gets its turn between the portions. Returns `None` if some are left at `deadline`.
+async fn keep_matching<T: Send + 'static>(
+    all: Vec<T>,
+    name_of: fn(&T) -> &str,
+    pattern: Pattern,
+    deadline: Monotonic,
+) -> Option<Vec<T>> {
+    let (pattern, mut rest, mut kept) = (Arc::new(pattern), all.into_iter(), Vec::new());
+    while rest.len() > 0 {
+        if runtime::now() >= deadline {
+            return None;
+        }
+        let (pattern, mut portion, mut length) = (Arc::clone(&pattern), Vec::new(), 0);
+        while length < MATCHING_LENGTH_MAX
+            && let Some(next) = rest.next()
+        {
+            length += name_of(&next).len();
+            portion.push(next);
+        }
+        let work = move || {
+            portion.retain(|it| pattern.matches(name_of(it)));
+            portion
+        };
+        kept.extend(runtime::offload(work).await);
+    }
+    Some(kept)
 }
 
 async fn list(shard: &Shard, filter: Arc<Filter>) -> Result<Vec<Listed>, TransactionError> {
@@ -252,7 +297,7 @@ async fn abort_here(shard: Rc<Shard>, id: TopicPartition, by: Producer) -> Resul
     let partition = shard.partition(id).filter(|it| it.role() != Role::Follower);
     let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let log = partition.log();
-    let loaded = log.load_transactions().await;
+    let loaded = waits::load(&shard, &partition, waits::deadline()).await;
     loaded.map_err(|_| ErrorCode::KafkaStorageError)?;
     let mut open = log.open_transactions().into_iter();
     let Some(open) = open.find(|it| it.producer == by.id) else {
@@ -267,4 +312,28 @@ async fn abort_here(shard: Rc<Shard>, id: TopicPartition, by: Producer) -> Resul
         AppendRejection::Transaction(_) => ErrorCode::CoordinatorNotAvailable,
         _ => ErrorCode::NotLeaderOrFollower,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_matched_in_portions_until_the_deadline() {
+        runtime::testing::on_uring("matching", |_| async {
+            let matching = |time_max| {
+                let names = (0..3_000).map(|number| format!("id-{number}")).collect();
+                let pattern = Pattern::new("id-.?777").unwrap();
+                keep_matching(
+                    names,
+                    String::as_str,
+                    pattern,
+                    runtime::now().after(time_max),
+                )
+            };
+            let kept = matching(Duration::from_mins(10)).await;
+            assert_eq!(kept.unwrap(), ["id-777", "id-1777", "id-2777"]);
+            assert_eq!(matching(Duration::ZERO).await, None);
+        });
+    }
 }

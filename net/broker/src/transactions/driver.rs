@@ -31,6 +31,9 @@ use crate::shard::Shard;
 /// The delay before retrying a failed load or allocation of a producer ID.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest that a response waits for the confirmation that this node still leads.
+const LEADERSHIP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The number of IDs that are listed between two chances to yield.
 const LIST_BATCH: usize = 256;
 
@@ -119,8 +122,9 @@ impl Driver {
             let (outcome, needs_check) = receiver.await.map_err(|_| resigned)?;
             if needs_check {
                 let shard = self.shard.upgrade().ok_or(resigned)?;
-                let leads = still_leads(&shard, self.partition.id()).await;
-                if !leads || !self.leads(&self.partition) {
+                let check = still_leads(&shard, self.partition.id());
+                let leads = runtime::timeout(LEADERSHIP_CHECK_TIMEOUT, check).await;
+                if !leads.unwrap_or(false) || !self.leads(&self.partition) {
                     return Err(resigned);
                 }
             }

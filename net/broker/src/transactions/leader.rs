@@ -11,6 +11,7 @@ use types::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition};
 
 use super::routing::{request_confirmations, request_resolution};
 use super::service::Transactions;
+use super::waits::{self, in_time};
 use crate::config::TRANSACTIONS_TOPIC;
 use crate::partition::{AppendRejection, Partition, Role};
 use crate::shard::Shard;
@@ -39,7 +40,8 @@ pub(crate) async fn confirm(
     };
     let mut confirmed = confirmed.map(Vec::into_iter);
     let mut results = Vec::with_capacity(partitions.len());
-    for request in requests {
+    let deadline = waits::deadline();
+    for (partition, request) in partitions.iter().zip(requests) {
         let Some((name, request)) = request else {
             results.push(Err(AppendRejection::NotLeader));
             continue;
@@ -49,7 +51,7 @@ pub(crate) async fn confirm(
             Err(error) => Err(*error),
         };
         let accepted = match confirmation {
-            Ok(it) => request.accept(claim, it).await,
+            Ok(it) => in_time(shard, partition, deadline, request.accept(claim, it)).await,
             Err(error) => Err(AppendRejection::Transaction(error)),
         };
         if matches!(accepted, Ok(true)) {
@@ -100,7 +102,12 @@ async fn sweep(shard: Rc<Shard>) {
         let mut old = Vec::new();
         for partition in shard.partitions() {
             let log = partition.log();
-            if partition.role() == Role::Follower || log.load_transactions().await.is_err() {
+            if partition.role() == Role::Follower
+                || !log.has_transactions()
+                || waits::load(&shard, &partition, waits::deadline())
+                    .await
+                    .is_err()
+            {
                 continue;
             }
             for open in log.open_transactions() {
@@ -145,8 +152,11 @@ pub(super) async fn resolve(
                 return Ok(());
             }
             Ok(Resolution::Decided(marker)) => {
-                let written = partition.write_marker(epoch, &marker).await?;
-                partition.marker_committed(written).await?;
+                let write = async {
+                    let written = partition.write_marker(epoch, &marker).await?;
+                    partition.marker_committed(written).await
+                };
+                in_time(shard, partition, waits::deadline(), write).await?;
                 // A producer ID has only one coordinator, so the others do not matter.
                 failure = None;
                 break;
@@ -157,11 +167,14 @@ pub(super) async fn resolve(
     if let Some(error) = failure {
         return Err(AppendRejection::Transaction(error));
     }
-    if let Some(written) = partition.abort_orphan(epoch, producer, open.first).await? {
+    let abort = async {
+        let Some(written) = partition.abort_orphan(epoch, producer, open.first).await? else {
+            return Ok(());
+        };
         report_orphan(shard, &name, producer.id);
-        partition.marker_committed(written).await?;
-    }
-    Ok(())
+        partition.marker_committed(written).await
+    };
+    in_time(shard, partition, waits::deadline(), abort).await
 }
 
 /// Returns the partitions of `__transaction_state`, starting at `first`.

@@ -1,24 +1,23 @@
 //! Delivers a decision's markers to the leaders of its partitions, on any shard or node.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Queue;
+use runtime::{Either, Queue};
 use transaction::{PartitionName, Partitions};
-use types::{Marker, NodeId, ShardId, TopicPartition};
+use types::{Marker, Monotonic, NodeId, ShardId, TopicPartition};
 use wire::cluster::transactions::{LedPartition, WriteMarkers};
 
 use super::peers::{Lane, Peers, Target, marker_to_wire};
-use crate::partition::Acks;
+use super::waits;
+use crate::mutants::{self, Mutant};
+use crate::partition::{Acks, AppendedBatch, Partition};
 use crate::shard::Shard;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-
-/// The time that a local leader gets. A partition without enough replicas must not hold up retries
-/// for the others.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The partitions that one shard of one node leads.
 type Groups = BTreeMap<(NodeId, ShardId), (Vec<PartitionName>, Vec<Target>)>;
@@ -149,22 +148,28 @@ pub(super) async fn write_on(
 
 async fn write_here(shard: Rc<Shard>, marker: Marker, targets: Vec<Target>) -> Vec<bool> {
     shard.ready().await;
+    // A partition with a hung disk or too few replicas must not hold up retries for the others.
+    let deadline = waits::deadline();
     // All markers are appended before the first wait, so that one sync covers them.
-    let mut written = Vec::with_capacity(targets.len());
-    for (id, epoch) in targets {
-        written.push(match shard.partition(id) {
-            Some(partition) => {
-                let batch = partition.write_marker(epoch, &marker).await;
-                batch.ok().map(|batch| (partition, batch))
+    let mut appends = Vec::with_capacity(targets.len());
+    for target in targets {
+        let mut append = Box::pin(append(Rc::clone(&shard), target, marker, deadline));
+        appends.push(match runtime::race(&mut append, ready(())).await {
+            Either::Left(appended) => Either::Left(appended),
+            Either::Right(()) if mutants::is_on(Mutant::MarkerWaitsWithoutLimit) => {
+                Either::Left(append.await)
             }
-            None => None,
+            Either::Right(()) => Either::Right(runtime::spawn(Queue::Latency, append)),
         });
         runtime::yield_if_due().await;
     }
-    let deadline = runtime::now().after(COMMIT_TIMEOUT);
-    let mut results = Vec::with_capacity(written.len());
-    for written in written {
-        results.push(match written {
+    let mut results = Vec::with_capacity(appends.len());
+    for append in appends {
+        let appended = match append {
+            Either::Left(appended) => appended,
+            Either::Right(waiting) => waiting.await,
+        };
+        results.push(match appended {
             Some((partition, batch)) => {
                 let acks = Acks::InSyncBy(deadline);
                 partition.acknowledged(batch, acks).await.is_ok()
@@ -173,4 +178,20 @@ async fn write_here(shard: Rc<Shard>, marker: Marker, targets: Vec<Target>) -> V
         });
     }
     results
+}
+
+async fn append(
+    shard: Rc<Shard>,
+    (id, epoch): Target,
+    marker: Marker,
+    deadline: Monotonic,
+) -> Option<(Rc<Partition>, AppendedBatch)> {
+    let partition = shard.partition(id)?;
+    let write = partition.write_marker(epoch, &marker);
+    let written = if mutants::is_on(Mutant::MarkerWaitsWithoutLimit) {
+        write.await
+    } else {
+        waits::in_time(&shard, &partition, deadline, write).await
+    };
+    Some((partition, written.ok()?))
 }

@@ -13,6 +13,7 @@ mod routing;
 mod rpc_service;
 mod service;
 mod turns;
+mod waits;
 
 pub(crate) use admin_apis::{describe_transactions, list_transactions, write_txn_markers};
 pub(crate) use error::unconfirmed_code;

@@ -139,8 +139,11 @@ async fn write_markers(
         targets.push((id, LeaderEpoch::new(led.leader_epoch)?));
     }
     let mut errors = vec![ErrorCode::NotLeaderOrFollower.code(); request.partitions.len()];
-    for (owner, (slots, targets)) in groups {
-        let results = write_on(shard, owner, marker, targets).await;
+    let write = |(owner, (slots, targets))| async move {
+        (slots, write_on(shard, owner, marker, targets).await)
+    };
+    let writes = groups.into_iter().map(write).collect();
+    for (slots, results) in runtime::join_all(writes).await {
         for (slot, _) in slots.into_iter().zip(results).filter(|(_, ok)| *ok) {
             errors[slot] = 0;
         }

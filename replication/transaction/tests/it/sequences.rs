@@ -3,7 +3,7 @@
 use transaction::FirstBatch::{Accepted, MustBeRepeated, OutOfOrder};
 use transaction::Protocol::{V1, V2};
 use transaction::{Producer, ProducerView, RefusedSequences};
-use types::{ProducerEpoch, Sequence};
+use types::{LeaderEpoch, ProducerEpoch, Sequence};
 
 fn batch(epoch: i16, sequence: i32) -> (Producer, Sequence) {
     (Producer::new(7, epoch), Sequence::new(sequence).unwrap())
@@ -38,15 +38,33 @@ fn only_the_refusal_of_a_new_batch_outlasts_the_producers_state() {
 }
 
 #[test]
-fn version_2_continues_after_deleted_batches_once_the_client_repeats_itself() {
-    let (mut refused, whole) = (RefusedSequences::default(), ProducerView::default());
-    let log = ProducerView {
-        has_deleted_records: true,
-        ..whole
-    };
-    assert_eq!(refused.check(batch(0, 5), V2, log), MustBeRepeated);
-    refused.refused(batch(0, 5), log);
-    assert_eq!(refused.check(batch(0, 6), V2, log), MustBeRepeated);
-    assert_eq!(refused.check(batch(0, 5), V2, log), Accepted);
-    assert_eq!(refused.check(batch(0, 5), V2, whole), OutOfOrder);
+fn version_2_continues_after_forgotten_batches_once_the_client_repeats_itself() {
+    for epoch in [None, Some(ProducerEpoch(0))] {
+        let mut refused = RefusedSequences::default();
+        let log = ProducerView {
+            epoch,
+            ..ProducerView::default()
+        };
+        assert_eq!(refused.check(batch(0, 5), V2, log), MustBeRepeated);
+        refused.refused(batch(0, 5), log);
+        assert_eq!(refused.check(batch(0, 6), V2, log), MustBeRepeated);
+        assert_eq!(refused.check(batch(0, 5), V2, log), Accepted);
+        let known = ProducerView {
+            last_batch: Some((ProducerEpoch(0), Sequence::ZERO)),
+            ..log
+        };
+        assert_eq!(refused.check(batch(0, 5), V2, known), OutOfOrder);
+    }
+}
+
+#[test]
+fn a_refusal_lasts_until_another_node_may_have_led() {
+    let epoch = |number| LeaderEpoch::new(number).unwrap();
+    let mut refused = RefusedSequences::default();
+    assert!(refused.enter(epoch(3)));
+    refused.refused(batch(0, 5), ProducerView::default());
+    let is_behind =
+        [3, 4, 5, 7].map(|it| refused.enter(epoch(it)) && refused.is_behind(batch(0, 6)));
+    assert_eq!(is_behind, [true, true, true, false]);
+    assert_eq!([6, 5].map(|it| refused.enter(epoch(it))), [true, false]);
 }

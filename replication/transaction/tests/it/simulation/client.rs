@@ -49,8 +49,9 @@ pub(super) struct Client {
     pipeline_end: u32,
     /// The batches of the current attempt that were acknowledged ahead of an earlier one.
     acknowledged: BTreeSet<u32>,
-    /// Whether a batch of this epoch was abandoned, which may have left a gap in the sequences.
-    may_have_gap: bool,
+    /// Whether the last batch for each partition was abandoned, which may have left a gap in the
+    /// sequences.
+    may_have_gap: [bool; PARTITIONS],
     /// A partition that new transactions do not use.
     pub(super) avoids: Option<usize>,
     connections: [Option<Monotonic>; NODES],
@@ -82,7 +83,7 @@ impl Client {
             sequences: [0; PARTITIONS],
             pipeline_end: 0,
             acknowledged: BTreeSet::new(),
-            may_have_gap: false,
+            may_have_gap: [false; PARTITIONS],
             avoids: None,
             connections: [opened; NODES],
             awaited: None,
@@ -194,7 +195,7 @@ impl Client {
             if self.ends == Protocol::V1 {
                 self.outline(history).abandoned = Some(partition);
                 self.sequences[partition] = self.pipeline_end;
-                self.may_have_gap = true;
+                self.may_have_gap[partition] = true;
             }
             self.abort(net);
         }
@@ -220,7 +221,8 @@ impl Client {
         let Doing::Write(index) = self.doing else {
             unreachable!("{:?}", self.doing);
         };
-        let oldest = &mut self.sequences[history.transactions[self.transaction].partitions[index]];
+        let partition = history.transactions[self.transaction].partitions[index];
+        let oldest = &mut self.sequences[partition];
         match result {
             Ok(()) => {
                 self.acknowledged.insert(sequence);
@@ -230,15 +232,14 @@ impl Client {
                 if *oldest < self.pipeline_end {
                     return Ok(());
                 }
+                self.may_have_gap[partition] = false;
                 self.receive(net, history, Ok(Response::Added))
             }
             // The batch is repeated together with the oldest one.
             Err(_) if sequence != *oldest => Ok(()),
             Err(Refusal::Unconfirmed(error)) => self.receive(net, history, Err(error)),
             Err(Refusal::OutOfOrder) => {
-                // Version 2 writes are meant to start at sequence 0 in every transaction.
-                let is_mixed = (self.writes, self.ends) == (Protocol::V2, Protocol::V1);
-                if !self.may_have_gap && !is_mixed {
+                if !self.may_have_gap[partition] {
                     return Err(format!("{:?} is out of order", self.attempt));
                 }
                 self.next(net, Doing::Init);
@@ -289,7 +290,7 @@ impl Client {
                 if doing == Doing::Init || self.ends == Protocol::V2 {
                     history.granted(self.attempt.client, producer)?;
                     (self.producer, self.granted_ms) = (Some(producer), net.now_ms);
-                    (self.sequences, self.may_have_gap) = ([0; PARTITIONS], false);
+                    (self.sequences, self.may_have_gap) = ([0; PARTITIONS], [false; PARTITIONS]);
                 }
                 self.begin(net, history)
             }

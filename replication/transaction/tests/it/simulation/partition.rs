@@ -116,10 +116,7 @@ impl Partition {
     }
 
     fn view(&self, id: ProducerId) -> ProducerView {
-        let mut view = ProducerView {
-            has_deleted_records: self.start > 0,
-            ..ProducerView::default()
-        };
+        let mut view = ProducerView::default();
         for item in self.remembered(id) {
             match *item {
                 Item::Batch {
