@@ -3,7 +3,8 @@
 //! The node has a small pool for requests and responses, and each seed picks some of these faults:
 //! slow readers, slow senders, and producers that keep writing to a hung directory. Meanwhile, a
 //! probe's requests must succeed within [`PROBE_TIME_MAX`], and the stalled producers must get
-//! their responses.
+//! their responses. A commit must reach the healthy partitions, and a producer that a hung
+//! partition has forgotten must be able to continue once the directory resumes.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -19,6 +20,7 @@ use wire::messages::{describe_log_dirs, fetch, metadata, produce};
 use super::admin::Admin;
 use super::broker::{Broker, PORT, draw_config, hosts};
 use super::context::{ClientContext, error_name};
+use super::hung_directory::Writer;
 use super::link::{Link, LinkError, pause};
 use super::script::{self, Directories, FIRST_DIRECTORY, SECOND_DIRECTORY};
 use crate::outcome::{Outcome, Verbosity};
@@ -93,6 +95,10 @@ async fn disturb(broker: &Broker<'_>, context: &Rc<ClientContext>, shards: u16, 
     let Some(target) = Target::create(context, rng.fork()).await.map(Rc::new) else {
         return;
     };
+    // These draw from a copy, so that the seeds in `seeds.txt` keep their other choices.
+    let [transaction, idempotent] =
+        [(); 2].map(|()| Writer::forgotten(context, TOPIC, rng.clone()));
+    let transaction = Box::pin(transaction.begin(PARTITIONS)).await;
     let (slow, stalled) = (TaskGroup::new(), TaskGroup::new());
     let [has_readers, has_senders, hangs] = [50, 40, 60].map(|percent| rng.percent(percent));
     for _ in 0..SLOW_CLIENTS * shards {
@@ -122,7 +128,12 @@ async fn disturb(broker: &Broker<'_>, context: &Rc<ClientContext>, shards: u16, 
              {has_senders}, a hung directory: {hangs}): {what}"
         ));
     }
+    if let Some(transaction) = transaction {
+        Box::pin(transaction.commit(&target.healthy)).await;
+    }
     stalled.join_all().await;
+    let resume = || broker.node.resume_directory(Path::new(SECOND_DIRECTORY));
+    Box::pin(idempotent.write_across(target.hung[0], resume)).await;
 }
 
 impl Target {

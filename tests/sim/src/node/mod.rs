@@ -26,6 +26,7 @@ mod context;
 mod disk_damage;
 mod driver;
 mod group;
+mod hung_directory;
 mod isolation;
 mod lasting;
 mod link;

@@ -1,13 +1,13 @@
-//! Reads every in-sync replica at the end of a run, and checks it against the ledger.
+//! Reads every in-sync replica at the end of a run, and checks it against the ledger and its leader.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::caller::{Caller, NAMES_VERSION_MAX};
-use super::ledger::RecordNumber;
+use super::ledger::{Ledger, RecordNumber};
 use super::producer::TIMEOUT;
 use super::reader;
-use super::topics::{PURGED, Partition, RECREATED};
+use super::topics::{COMPACTED, PURGED, Partition, RECREATED};
 use crate::node::link::pause;
 
 /// The time that a healthy cluster has to end a transaction after its timeout.
@@ -19,7 +19,8 @@ struct Replica {
     node: i32,
     log_start: i64,
     end: i64,
-    visible: BTreeSet<RecordNumber>,
+    /// The visible records by offset.
+    visible: BTreeMap<i64, RecordNumber>,
 }
 
 /// Checks the final state, after all producers have stopped.
@@ -57,8 +58,12 @@ pub(super) async fn audit(mut caller: Caller) {
         } else {
             0
         };
-        let checked = ledger.check_replica(it.partition, log_start, &it.visible);
+        let visible = it.visible.values().copied().collect();
+        let checked = ledger.check_replica(it.partition, log_start, &visible);
         results.push(checked.map_err(|what| format!("on node {}, {what}", it.node)));
+    }
+    for all in replicas.chunk_by(|one, other| one.partition == other.partition) {
+        results.extend(all[1..].iter().map(|it| compare(&ledger, &all[0], it)));
     }
     let check_position = |(source, position)| ledger.check_position(source, position);
     results.extend(positions.into_iter().map(check_position));
@@ -69,6 +74,28 @@ pub(super) async fn audit(mut caller: Caller) {
     caller.trace(format_args!(
         "{committed} of {begun} transactions were acknowledged as committed"
     ));
+}
+
+/// Checks that a follower shows the same records as its leader, in the offsets that both have.
+fn compare(ledger: &Ledger, leader: &Replica, follower: &Replica) -> Result<(), String> {
+    let (partition, node) = (leader.partition, follower.node);
+    let common = leader.log_start.max(follower.log_start)..leader.end;
+    let [expected, found] = [leader, follower].map(|replica| {
+        let mut records: Vec<_> = replica.visible.clone().into_iter().collect();
+        records.retain(|(offset, _)| common.contains(offset));
+        if partition.0 == COMPACTED {
+            // Replicas remove the earlier records of a key at different times.
+            let by_key = records.iter().map(|&it| (ledger.records[it.1].key, it));
+            records = by_key.collect::<BTreeMap<_, _>>().into_values().collect();
+        }
+        records
+    });
+    if found == expected {
+        return Ok(());
+    }
+    Err(format!(
+        "node {node} has {found:?} in {partition:?}, but its leader has {expected:?}"
+    ))
 }
 
 /// Reads a replica up to its high watermark, which must be at least `end_min`. Reports a violation
@@ -84,7 +111,7 @@ async fn read_all(
         node,
         log_start: 0,
         end: 0,
-        visible: BTreeSet::new(),
+        visible: BTreeMap::new(),
     };
     let (mut deadline, mut last) = (runtime::now().after(ABORT_TIME_MAX), None);
     while runtime::now() < deadline {

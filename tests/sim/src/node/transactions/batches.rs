@@ -24,6 +24,18 @@ struct Batch {
     bytes: Bytes,
     sequence: Sequence,
     attempts: u32,
+    /// Whether the current attempt has a wrong checksum, so that the leader refuses it.
+    is_damaged: bool,
+    /// Whether an attempt may have been stored while a later batch was in flight.
+    may_be_passed: bool,
+}
+
+impl Batch {
+    fn as_sent(&self) -> Bytes {
+        let mut bytes = self.bytes.to_vec();
+        *bytes.last_mut().expect("the batch has a record") ^= u8::from(self.is_damaged);
+        bytes.into()
+    }
 }
 
 /// The batches that have not been acknowledged, oldest first.
@@ -94,11 +106,17 @@ fn build(producer: &mut Producer, transaction: usize, partition: Partition) -> B
         bytes,
         sequence,
         attempts: 0,
+        is_damaged: false,
+        may_be_passed: false,
     }
 }
 
 /// Removes the batches that may be in flight to one leader, and groups them into requests.
-fn take_requests(producer: &Producer, queues: &mut Queues, led: &[Partition]) -> Vec<Vec<Batch>> {
+fn take_requests(
+    producer: &mut Producer,
+    queues: &mut Queues,
+    led: &[Partition],
+) -> Vec<Vec<Batch>> {
     let mut requests = vec![Vec::new(); producer.client.in_flight_max()];
     for partition in led {
         let queue = queues
@@ -107,6 +125,9 @@ fn take_requests(producer: &Producer, queues: &mut Queues, led: &[Partition]) ->
         let taken = queue.drain(..queue.len().min(requests.len()));
         for (request, mut batch) in requests.iter_mut().zip(taken) {
             batch.attempts += 1;
+            let percent = producer.caller.shared.plan.damage_percent;
+            batch.is_damaged =
+                percent > 0 && batch.attempts == 1 && producer.caller.rng.percent(percent);
             if batch.attempts > 1 && loses_batches(partition.0) {
                 producer.caller.shared.ledger.borrow_mut().records[batch.record].may_repeat = true;
             }
@@ -144,8 +165,13 @@ async fn send(
         None => Err(Failure::NotSent),
     };
     let (mut failed, mut behind_failure) = (Vec::new(), BTreeSet::new());
+    let sequences = requests
+        .iter()
+        .flatten()
+        .map(|it| (it.partition, it.sequence));
+    let last: BTreeMap<Partition, Sequence> = sequences.collect();
     let numbered = requests.into_iter().enumerate();
-    for (index, batch) in
+    for (index, mut batch) in
         numbered.flat_map(|(index, all)| all.into_iter().map(move |it| (index, it)))
     {
         let offset = match &responses {
@@ -164,6 +190,8 @@ async fn send(
         ) {
             (Ok(()), Ok(offset)) => acknowledge(producer, transaction, &batch, offset),
             (Ok(()) | Err(Reaction::Retry), _) => {
+                batch.may_be_passed |=
+                    may_be_stored(offset) && last[&batch.partition] != batch.sequence;
                 behind_failure.insert(batch.partition);
                 failed.push(batch);
             }
@@ -173,15 +201,30 @@ async fn send(
     Ok(failed)
 }
 
+/// Returns whether a batch with this result may be in a log.
+fn may_be_stored(result: Result<i64, Failure>) -> bool {
+    !matches!(
+        result,
+        Err(Failure::NotSent
+            | Failure::Refused(
+                ErrorCode::CorruptMessage
+                    | ErrorCode::NotEnoughReplicas
+                    | ErrorCode::OutOfOrderSequenceNumber
+            ))
+    )
+}
+
 fn excuses(producer: &Producer, batch: &Batch, follows_failure: bool) -> Vec<Excuse> {
-    // The first attempt may have been stored and deleted, while its successor was kept. In version
-    // 2, a transaction must also start with the sequence number 0 in a new topic, as in Kafka.
-    let topic = batch.partition.0;
-    let may_be_deleted = (loses_batches(topic) && batch.attempts > 1)
-        || (topic == RECREATED && !producer.is_v1() && batch.sequence != Sequence::ZERO);
-    let deleted = may_be_deleted.then_some(Excuse::DeletedBatch);
-    let earlier = follows_failure.then_some(Excuse::EarlierBatchFailed);
-    deleted.into_iter().chain(earlier).collect()
+    // Only a deletion up to the high watermark can remove a batch of an open transaction.
+    let ledger = producer.caller.shared.ledger.borrow();
+    let may_be_deleted =
+        batch.partition.0 == RECREATED || ledger.deletions.get(&batch.partition) == Some(&i64::MAX);
+    let all = [
+        (may_be_deleted && batch.may_be_passed, Excuse::DeletedBatch),
+        (follows_failure, Excuse::EarlierBatchFailed),
+        (batch.is_damaged, Excuse::Damage),
+    ];
+    all.into_iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
 fn acknowledge(producer: &Producer, transaction: usize, batch: &Batch, offset: i64) {
@@ -202,7 +245,7 @@ fn acknowledge(producer: &Producer, transaction: usize, batch: &Batch, offset: i
 fn request(number: u32, batches: &[Batch]) -> produce::Request {
     let partition = |batch: &Batch| produce::PartitionData {
         index: batch.partition.1,
-        records: Some(batch.bytes.clone()),
+        records: Some(batch.as_sent()),
     };
     let topic = |batches: &[Batch]| produce::TopicData {
         name: batches[0].partition.0.to_owned(),

@@ -44,8 +44,10 @@ pub(super) enum Excuse {
     Fault,
     /// An earlier batch in flight to the same partition failed.
     EarlierBatchFailed,
-    /// The partition may have lost a batch of this transaction to a deletion.
+    /// An earlier attempt may have been stored and deleted, while a later batch was kept.
     DeletedBatch,
+    /// The batch was damaged on its way to the broker.
+    Damage,
     /// The offsets are committed as a member of a group, which may have rebalanced.
     Membership,
 }
@@ -113,6 +115,7 @@ impl Client {
                 given(Excuse::EarlierBatchFailed, Reaction::Retry)
                     .or_else(|| given(Excuse::DeletedBatch, reaction))
             }
+            (Api::Produce, ErrorCode::CorruptMessage) => given(Excuse::Damage, Reaction::Retry),
             (Api::TxnOffsetCommit, ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
                 given(Excuse::Membership, Reaction::Abort)
             }
@@ -169,12 +172,13 @@ mod tests {
 
     use super::*;
 
-    const EXCUSES: [Excuse; 6] = [
+    const EXCUSES: [Excuse; 7] = [
         Excuse::Rival,
         Excuse::Timeout,
         Excuse::Fault,
         Excuse::EarlierBatchFailed,
         Excuse::DeletedBatch,
+        Excuse::Damage,
         Excuse::Membership,
     ];
 

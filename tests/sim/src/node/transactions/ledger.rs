@@ -44,7 +44,7 @@ pub(super) struct Transaction {
 pub(super) struct Record {
     transaction: usize,
     partition: Partition,
-    key: u8,
+    pub(super) key: u8,
     /// The offset at which it was acknowledged or read.
     offset: Option<i64>,
     /// Whether a retry may be stored again, because the first copy may have been deleted.

@@ -30,6 +30,8 @@ pub(super) struct Plan {
     pub(super) idle_max_ms: u64,
     /// The share of writes after which a transaction stays open for a while.
     pub(super) linger_percent: u64,
+    /// The share of batches that are damaged on their first way to the broker.
+    pub(super) damage_percent: u64,
     pub(super) group: Option<Commits>,
     /// The topics that transactions write to.
     pub(super) topics: Vec<&'static str>,
@@ -54,6 +56,7 @@ impl Plan {
             rivals: rng.pick(&[1, copiers]),
             idle_max_ms: 300,
             linger_percent: rng.pick(&[0, 10]),
+            damage_percent: 0,
             group: rng.pick(&groups),
             topics: vec![PLAIN, COMPACTED, PURGED],
             unreplicated_on: None,
@@ -83,6 +86,7 @@ impl Plan {
             rivals: rng.pick(&[0, 0, 1]),
             idle_max_ms: rng.pick(&[300, 1_500]),
             linger_percent: rng.pick(&[15, 50]),
+            damage_percent: rng.clone().pick(&[0, 15]),
             group: rng.percent(25).then_some(Commits::Transactional),
             topics,
             unreplicated_on,

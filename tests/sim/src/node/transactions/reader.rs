@@ -19,7 +19,8 @@ const LEADER_VERSION_MAX: i16 = 10;
 
 /// What a fetch returned for one partition.
 pub(super) struct Read {
-    pub(super) visible: Vec<RecordNumber>,
+    /// The visible records with their offsets.
+    pub(super) visible: Vec<(i64, RecordNumber)>,
     /// The offset to fetch next.
     pub(super) next: i64,
     pub(super) offsets: Offsets,
@@ -217,7 +218,7 @@ fn decode(
                 .ledger
                 .borrow_mut()
                 .see(number, (partition, offset), is_visible)?;
-            read.visible.extend(is_visible.then_some(number));
+            read.visible.extend(is_visible.then_some((offset, number)));
         }
     }
     Ok(read)
