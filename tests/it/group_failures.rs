@@ -9,16 +9,23 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use types::ErrorCode;
-use wire::messages::{consumer_group_heartbeat, find_coordinator, heartbeat, metadata};
+use wire::messages::{
+    consumer_group_heartbeat, find_coordinator, heartbeat, metadata, offset_commit, offset_fetch,
+};
 
 use crate::support::Caller;
 use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 
 fn start(name: &str, count: usize) -> Nodes {
+    start_with(name, count, &[])
+}
+
+fn start_with(name: &str, count: usize, others: &[&str]) -> Nodes {
     let mut nodes = Nodes::reserve(name, count);
     let topics = ["offsets.topic", "transaction.state.log"];
-    let settings = topics.map(|it| format!("{it}.num.partitions=1"));
+    let mut settings = topics.map(|it| format!("{it}.num.partitions=1")).to_vec();
+    settings.extend(others.iter().map(ToString::to_string));
     (1..=count).for_each(|id| nodes.spawn(id, &settings));
     (1..=count).for_each(|id| drop(nodes.await_log(id, " ready")));
     nodes.await_health();
@@ -94,6 +101,69 @@ fn a_coordinator_logs_departures_and_without_the_other_nodes_confirms_no_heartbe
         let codes = [code, other.receive::<heartbeat::Request>(4).error_code];
         (codes == [refused; 2]).then_some(())
     });
+}
+
+#[test]
+fn a_join_times_out_while_its_record_cannot_be_committed() {
+    let nodes = start_with("group-stalled", 3, &["broker.session.timeout.ms=600000"]);
+    let id = coordinator(&nodes);
+    let mut caller = connect(&nodes, id);
+    let join = |member: &str| consumer_group_heartbeat::Request {
+        group_id: "g".to_owned(),
+        member_id: member.to_owned(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(Vec::new()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let has_joined =
+        |caller: &mut Caller, it| (caller.call(&join(it), 1).error_code == 0).then_some(());
+    eventually("a join", || has_joined(&mut caller, "a"));
+    let others = || (1..=3).filter(|it| *it != id);
+    others().for_each(|it| nodes.signal(it, "-STOP"));
+    let code = caller.call(&join("b"), 1).error_code;
+    others().for_each(|it| nodes.signal(it, "-CONT"));
+    assert_eq!(code, ErrorCode::CoordinatorNotAvailable.code());
+    nodes.await_log(id, "waited for a disk or a follower");
+}
+
+#[test]
+fn a_fetch_of_offsets_sees_the_commit_ahead_of_it_on_its_connection() {
+    let nodes = start("group-pipelined", 3);
+    nodes.run_ok("topic create t", b"");
+    let mut caller = connect(&nodes, coordinator(&nodes));
+    let commit = |committed_offset| offset_commit::Request {
+        group_id: "g".to_owned(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![offset_commit::Topic {
+            name: "t".to_owned(),
+            partitions: vec![offset_commit::Partition {
+                committed_offset,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let fetch = offset_fetch::Request {
+        group_id: "g".to_owned(),
+        topics: None,
+        ..Default::default()
+    };
+    for offset in 0..10 {
+        let fetched = eventually("a commit and a fetch", || {
+            caller.send(&commit(offset), 8);
+            caller.send(&fetch, 7);
+            let committed = caller.receive::<offset_commit::Request>(8);
+            let fetched = caller.receive::<offset_fetch::Request>(7);
+            let codes = [
+                committed.topics[0].partitions[0].error_code,
+                fetched.error_code,
+            ];
+            (codes == [0; 2]).then_some(fetched.topics)
+        });
+        assert_eq!(fetched[0].partitions[0].committed_offset, offset);
+    }
 }
 
 #[test]

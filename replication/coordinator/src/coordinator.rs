@@ -3,11 +3,12 @@
 
 mod background;
 mod immediate;
+mod timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use types::{Latencies, Offset, ProducerId, TransactionResult};
+use types::{Latencies, Monotonic, Offset, ProducerId, TransactionResult};
 
 use crate::catalog::{Catalog, CatalogChange};
 use crate::consumer::Job;
@@ -24,7 +25,7 @@ use crate::response::{Action, AppendId, Now, Response};
 use crate::rules::{Capacity, Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
 use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
-use crate::text::GroupId;
+use crate::text::{GroupId, MemberId};
 use crate::timers::{TimerKey, Timers};
 
 /// The maximum number of a group's queued tasks that one call runs.
@@ -52,7 +53,7 @@ pub struct Coordinator<C = ()> {
     reserved: Reservation,
     timers: Timers,
     queues: GroupQueues,
-    writes: VecDeque<(AppendId, GroupId, Write)>,
+    writes: VecDeque<InFlight>,
     next_append_id: u64,
     /// The last group checked by the current retention pass, if one is in progress.
     expired_to: Option<GroupId>,
@@ -62,6 +63,14 @@ pub struct Coordinator<C = ()> {
     sweep: Sweep,
     jobs: Vec<Job>,
     events: Vec<Event>,
+}
+
+/// A write whose outcome is not known yet.
+struct InFlight {
+    append_id: AppendId,
+    group: GroupId,
+    issued_at: Monotonic,
+    write: Write,
 }
 
 /// The pass that tells all groups of a metadata change.
@@ -201,7 +210,7 @@ impl<C: Catalog> Coordinator<C> {
             .writes
             .front()
             .into_iter()
-            .flat_map(|(_, _, it)| &it.records);
+            .flat_map(|it| &it.write.records);
         records.any(|record| matches!(record, Record::Consumer { .. }))
     }
 
@@ -286,7 +295,7 @@ impl<C: Catalog> Coordinator<C> {
     ///
     /// Panics if appends are not reported in the order in which they were issued (invariant 2).
     pub fn committed(&mut self, now: Now, append_id: AppendId) -> Vec<Action> {
-        let (group, write) = self.take_write(append_id);
+        let (group, write) = self.take_write(now, append_id);
         let mut actions = Vec::new();
         for record in write.records {
             if let Some(producer) = write.producer {
@@ -300,15 +309,15 @@ impl<C: Catalog> Coordinator<C> {
         match write.effect {
             Effect::None => {}
             Effect::Respond(replies) => actions.extend(replies.into_iter().map(reply)),
-            Effect::Resume(task) => self.queues.push_front(&group, task),
+            Effect::Resume(task) => self.queues.push_front(&group, now.monotonic, task),
             Effect::Stabilise(assignments) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
                     scope.stabilise(&assignments);
                 });
             }
-            Effect::Replace(replacement) => {
+            Effect::Replace(replacement, request_id) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
-                    scope.finish_replacement(&replacement);
+                    scope.finish_replacement(&replacement, request_id);
                 });
             }
         }
@@ -325,25 +334,15 @@ impl<C: Catalog> Coordinator<C> {
     ///
     /// Panics if appends are not reported in the order in which they were issued (invariant 2).
     pub fn failed(&mut self, now: Now, append_id: AppendId, failure: AppendFailure) -> Vec<Action> {
-        let (group, write) = self.take_write(append_id);
+        let (group, mut write) = self.take_write(now, append_id);
         let error = GroupError::from(failure);
-        let mut actions = Vec::new();
+        let mut outbox = Outbox::default();
+        write.fail_requests(error, &mut outbox);
+        let mut actions: Vec<Action> = outbox.replies.into_iter().map(reply).collect();
         self.queues.unlock(&group, write.lock_scope);
         match write.effect {
-            Effect::Resume(Task::Request(request_id, request)) => {
-                let response = Response::error_for(&request, error);
-                actions.push(Action::Reply {
-                    request_id,
-                    response,
-                });
-            }
-            Effect::Resume(_) | Effect::None => {}
-            Effect::Respond(replies) => {
-                actions.extend(
-                    replies
-                        .into_iter()
-                        .map(|(id, it)| reply((id, it.failed(error)))),
-                );
+            Effect::Resume(_) | Effect::None | Effect::Replace(..) => {}
+            Effect::Respond(_) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
                     scope.reset_consumer_group();
                 });
@@ -353,21 +352,6 @@ impl<C: Catalog> Coordinator<C> {
                     scope.reject_assignments(error);
                 });
             }
-            Effect::Replace(replacement) => {
-                let response = Response::join_error(replacement.join.member, error);
-                let request_id = replacement.request_id;
-                actions.push(Action::Reply {
-                    request_id,
-                    response,
-                });
-            }
-        }
-        if let Some((request_id, response)) = write.reply {
-            let response = response.failed(error);
-            actions.push(Action::Reply {
-                request_id,
-                response,
-            });
         }
         self.run_queued(now, &group, &mut actions);
         actions
@@ -384,25 +368,8 @@ impl<C: Catalog> Coordinator<C> {
     pub fn resign(&mut self) -> Vec<Action> {
         let error = GroupError::NotCoordinator;
         let mut outbox = Outbox::default();
-        for (_, _, write) in std::mem::take(&mut self.writes) {
-            match write.effect {
-                Effect::Resume(Task::Request(request_id, request)) => {
-                    outbox.reply(request_id, Response::error_for(&request, error));
-                }
-                Effect::Replace(replaced) => {
-                    let response = Response::join_error(replaced.join.member, error);
-                    outbox.reply(replaced.request_id, response);
-                }
-                Effect::Respond(replies) => {
-                    for (request_id, response) in replies {
-                        outbox.reply(request_id, response.failed(error));
-                    }
-                }
-                Effect::Resume(_) | Effect::None | Effect::Stabilise(_) => {}
-            }
-            if let Some((request_id, response)) = write.reply {
-                outbox.reply(request_id, response.failed(error));
-            }
+        for mut in_flight in std::mem::take(&mut self.writes) {
+            in_flight.write.fail_requests(error, &mut outbox);
         }
         for task in self.queues.take_all() {
             if let Task::Request(request_id, request) = task {
@@ -437,20 +404,26 @@ impl<C: Catalog> Coordinator<C> {
 
     /// Runs a task now if possible, and queues it otherwise.
     fn admit(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
-        if self.queues.can_run(group, &task) {
+        // A client sends its next commit after a timeout, so the writes would pile up.
+        let is_commit = matches!(task, Task::Request(_, Request::OffsetCommit(_)));
+        let is_shed = is_commit && self.is_log_stalled(now);
+        if !is_shed && self.queues.can_run(group, &task) {
             return self.run(now, group, task, actions);
         }
         // Only requests are limited. Other tasks are bounded by the state that they refer to.
         let is_full = self.queues.waiting_count(group) >= self.settings.group_waiting_max;
         match task {
-            Task::Request(request_id, request) if is_full => {
+            Task::Request(request_id, request) if is_full || is_shed => {
                 let response = Response::error_for(&request, GroupError::NotAvailable);
                 actions.push(Action::Reply {
                     request_id,
                     response,
                 });
             }
-            task => self.queues.push_back(group, task),
+            task => {
+                self.queues.push_back(group, now.monotonic, task);
+                self.arm_timeout(now);
+            }
         }
     }
 
@@ -502,16 +475,14 @@ impl<C: Catalog> Coordinator<C> {
                     outbox: &mut outbox,
                 };
                 unknown.request(request_id, request);
-                self.flush_outbox(group, outbox, actions);
+                self.flush_outbox(now, group, outbox, actions);
             }
             Task::Request(request_id, request) => {
                 self.in_scope(now, group, actions, |scope| {
                     scope.request(request_id, request);
                 });
             }
-            // The timer was reset while this task was queued, so it fires later.
-            Task::Timer(key) if self.timers.is_set(&key) => {}
-            Task::Timer(key) => self.in_scope(now, group, actions, |scope| scope.timer(&key)),
+            Task::Timer(key) => self.run_timer(now, group, key, actions),
             Task::Expire => self.in_scope(now, group, actions, |scope| {
                 scope.expire_offsets();
             }),
@@ -575,10 +546,16 @@ impl<C: Catalog> Coordinator<C> {
         // invariant 4
         self.members_bytes =
             self.members_bytes - size_before + charged_bytes(group, &self.settings);
-        self.flush_outbox(id, outbox, actions);
+        self.flush_outbox(now, id, outbox, actions);
     }
 
-    fn flush_outbox(&mut self, group: &GroupId, outbox: Outbox, actions: &mut Vec<Action>) {
+    fn flush_outbox(
+        &mut self,
+        now: Now,
+        group: &GroupId,
+        outbox: Outbox,
+        actions: &mut Vec<Action>,
+    ) {
         let replies = outbox.replies.into_iter();
         actions.extend(replies.map(|(request_id, response)| Action::Reply {
             request_id,
@@ -601,13 +578,21 @@ impl<C: Catalog> Coordinator<C> {
             self.queues.lock(group, write.lock_scope);
             self.reserved.groups += write.reservation.groups;
             self.reserved.offsets += write.reservation.offsets;
-            self.writes.push_back((append_id, group.clone(), write));
+            self.writes.push_back(InFlight {
+                append_id,
+                group: group.clone(),
+                issued_at: now.monotonic,
+                write,
+            });
+            self.arm_timeout(now);
         }
     }
 
-    fn take_write(&mut self, append_id: AppendId) -> (GroupId, Write) {
-        let (first, group, write) = self.writes.pop_front().expect("an append is in flight");
-        assert_eq!(first, append_id); // invariant 2
+    fn take_write(&mut self, now: Now, append_id: AppendId) -> (GroupId, Write) {
+        let first = self.writes.pop_front().expect("an append is in flight");
+        assert_eq!(first.append_id, append_id); // invariant 2
+        self.make_up_for_delay(now, &first);
+        let InFlight { group, write, .. } = first;
         self.reserved.groups -= write.reservation.groups;
         self.reserved.offsets -= write.reservation.offsets;
         (group, write)
@@ -689,14 +674,18 @@ fn is_unstable(response: &Response) -> bool {
     topics.iter().any(|topic| !topic.unstable.is_empty())
 }
 
-/// Fails the parked JoinGroup and SyncGroup requests of a classic group.
-fn fail_parked(group: &mut Group, error: GroupError, outbox: &mut Outbox) {
-    for id in group.member_ids() {
-        if let Some(request_id) = group.take_joining(&id) {
+/// Fails the parked JoinGroup and SyncGroup requests of a classic group, and returns their senders.
+fn fail_parked(group: &mut Group, error: GroupError, outbox: &mut Outbox) -> Vec<MemberId> {
+    let mut ids = group.member_ids();
+    ids.retain(|id| {
+        let (joining, syncing) = (group.take_joining(id), group.take_syncing(id));
+        if let Some(request_id) = joining {
             outbox.reply(request_id, Response::join_error(id.clone(), error));
         }
-        if let Some(request_id) = group.take_syncing(&id) {
+        if let Some(request_id) = syncing {
             outbox.reply(request_id, Response::Sync(Err(error)));
         }
-    }
+        joining.or(syncing).is_some()
+    });
+    ids
 }

@@ -7,9 +7,13 @@ pub enum GroupError {
     /// no error for heartbeats.
     #[error("the coordinator is loading its log")]
     Loading,
-    /// `COORDINATOR_NOT_AVAILABLE`: an append failed, or the group's queue is full.
+    /// `COORDINATOR_NOT_AVAILABLE`: an append failed, the log is stalled, or the group's queue is
+    /// full.
     #[error("the coordinator is not available")]
     NotAvailable,
+    /// `COORDINATOR_NOT_AVAILABLE`: the log is too slow. The request may still take effect.
+    #[error("a request has timed out while it waited for a disk or a follower")]
+    TimedOut,
     /// `NOT_COORDINATOR`: the partition has another leader.
     #[error("this broker is no longer the coordinator of the group")]
     NotCoordinator,

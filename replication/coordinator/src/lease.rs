@@ -90,7 +90,12 @@ fn needs_confirmation(response: &Response) -> bool {
     );
     let asks_for_retry = matches!(
         response.error(),
-        Some(GroupError::Loading | GroupError::NotAvailable | GroupError::NotCoordinator)
+        Some(
+            GroupError::Loading
+                | GroupError::NotAvailable
+                | GroupError::TimedOut
+                | GroupError::NotCoordinator
+        )
     );
     !is_exempt && !asks_for_retry
 }

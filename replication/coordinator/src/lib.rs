@@ -32,7 +32,7 @@
 //!    are acknowledged.
 //! 3. While a group record is in flight, all other work for that group is queued, except for
 //!    heartbeats of the consumer protocol that change nothing.
-//! 4. Every request gets exactly one response.
+//! 4. Every request gets exactly one response, even if an append never completes.
 //! 5. [`Settings`] bounds the memory that clients can make the coordinator use.
 //!
 //! Kafka never responds to a parked request that is superseded by a later one from the same member.

@@ -1,7 +1,7 @@
 //! Per-group queues that order tasks behind writes in flight.
 //!
 //! A queue exists only while its group has a write in flight or a waiting task. Tasks run in
-//! arrival order.
+//! arrival order, except that those which share a write may pass the tasks of other members.
 //!
 //! | in flight | ordinary request or timer | task that needs stable offsets |
 //! |---|---|---|
@@ -9,19 +9,21 @@
 //! | offset commits | runs | waits |
 //! | a group record or a deletion | waits | waits |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use types::Monotonic;
 
 use crate::consumer::Plan;
 use crate::deleted::TopicsDeleted;
 use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, Stability};
-use crate::text::GroupId;
+use crate::text::{GroupId, MemberId};
 use crate::timers::TimerKey;
 
-/// The approximate size limit for the records of the heartbeats that share one write.
-const HEARTBEATS_BYTES_MAX: usize = 512 * 1024;
+/// The approximate size limit for the records of the tasks that share one write.
+const SHARED_BYTES_MAX: usize = 512 * 1024;
 
-/// The maximum number of heartbeats that are decided in one call.
-const HEARTBEATS_MAX: usize = 512;
+/// The maximum number of heartbeats or timers that are decided in one call.
+const SHARED_TASKS_MAX: usize = 512;
 
 /// The tasks that a write blocks while it is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,14 @@ pub(crate) enum Task {
 }
 
 impl Task {
+    fn member(&self) -> Option<&MemberId> {
+        match self {
+            Self::Request(_, request) => request.member(),
+            Self::Timer(key) => key.member(),
+            Self::Expire | Self::TopicsDeleted(_) | Self::Planned(_) => None,
+        }
+    }
+
     /// Returns whether the task must wait for all offset commits in flight.
     fn needs_stable_offsets(&self) -> bool {
         match self {
@@ -69,7 +79,8 @@ impl Task {
 struct GroupQueue {
     commits: usize,
     is_locked: bool,
-    waiting: VecDeque<Task>,
+    /// Each task and the time at which it was queued.
+    waiting: VecDeque<(Monotonic, Task)>,
 }
 
 impl GroupQueue {
@@ -106,14 +117,14 @@ impl GroupQueues {
             .map_or(0, |queue| queue.waiting.len())
     }
 
-    pub(crate) fn push_back(&mut self, group: &GroupId, task: Task) {
+    pub(crate) fn push_back(&mut self, group: &GroupId, now: Monotonic, task: Task) {
         let queue = self.queues.entry(group.clone()).or_default();
-        queue.waiting.push_back(task);
+        queue.waiting.push_back((now, task));
     }
 
-    pub(crate) fn push_front(&mut self, group: &GroupId, task: Task) {
+    pub(crate) fn push_front(&mut self, group: &GroupId, now: Monotonic, task: Task) {
         let queue = self.queues.entry(group.clone()).or_default();
-        queue.waiting.push_front(task);
+        queue.waiting.push_front((now, task));
     }
 
     /// Takes the next task unless it is blocked. Removes the queue if it is idle.
@@ -123,10 +134,10 @@ impl GroupQueues {
             self.queues.remove(group);
             return None;
         }
-        if !queue.can_run(queue.waiting.front()?) {
+        if !queue.can_run(&queue.waiting.front()?.1) {
             return None;
         }
-        queue.waiting.pop_front()
+        queue.waiting.pop_front().map(|(_, task)| task)
     }
 
     /// Moves waiting heartbeats of the consumer protocol to `beats`, as many as fit in one write.
@@ -135,21 +146,76 @@ impl GroupQueues {
         group: &GroupId,
         beats: &mut Vec<(RequestId, Box<ConsumerHeartbeat>)>,
     ) {
-        let Some(queue) = self.queues.get_mut(group) else {
-            return;
+        let size = beats.iter().map(|(_, beat)| written_bytes(beat)).sum();
+        let size_of = |task: &Task| match task {
+            Task::Request(_, Request::ConsumerHeartbeat(beat)) => Some(written_bytes(beat)),
+            _ => None,
         };
-        let mut size: usize = beats.iter().map(|(_, beat)| written_bytes(beat)).sum();
-        for task in std::mem::take(&mut queue.waiting) {
-            match task {
-                Task::Request(id, Request::ConsumerHeartbeat(beat))
-                    if size < HEARTBEATS_BYTES_MAX && beats.len() < HEARTBEATS_MAX =>
-                {
-                    size += written_bytes(&beat);
-                    beats.push((id, beat));
-                }
-                task => queue.waiting.push_back(task),
+        for task in self.take_shared(group, size, size_of) {
+            if let Task::Request(id, Request::ConsumerHeartbeat(beat)) = task {
+                beats.push((id, beat));
             }
         }
+    }
+
+    /// Takes the waiting timers of members, as many as fit in one write.
+    pub(crate) fn take_member_timers(&mut self, group: &GroupId) -> Vec<TimerKey> {
+        let size_of = |task: &Task| match task {
+            Task::Timer(key) => Some(keys_bytes(group, key.member()?)),
+            _ => None,
+        };
+        let key = |task| match task {
+            Task::Timer(key) => Some(key),
+            _ => None,
+        };
+        let tasks = self.take_shared(group, 0, size_of);
+        tasks.into_iter().filter_map(key).collect()
+    }
+
+    /// Takes the tasks that have a size, to join one whose records have `size` bytes. None passes
+    /// a task of its own member: a commit would be refused after the heartbeat that follows it.
+    fn take_shared(
+        &mut self,
+        group: &GroupId,
+        mut size: usize,
+        size_of: impl Fn(&Task) -> Option<usize>,
+    ) -> Vec<Task> {
+        let (mut taken, mut passed) = (Vec::new(), BTreeSet::new());
+        let Some(queue) = self.queues.get_mut(group) else {
+            return taken;
+        };
+        for (since, task) in std::mem::take(&mut queue.waiting) {
+            if size < SHARED_BYTES_MAX && taken.len() + 1 < SHARED_TASKS_MAX {
+                let is_next = task.member().is_none_or(|it| !passed.contains(it));
+                if let Some(added) = size_of(&task).filter(|_| is_next) {
+                    size += added;
+                    taken.push(task);
+                    continue;
+                }
+                passed.extend(task.member().cloned());
+            }
+            queue.waiting.push_back((since, task));
+        }
+        taken
+    }
+
+    /// Takes the requests of all groups that were queued at a time that passes `is_overdue`.
+    pub(crate) fn take_requests(
+        &mut self,
+        is_overdue: impl Fn(Monotonic) -> bool,
+    ) -> Vec<(GroupId, RequestId, Request)> {
+        let mut taken = Vec::new();
+        for (group, queue) in &mut self.queues {
+            for entry in std::mem::take(&mut queue.waiting) {
+                match entry {
+                    (since, Task::Request(id, request)) if is_overdue(since) => {
+                        taken.push((group.clone(), id, request));
+                    }
+                    entry => queue.waiting.push_back(entry),
+                }
+            }
+        }
+        taken
     }
 
     /// Records that a write is in flight.
@@ -178,6 +244,7 @@ impl GroupQueues {
         queues
             .into_values()
             .flat_map(|queue| queue.waiting)
+            .map(|(_, task)| task)
             .collect()
     }
 }
@@ -186,6 +253,11 @@ impl GroupQueues {
 fn written_bytes(beat: &ConsumerHeartbeat) -> usize {
     let texts = beat.topics.iter().flatten().chain(&beat.pattern);
     let texts = texts.chain(&beat.rack).chain([&beat.client_id]);
-    let key = 32 + beat.group.as_str().len() + beat.member.as_str().len();
-    3 * key + texts.map(|it| it.as_str().len() + 2).sum::<usize>()
+    let texts = texts.map(|it| it.as_str().len() + 2);
+    keys_bytes(&beat.group, &beat.member) + texts.sum::<usize>()
+}
+
+/// Estimates the size of a member's three records without their values.
+fn keys_bytes(group: &GroupId, member: &MemberId) -> usize {
+    3 * (32 + group.as_str().len() + member.as_str().len())
 }

@@ -273,4 +273,23 @@ impl Request {
             Self::List(_) | Self::TopicsDeleted(_) => None,
         }
     }
+
+    /// Returns the member ID with which the sender names itself.
+    pub(crate) fn member(&self) -> Option<&MemberId> {
+        match self {
+            Self::Join(join) => Some(&join.member),
+            Self::Sync(sync) => Some(&sync.claim.member),
+            Self::Heartbeat(heartbeat) => Some(&heartbeat.claim.member),
+            Self::OffsetCommit(commit) => Some(&commit.claim.member),
+            Self::OffsetFetch(fetch) => Some(&fetch.claim.as_ref()?.member),
+            Self::ConsumerHeartbeat(beat) => Some(&beat.member),
+            Self::Leave(_)
+            | Self::OffsetDelete(_)
+            | Self::DeleteGroup(_)
+            | Self::Describe(_)
+            | Self::ConsumerDescribe(_)
+            | Self::List(_)
+            | Self::TopicsDeleted(_) => None,
+        }
+    }
 }

@@ -3,7 +3,10 @@
 //! Most timers are postponed by every heartbeat and never fire. A postponed timer therefore keeps
 //! its position in the queue, and is moved only when its old deadline is reached.
 //!
-//! Invariant: `timers` and `order` contain the same timers, and each is queued at or before its
+//! A timer whose task goes through its group's queue counts as set until that task runs, so a request
+//! ahead of it can still cancel or postpone it.
+//!
+//! Invariant: `armed` and `order` contain the same timers, and each is queued at or before its
 //! deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,12 +36,14 @@ pub(crate) enum TimerKey {
     Sweep,
     /// The continuation of a group's long queue.
     Resume(GroupId),
+    /// The next check for requests that have waited too long for the log.
+    Timeout,
 }
 
 impl TimerKey {
     pub(crate) fn group(&self) -> Option<&GroupId> {
         match self {
-            Self::Retention | Self::Sweep => None,
+            Self::Retention | Self::Sweep | Self::Timeout => None,
             Self::Join(group)
             | Self::Sync(group)
             | Self::Session(group, _)
@@ -48,13 +53,27 @@ impl TimerKey {
             | Self::Resume(group) => Some(group),
         }
     }
+
+    pub(crate) fn member(&self) -> Option<&MemberId> {
+        match self {
+            Self::Session(_, member) | Self::Rebalance(_, member) => Some(member),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the timer's task goes through its group's queue.
+    fn is_queued(&self) -> bool {
+        self.member().is_some() || matches!(self, Self::Join(_) | Self::Sync(_) | Self::Refresh(_))
+    }
 }
 
 /// All timers of a coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    timers: BTreeMap<TimerKey, Timer>,
+    armed: BTreeMap<TimerKey, Timer>,
     order: BTreeSet<(Monotonic, TimerKey)>,
+    /// The timers that are due, and whose tasks have not run yet.
+    fired: BTreeSet<TimerKey>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +86,8 @@ struct Timer {
 impl Timers {
     /// Sets a timer, replacing any existing deadline for the key.
     pub(crate) fn set(&mut self, key: TimerKey, deadline: Monotonic) {
-        if let Some(timer) = self.timers.get_mut(&key) {
+        self.fired.remove(&key);
+        if let Some(timer) = self.armed.get_mut(&key) {
             timer.deadline = deadline;
             if timer.queued_at <= deadline {
                 return;
@@ -80,7 +100,7 @@ impl Timers {
     fn insert_timer(&mut self, key: TimerKey, deadline: Monotonic) {
         self.order.insert((deadline, key.clone()));
         let queued_at = deadline;
-        self.timers.insert(
+        self.armed.insert(
             key,
             Timer {
                 deadline,
@@ -90,14 +110,20 @@ impl Timers {
     }
 
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
-        if let Some((key, timer)) = self.timers.remove_entry(key) {
+        self.fired.remove(key);
+        if let Some((key, timer)) = self.armed.remove_entry(key) {
             let was_queued = self.order.remove(&(timer.queued_at, key));
             assert!(was_queued, "both maps hold the same timers");
         }
     }
 
     pub(crate) fn is_set(&self, key: &TimerKey) -> bool {
-        self.timers.contains_key(key)
+        self.armed.contains_key(key) || self.fired.contains(key)
+    }
+
+    /// Ends a timer whose task is about to run. Returns `false` if the task is obsolete.
+    pub(crate) fn take_fired(&mut self, key: &TimerKey) -> bool {
+        self.fired.remove(key)
     }
 
     /// Returns the time of the next call to [`Self::take_due`], which is at or before the next
@@ -110,8 +136,11 @@ impl Timers {
     pub(crate) fn take_due(&mut self, now: Monotonic) -> Option<TimerKey> {
         while self.next()? <= now {
             let (_, key) = self.order.pop_first()?;
-            let (key, timer) = self.timers.remove_entry(&key)?;
+            let (key, timer) = self.armed.remove_entry(&key)?;
             if timer.deadline <= now {
+                if key.is_queued() {
+                    self.fired.insert(key.clone());
+                }
                 return Some(key);
             }
             self.insert_timer(key, timer.deadline);
@@ -121,13 +150,14 @@ impl Timers {
 
     /// Cancels all timers of a group.
     pub(crate) fn cancel_group(&mut self, group: &GroupId) {
+        self.fired.retain(|key| key.group() != Some(group));
         self.cancel(&TimerKey::Join(group.clone()));
         self.cancel(&TimerKey::Sync(group.clone()));
         self.cancel(&TimerKey::Refresh(group.clone()));
         let of_group = |key: &&TimerKey| matches!(key, TimerKey::Session(id, _) | TimerKey::Rebalance(id, _) if id == group);
         for kind in [TimerKey::Session, TimerKey::Rebalance] {
             let first = kind(group.clone(), MemberId::default());
-            let following = self.timers.range(first..).map(|(key, _)| key);
+            let following = self.armed.range(first..).map(|(key, _)| key);
             let keys: Vec<TimerKey> = following.take_while(of_group).cloned().collect();
             for key in &keys {
                 self.cancel(key);

@@ -6,7 +6,7 @@ use types::ErrorCode;
 fn group_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::Loading => ErrorCode::CoordinatorLoadInProgress,
-        GroupError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::NotAvailable | GroupError::TimedOut => ErrorCode::CoordinatorNotAvailable,
         GroupError::NotCoordinator => ErrorCode::NotCoordinator,
         GroupError::RecordTooLarge => ErrorCode::UnknownServerError,
         GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,

@@ -23,9 +23,10 @@ use super::coordinators::Coordinators;
 use super::error::{code, parse};
 use super::routing::{PendingResponse, allowed_group, still_coordinates, submit};
 use crate::api::{
-    Access, Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions,
+    Access, Allowed, Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions,
     limit_repeats, on, op, outcome, respond_later,
 };
+use crate::shard::Shard;
 
 /// The first version that takes several groups (KIP-709).
 const BATCHED_VERSION: i16 = 8;
@@ -34,6 +35,25 @@ const TOPIC_ID_VERSION: i16 = 10;
 /// The first version with a group-level error code. Older versions repeat the error in every
 /// partition.
 const GROUP_ERROR_VERSION: i16 = 2;
+
+enum Submission {
+    Submitted(PendingResponse),
+    /// The coordinator would not wait for a commit that is ahead on the same connection. The request
+    /// is therefore submitted once the earlier ones have their responses.
+    Deferred(Allowed<op::Describe, GroupId>, Box<GroupRequest>),
+}
+
+impl Submission {
+    async fn response(self, shard: &Shard) -> Result<GroupResponse, GroupError> {
+        let pending = match self {
+            Self::Submitted(pending) => pending,
+            Self::Deferred(group, request) => {
+                submit(shard, &shard.service::<Coordinators>(), &group, *request).await
+            }
+        };
+        pending.response().await
+    }
+}
 
 /// Handles OffsetFetch.
 pub(crate) async fn offset_fetch(
@@ -69,7 +89,7 @@ pub(crate) async fn offset_fetch(
         let mut fetched = Vec::with_capacity(submitted.len());
         for (group, submission) in submitted {
             let offsets = match submission {
-                Ok(pending) => match pending.response().await {
+                Ok(submission) => match submission.response(&shard).await {
                     Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
                     Ok(_) => Err(code(GroupError::NotAvailable)),
                     Err(error) => Err(code(error)),
@@ -125,7 +145,7 @@ async fn submit_group(
     group: &Group,
     stability: Stability,
     version: i16,
-) -> Result<PendingResponse, ErrorCode> {
+) -> Result<Submission, ErrorCode> {
     let shard = context.shard;
     let id = allowed_group(context, op::Describe, &group.group_id)?;
     let wanted = match &group.topics {
@@ -138,7 +158,13 @@ async fn submit_group(
         stability,
         claim: claim(group)?,
     };
-    Ok(submit(shard, coordinators, &id, GroupRequest::OffsetFetch(fetch)).await)
+    let request = GroupRequest::OffsetFetch(fetch);
+    Ok(match stability {
+        Stability::Required => {
+            Submission::Submitted(submit(shard, coordinators, &id, request).await)
+        }
+        Stability::Optional => Submission::Deferred(id, Box::new(request)),
+    })
 }
 
 /// Returns the member that sends the request, unless it comes from a tool or an older client.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::{GroupId, Lease, RequestId, Response};
+use coordinator::{GroupError, GroupId, Lease, RequestId, Response};
 use runtime::{Receiver, Sender, Watch, oneshot};
 use types::Monotonic;
 
@@ -122,8 +122,14 @@ impl Responses {
             let Some((sender, group)) = self.waiting.borrow_mut().remove(&request_id) else {
                 continue;
             };
-            if let (Some(group), Some(error)) = (group, response.error()) {
-                self.shared.reasons.error(group.as_str(), error);
+            match (group, response.error()) {
+                (_, Some(error @ GroupError::TimedOut)) => {
+                    let index = self.partition.id().partition.get();
+                    let reason = format!("partition {index} cannot be written: {error}");
+                    self.shared.reasons.unavailable(OFFSETS_TOPIC, &reason);
+                }
+                (Some(group), Some(error)) => self.shared.reasons.error(group.as_str(), error),
+                _ => {}
             }
             // The client may have disconnected.
             let _result = sender.send(response).err();

@@ -44,7 +44,7 @@ impl PendingResponse {
     }
 
     /// Like [`Self::response`], for a change of offsets. After a timeout, it may still take effect.
-    /// The client's heartbeats would otherwise wait behind it for as long as a disk hangs.
+    /// The coordinator's own timeout can take twice as long, and heartbeats wait behind a commit.
     pub(super) async fn committed(self) -> Result<Response, GroupError> {
         let response = runtime::timeout(COMMIT_TIMEOUT, self.response()).await;
         response.unwrap_or(Err(GroupError::NotAvailable))

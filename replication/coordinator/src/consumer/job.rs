@@ -85,6 +85,7 @@ impl Job {
                 subscribers.entry(pattern).or_default().insert(subscriber);
             }
         }
+        group.has_views = !subscribers.is_empty();
         let change = group.change.take();
         let resolution = |(text, subscribers): (&Text, BTreeSet<&Subscriber>)| {
             let known = group.views.get(text);

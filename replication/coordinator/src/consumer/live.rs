@@ -19,6 +19,8 @@ pub(crate) struct ConsumerGroup {
     pub(crate) subscribers: BTreeMap<MemberId, Subscriber>,
     /// The result of the last job for each pattern.
     pub(crate) views: BTreeMap<Text, Views>,
+    /// Whether the latest job resolves a pattern. The next one builds on its views.
+    pub(crate) has_views: bool,
     /// Whether `views` lacks topics because of a memory limit.
     pub(crate) is_truncated: bool,
     /// The changes since the last job started.
@@ -48,6 +50,11 @@ impl ConsumerGroup {
             state,
             ..Self::default()
         }
+    }
+
+    /// Views outlast their members until the next job, and would be stale for one that returns.
+    pub(crate) fn is_affected_by(&self, change: &CatalogChange) -> bool {
+        self.has_views || self.state.is_affected_by(change)
     }
 
     pub(crate) fn note_change(&mut self, change: &CatalogChange) {

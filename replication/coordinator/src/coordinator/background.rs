@@ -8,6 +8,7 @@ use crate::catalog::{Catalog, CatalogChange};
 use crate::consumer::{Job, Plan};
 use crate::queues::Task;
 use crate::response::{Action, Now};
+use crate::text::GroupId;
 use crate::timers::TimerKey;
 
 /// The maximum number of timers that one call runs.
@@ -63,6 +64,7 @@ impl<C: Catalog> Coordinator<C> {
             match &key {
                 TimerKey::Retention => self.expire_offsets(now, &mut actions),
                 TimerKey::Sweep => self.sweep(now),
+                TimerKey::Timeout => self.time_out(now, &mut actions),
                 TimerKey::Resume(group) => self.run_queued(now, group, &mut actions),
                 TimerKey::Fetch(group, id) => {
                     let fetch = self.fetches.remove(&(group.clone(), *id));
@@ -81,6 +83,29 @@ impl<C: Catalog> Coordinator<C> {
         actions
     }
 
+    /// Runs a group's timer, unless it was cancelled or set again while it was queued. Members of
+    /// the consumer protocol that expire together share one run of the assignor and one write.
+    pub(super) fn run_timer(
+        &mut self,
+        now: Now,
+        group: &GroupId,
+        key: TimerKey,
+        actions: &mut Vec<Action>,
+    ) {
+        if !self.timers.take_fired(&key) {
+            return;
+        }
+        let is_consumer = (self.groups.get(group)).is_some_and(|it| it.consumer.is_some());
+        if is_consumer && key.member().is_some() {
+            let mut keys = self.queues.take_member_timers(group);
+            keys.retain(|it| self.timers.take_fired(it));
+            keys.insert(0, key);
+            self.in_scope(now, group, actions, |scope| scope.expire_members(&keys));
+        } else {
+            self.in_scope(now, group, actions, |scope| scope.timer(&key));
+        }
+    }
+
     fn sweep(&mut self, now: Now) {
         let sweep = &mut self.sweep;
         let Some(change) = sweep.current.take().or_else(|| sweep.next.take()) else {
@@ -95,7 +120,7 @@ impl<C: Catalog> Coordinator<C> {
         for (id, group) in groups.by_ref().take(SWEEP_GROUPS_MAX) {
             last = Some(id);
             let consumer = group.consumer.as_mut();
-            if let Some(group) = consumer.filter(|it| it.state.is_affected_by(&change)) {
+            if let Some(group) = consumer.filter(|it| it.is_affected_by(&change)) {
                 group.note_change(&change);
                 self.timers
                     .set(TimerKey::Refresh(id.clone()), now.monotonic);

@@ -97,13 +97,8 @@ impl Scope<'_> {
         if let Some(instance) = &join.instance {
             match self.group.member_named(instance).cloned() {
                 Some(old) => {
-                    let replacement = Replacement {
-                        old,
-                        new: id,
-                        join,
-                        request_id,
-                    };
-                    self.replace_static_member(replacement);
+                    let replacement = Replacement { old, new: id, join };
+                    self.replace_static_member(request_id, replacement);
                 }
                 None => self.add_member(request_id, &id, &join),
             }
@@ -175,7 +170,7 @@ impl Scope<'_> {
     /// No rebalance is needed if the group is stable and the elected protocol stays the same. This
     /// follows Kafka's `updateStaticMemberThenRebalanceOrCompleteJoin`, except that the topics must
     /// also stay the same. The inherited assignment would leave a new topic unread.
-    fn replace_static_member(&mut self, replacement: Replacement) {
+    fn replace_static_member(&mut self, request_id: RequestId, replacement: Replacement) {
         if self.group.phase == Phase::Stable {
             let mut updated = self.group.clone();
             updated.replace(&replacement.old, &replacement.new, &replacement.join);
@@ -187,12 +182,12 @@ impl Scope<'_> {
                     group: self.id.clone(),
                     value: Some(metadata),
                 };
-                let effect = Effect::Replace(Box::new(replacement));
+                let effect = Effect::Replace(Box::new(replacement), Some(request_id));
                 return self.outbox.write(vec![record], LockScope::Group, effect);
             }
         }
         self.install(&replacement);
-        self.park_join(replacement.request_id, &replacement.new);
+        self.park_join(request_id, &replacement.new);
         match self.group.phase {
             Phase::Stable | Phase::Completing => self.prepare_rebalance(),
             Phase::Preparing(_) | Phase::Empty => self.complete_if_all_joined(),
@@ -215,9 +210,16 @@ impl Scope<'_> {
     }
 
     /// Completes the replacement of a static member once its record is durable.
-    pub(crate) fn finish_replacement(&mut self, replacement: &Replacement) {
+    pub(crate) fn finish_replacement(
+        &mut self,
+        replacement: &Replacement,
+        request_id: Option<RequestId>,
+    ) {
         let previous_leader = self.group.leader.clone();
         self.install(replacement);
+        let Some(request_id) = request_id else {
+            return;
+        };
         let mut joined = self.group.as_joined(&replacement.new);
         match replacement.join.skip_assignment {
             SkipAssignment::Supported => {
@@ -230,6 +232,6 @@ impl Scope<'_> {
                 joined.members.clear();
             }
         }
-        self.reply(replacement.request_id, Response::Join(Ok(joined)));
+        self.reply(request_id, Response::Join(Ok(joined)));
     }
 }

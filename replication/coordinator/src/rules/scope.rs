@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::catalog::Catalog;
 use crate::consumer::Job;
+use crate::error::GroupError;
 use crate::event::{Departure, Event};
-use crate::group::{Group, milliseconds};
+use crate::group::{Group, JoinWindow, Phase, milliseconds};
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentGroup;
 use crate::queues::{LockScope, Task};
@@ -99,8 +100,8 @@ pub(crate) enum Effect {
     Resume(Task),
     /// Enter `Stable` and send these assignments.
     Stabilise(BTreeMap<MemberId, Blob>),
-    /// Complete the replacement of a static member.
-    Replace(Box<Replacement>),
+    /// Complete the replacement of a static member, and respond unless its request has timed out.
+    Replace(Box<Replacement>, Option<RequestId>),
     /// Send the responses of a change to a group of the consumer protocol.
     Respond(Vec<(RequestId, Response)>),
 }
@@ -111,7 +112,28 @@ pub(crate) struct Replacement {
     pub(crate) old: MemberId,
     pub(crate) new: MemberId,
     pub(crate) join: Box<Join>,
-    pub(crate) request_id: RequestId,
+}
+
+impl Write {
+    /// Responds with an error to the requests that wait for this write, and forgets them.
+    pub(crate) fn fail_requests(&mut self, error: GroupError, outbox: &mut Outbox) {
+        let mut replies = Vec::new();
+        match &mut self.effect {
+            Effect::Resume(Task::Request(request_id, request)) => {
+                outbox.reply(*request_id, Response::error_for(request, error));
+                self.effect = Effect::None;
+            }
+            Effect::Replace(replacement, request_id) => {
+                let response = Response::join_error(replacement.join.member.clone(), error);
+                outbox.replies.extend(request_id.take().zip(Some(response)));
+            }
+            Effect::Respond(waiting) => replies.append(waiting),
+            Effect::Resume(_) | Effect::None | Effect::Stabilise(_) => {}
+        }
+        for (request_id, response) in replies.into_iter().chain(self.reply.take()) {
+            outbox.reply(request_id, response.failed(error));
+        }
+    }
 }
 
 impl Outbox {
@@ -181,16 +203,21 @@ impl Scope<'_> {
         }
     }
 
-    /// Dispatches an expired timer to its rule.
+    /// Dispatches an expired timer to its rule. Those of members in a group of the consumer
+    /// protocol go to [`Self::expire_members`] instead.
     pub(crate) fn timer(&mut self, key: &TimerKey) {
         match key {
-            _ if self.group.consumer.is_some() => self.consumer_timer(key),
-            // These were queued before the group was converted.
+            _ if self.group.consumer.is_some() => self.refresh(),
+            // A classic group does not set these.
             TimerKey::Rebalance(..) | TimerKey::Refresh(_) => {}
             TimerKey::Join(_) => self.on_join_timeout(),
             TimerKey::Sync(_) => self.on_sync_timeout(),
             TimerKey::Session(_, member) => self.on_session_timeout(member),
-            TimerKey::Retention | TimerKey::Fetch(..) | TimerKey::Sweep | TimerKey::Resume(_) => {
+            TimerKey::Retention
+            | TimerKey::Fetch(..)
+            | TimerKey::Sweep
+            | TimerKey::Resume(_)
+            | TimerKey::Timeout => {
                 unreachable!("these timers do not modify a group")
             }
         }
@@ -254,6 +281,30 @@ impl Scope<'_> {
     pub(crate) fn arm_session_for(&mut self, member: &MemberId, timeout: Duration) {
         let deadline = self.now.monotonic.after(timeout);
         self.timers.set(self.session(member), deadline);
+    }
+
+    /// Restarts the sessions of members of either protocol whose requests could not be served.
+    pub(crate) fn renew_sessions(&mut self, members: &[MemberId]) {
+        for member in members {
+            self.arm_session(member);
+            self.renew_consumer_session(member);
+        }
+    }
+
+    /// Gives all members their whole timeouts again.
+    pub(crate) fn restart_deadlines(&mut self) {
+        if self.group.consumer.is_some() {
+            return self.restart_consumer_deadlines();
+        }
+        self.renew_sessions(&self.group.member_ids());
+        let is_rejoining = self.group.phase == Phase::Preparing(JoinWindow::Rejoin);
+        let join = is_rejoining.then(|| TimerKey::Join(self.id.clone()));
+        let deadline = self.now.monotonic.after(self.group.rebalance_timeout());
+        for key in join.into_iter().chain([self.sync_timer()]) {
+            if self.timers.is_set(&key) {
+                self.timers.set(key, deadline);
+            }
+        }
     }
 
     pub(crate) fn cancel_session(&mut self, member: &MemberId) {

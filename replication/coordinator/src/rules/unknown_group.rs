@@ -32,7 +32,7 @@ impl UnknownGroup<'_> {
                 Response::ConsumerHeartbeat(Err(GroupError::CoordinatorFull))
             }
             Request::ConsumerHeartbeat(beat) => {
-                let records = new_group(&beat.group, 1);
+                let records = new_group(&beat.group, 1, None);
                 let task = Task::Request(request_id, Request::ConsumerHeartbeat(beat));
                 self.outbox
                     .write(records, LockScope::Group, Effect::Resume(task));

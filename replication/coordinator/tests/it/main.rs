@@ -27,3 +27,4 @@ mod static_members;
 mod support;
 mod sync;
 mod targets;
+mod timeouts;

@@ -150,6 +150,16 @@ impl Harness {
 
     /// Advances the clock, firing timers and completing their appends.
     pub(crate) fn advance(&mut self, ms: u64) {
+        self.run_timers(ms, Self::sync_log);
+    }
+
+    /// Advances the clock and fires timers while no append completes.
+    pub(crate) fn stall(&mut self, ms: u64) {
+        self.run_timers(ms, |_| {});
+    }
+
+    /// Advances the clock, and calls `after_each` after each call that runs timers.
+    pub(crate) fn run_timers(&mut self, ms: u64, mut after_each: impl FnMut(&mut Self)) {
         let end = self.elapsed + Duration::from_millis(ms);
         while let Some(deadline) = self.coordinator.deadline() {
             if deadline.since_start() > end {
@@ -158,7 +168,7 @@ impl Harness {
             self.elapsed = self.elapsed.max(deadline.since_start());
             let actions = self.coordinator.expire(self.now());
             self.execute(actions);
-            self.sync_log();
+            after_each(self);
         }
         self.elapsed = end;
     }

@@ -10,7 +10,7 @@ use coordinator::{
 use types::{ByteCount, Principal};
 
 use crate::consumer::beat;
-use crate::support::{Harness, commit, group, non_member, topic};
+use crate::support::{Harness, commit, group, modern_join, non_member, topic};
 
 /// A member that gives up partitions at once.
 struct Member {
@@ -177,6 +177,54 @@ fn the_coordinator_itself_matches_few_names_and_no_costly_pattern() {
     assert_eq!(member.beat(&mut harness), ["new", "t7"]);
 }
 
+#[test]
+fn each_call_after_a_change_of_the_acls_matches_a_bounded_number_of_names() {
+    const GROUP_COUNT: usize = 40;
+    // The coordinator resolves a pattern for few topics itself, and leaves many to a job.
+    for topic_count in [200, 2_000] {
+        let mut harness = Harness::new();
+        (0..topic_count).for_each(|it| harness.topics.create(&format!("topic-{it:04}"), 1));
+        for index in 0..GROUP_COUNT {
+            let mut member = Member::matching("x", &format!(".*-{index:04}"));
+            member.beat.group = index.to_string().parse().unwrap();
+            member.beat(&mut harness);
+            harness.run_jobs();
+        }
+        let listed = std::rc::Rc::clone(&harness.topics.listed_count);
+        listed.set(0);
+        change(&mut harness, &CatalogChange::Everything);
+        assert_eq!(listed.take(), 0);
+        let mut counts = Vec::new();
+        harness.run_timers(0, |_| counts.push(listed.take()));
+        // Each of these names is three units of work.
+        let count_max = harness.settings.consumer.inline_work_max / 3;
+        assert!(counts.iter().all(|it| *it <= count_max), "{counts:?}");
+        harness.run_jobs();
+        let total = counts.iter().sum::<usize>() + listed.take();
+        assert!(total >= GROUP_COUNT * topic_count, "a group was skipped");
+    }
+}
+
+#[test]
+fn a_member_that_returns_sees_the_changes_made_while_no_member_had_its_pattern() {
+    let created = CatalogChange::Topics(Arc::new([topic("a2")].into()));
+    for missed in [created, CatalogChange::Everything] {
+        let mut settings = Settings::default();
+        settings.consumer.timing.assignment_interval = std::time::Duration::from_secs(1);
+        let mut harness = Harness::with(settings);
+        harness.topics.create("a1", 1);
+        assert_eq!(Member::matching("x", "a.*").beat(&mut harness), ["a1"]);
+        harness.call(Request::ConsumerHeartbeat(Box::new(beat("x", -1))));
+        harness.topics.create("a2", 1);
+        change(&mut harness, &missed);
+        harness.advance(0);
+        let mut member = Member::matching("x", "a.*");
+        member.beat(&mut harness);
+        harness.advance(1_000);
+        assert_eq!(settle(&mut harness, [&mut member]), [["a1", "a2"]]);
+    }
+}
+
 fn small_coordinator() -> Harness {
     Harness::with(Settings {
         members_bytes_max: ByteCount::mib(1),
@@ -267,6 +315,29 @@ fn offsets_are_kept_for_the_retention_time_after_the_last_member_has_left() {
     harness.call(Request::ConsumerHeartbeat(Box::new(beat("a", -1))));
     harness.restart();
     harness.advance(29_000);
+    assert_eq!(harness.offset("t", 0), Some(7));
+    harness.advance(2_000);
+    assert_eq!(harness.offset("t", 0), None);
+}
+
+#[test]
+fn offsets_outlast_conversions_after_which_no_member_joins() {
+    let mut harness = Harness::with(Settings {
+        offsets_retention: std::time::Duration::from_secs(30),
+        offsets_retention_check_interval: std::time::Duration::from_secs(1),
+        ..Settings::default()
+    });
+    harness.commit(commit(non_member(), "t", 0, 7)).unwrap();
+    Member::of("a", &["t"]).beat(&mut harness);
+    harness.advance(40_000);
+    harness.call(Request::ConsumerHeartbeat(Box::new(beat("a", -1))));
+    let error = harness.join_error(modern_join("b"));
+    assert_eq!(error, GroupError::MemberIdRequired);
+    harness.advance(15_000);
+    assert_eq!(harness.offset("t", 0), Some(7));
+    let refused = Member::of("c", &long_names(5_000)).try_beat(&mut harness);
+    assert_eq!(refused, Err(GroupError::GroupFull));
+    harness.advance(14_000);
     assert_eq!(harness.offset("t", 0), Some(7));
     harness.advance(2_000);
     assert_eq!(harness.offset("t", 0), None);

@@ -6,12 +6,14 @@ use crate::catalog::CatalogChange;
 use crate::consumer::{ConsumerGroup, Plan};
 use crate::error::GroupError;
 use crate::event::Departure;
+use crate::group::CONSUMER;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
 use crate::request::{Claim, ConsumerHeartbeat, Join, Leave, Request, RequestId, Sync};
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
+use crate::text::MemberId;
 use crate::timers::TimerKey;
 
 /// The delay before a group checks its topics again after a write has failed.
@@ -55,11 +57,15 @@ impl Scope<'_> {
             let response = Response::join_error(join.member, GroupError::UnknownMember);
             return self.reply(request_id, response);
         }
-        // An empty group takes the protocol of whoever joins.
+        // An empty group takes the protocol of whoever joins. Without a protocol type, its offsets
+        // would expire by the time of their commit if the join never completed.
         let mut records = self.consumer_tombstones();
         records.push(Record::Group {
             group: self.id.clone(),
-            value: Some(GroupMetadata::unused(self.now.wall)),
+            value: Some(GroupMetadata {
+                protocol_type: CONSUMER.parse().ok(),
+                ..GroupMetadata::unused(self.now.wall)
+            }),
         });
         let resume = Effect::Resume(Task::Request(request_id, Request::Join(join)));
         self.outbox.write(records, LockScope::Group, resume);
@@ -93,29 +99,47 @@ impl Scope<'_> {
         });
     }
 
-    pub(crate) fn consumer_timer(&mut self, key: &TimerKey) {
-        let (TimerKey::Session(_, member) | TimerKey::Rebalance(_, member)) = key else {
-            return self.refresh();
-        };
+    /// Removes the members whose timers have expired.
+    pub(crate) fn expire_members(&mut self, keys: &[TimerKey]) {
         self.draft(|draft| {
-            if draft.member(member, None).is_ok() {
-                let is_revoking = !draft.group.state.current(member).revoking.is_empty();
-                let reason = match key {
-                    TimerKey::Session(..) => Departure::SessionExpired,
-                    _ if is_revoking => Departure::NotRevoked,
-                    _ if draft.group.unsynced.contains(member) => Departure::NotSynced,
-                    _ => Departure::NotRejoined,
-                };
-                draft.remove(member, reason);
-                if !draft.downgrade() {
-                    draft.update_target();
+            for (key, member) in keys.iter().filter_map(|it| Some((it, it.member()?))) {
+                if draft.member(member, None).is_ok() {
+                    let is_revoking = !draft.group.state.current(member).revoking.is_empty();
+                    let reason = match key {
+                        TimerKey::Session(..) => Departure::SessionExpired,
+                        _ if is_revoking => Departure::NotRevoked,
+                        _ if draft.group.unsynced.contains(member) => Departure::NotSynced,
+                        _ => Departure::NotRejoined,
+                    };
+                    draft.remove(member, reason);
+                }
+            }
+            if draft.has_new_input && !draft.downgrade() {
+                draft.update_target();
+            }
+        });
+    }
+
+    pub(crate) fn renew_consumer_session(&mut self, member: &MemberId) {
+        self.draft(|draft| draft.arm_session(member));
+    }
+
+    pub(crate) fn restart_consumer_deadlines(&mut self) {
+        self.draft(|draft| {
+            let ids: Vec<MemberId> = draft.group.state.members.keys().cloned().collect();
+            for id in &ids {
+                draft.arm_session(id);
+                let key = TimerKey::Rebalance(draft.scope.id.clone(), id.clone());
+                if draft.scope.timers.is_set(&key) {
+                    draft.cancel_rebalance(id);
+                    draft.arm_rebalance(id);
                 }
             }
         });
     }
 
     /// Brings the target assignment up to date.
-    fn refresh(&mut self) {
+    pub(crate) fn refresh(&mut self) {
         self.draft(|draft| {
             if std::mem::take(&mut draft.group.is_truncated) {
                 draft.group.note_change(&CatalogChange::Everything);

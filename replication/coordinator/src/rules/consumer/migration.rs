@@ -18,8 +18,15 @@ use crate::rules::scope::Scope;
 use crate::text::{GroupId, Text};
 
 /// Returns the records that create a group. Epochs start at 1, because 0 means joining.
-pub(crate) fn new_group(group: &GroupId, epoch: i32) -> Vec<Record> {
-    let (epoch, topics_hash, computed_at) = (epoch.max(1), 0, TimestampMs(0));
+///
+/// The retention of its offsets counts from `emptied_at` until it gets a member.
+pub(crate) fn new_group(
+    group: &GroupId,
+    epoch: i32,
+    emptied_at: Option<TimestampMs>,
+) -> Vec<Record> {
+    let (epoch, topics_hash) = (epoch.max(1), 0);
+    let computed_at = emptied_at.unwrap_or(TimestampMs(0));
     let records = [
         ConsumerRecord::Epoch(Some(GroupEpoch { epoch, topics_hash })),
         ConsumerRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at })),
@@ -38,7 +45,9 @@ impl Scope<'_> {
         let group = self.id.clone();
         let mut records = vec![Record::Group { group, value: None }];
         if self.group.is_empty() {
-            records.extend(new_group(self.id, 1));
+            let had_members = self.group.protocol_type.is_some();
+            let emptied_at = self.group.since.filter(|_| had_members);
+            records.extend(new_group(self.id, 1, emptied_at));
             return Ok(records);
         }
         let settings = &self.settings.consumer;
@@ -62,7 +71,7 @@ impl Scope<'_> {
             members.push((id, member, subscribed, assigned));
         }
         let epoch = self.group.generation;
-        records.extend(new_group(self.id, epoch));
+        records.extend(new_group(self.id, epoch, None));
         for (id, member, subscribed, mut assigned) in members {
             // During a rebalance, a cooperative member owns more than its last assignment says.
             assigned.extend(subscribed.owned.iter().filter(|it| taken.insert(**it)));

@@ -260,6 +260,7 @@ impl Client {
         self.reported = None;
         match error {
             GroupError::NotAvailable
+            | GroupError::TimedOut
             | GroupError::NotCoordinator
             | GroupError::UnreleasedInstance => {
                 if matches!(self.step, Step::Sync(_)) {

@@ -1,6 +1,6 @@
 //! The simulated cluster's topics, and the classic consumers' encoding of partitions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -18,6 +18,8 @@ pub(crate) struct Topics {
     pub(super) shapes: Rc<RefCell<BTreeMap<TopicName, TopicShape>>>,
     /// Each user and a topic that it may not describe.
     denials: Rc<RefCell<BTreeSet<(String, String)>>>,
+    /// The number of names that were listed, each of which a pattern may be matched against.
+    pub(crate) listed_count: Rc<Cell<usize>>,
 }
 
 impl Catalog for Topics {
@@ -31,6 +33,7 @@ impl Catalog for Topics {
     }
 
     fn topic_after(&self, name: Option<&TopicName>) -> Option<TopicName> {
+        self.listed_count.update(|it| it + 1);
         let following = (
             name.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,

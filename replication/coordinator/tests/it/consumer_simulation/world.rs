@@ -42,6 +42,9 @@ struct World {
     unanswered: BTreeSet<RequestId>,
     request_count: u64,
     is_faulty: bool,
+    is_log_hung: bool,
+    /// The commits that members have sent right before leaving.
+    last_commits: BTreeSet<RequestId>,
     /// The number of times that the group has changed its protocol.
     conversions: usize,
     was_consumer: bool,
@@ -64,6 +67,10 @@ pub(crate) fn run(seed: u64) -> usize {
         world.roll_to_consumer_protocol();
         world.heal();
     }
+    world.hang_log();
+    world.heal();
+    world.create_topic_during_pause();
+    world.heal();
     world.conversions
 }
 
@@ -96,6 +103,8 @@ impl World {
             unanswered: BTreeSet::new(),
             request_count: 0,
             is_faulty: true,
+            is_log_hung: false,
+            last_commits: BTreeSet::new(),
             conversions: 0,
             was_consumer: false,
         };
@@ -145,7 +154,8 @@ impl World {
                 self.send(request);
             }
         }
-        while self.rng.percent(70)
+        while !self.is_log_hung
+            && self.rng.percent(70)
             && let Some((append_id, records)) = self.appends.pop_front()
         {
             let actions = if self.is_faulty && self.rng.percent(3) {
@@ -266,6 +276,10 @@ impl World {
 
     fn deliver(&mut self, id: RequestId, response: Response) {
         assert!(self.unanswered.remove(&id), "a second response");
+        if self.last_commits.remove(&id) {
+            let is_late = response.error() == Some(GroupError::UnknownMember);
+            assert!(!is_late, "a member's departure has passed its commit");
+        }
         let mut clients = self.clients.iter_mut().flatten();
         let Some(client) = clients.find(|it| it.in_flight == Some(id)) else {
             return;
@@ -346,6 +360,53 @@ impl World {
         if let Some(client) = &mut self.clients[1] {
             client.subscribe(&mut self.rng);
         }
+    }
+
+    /// Replaces clients while no append completes. Every request must end, and no well-behaved
+    /// member may be removed.
+    fn hang_log(&mut self) {
+        self.is_log_hung = true;
+        for index in 1..self.clients.len() {
+            if self.rng.percent(70) {
+                self.commit_and_restart(index);
+            }
+            self.tick();
+        }
+        let waiting = self.unanswered.clone();
+        let duration_ms = self.rng.choose(&[500, 12_000]);
+        (0..duration_ms / TICK_MS).for_each(|_| self.tick());
+        let has_ended = duration_ms < 12_000 || self.unanswered.is_disjoint(&waiting);
+        assert!(has_ended, "a request waits for the log without a limit");
+        self.is_log_hung = false;
+    }
+
+    fn commit_and_restart(&mut self, index: usize) {
+        if let Some(client) = self.clients[index].take() {
+            if client.kind == Kind::Consumer && client.epoch > 0 {
+                self.last_commits.insert(RequestId(self.request_count + 1));
+                self.send(Request::OffsetCommit(commit(client.claim(), "b", 0, 1)));
+            }
+            self.send(client.leave());
+        }
+        self.clients[index] = Some(Client::new(&mut self.rng, Kind::Consumer, None));
+    }
+
+    /// Creates a topic while no member has a pattern, and while the next target is not due yet.
+    fn create_topic_during_pause(&mut self) {
+        if self.clients.iter().flatten().any(Client::is_classic) {
+            return;
+        }
+        self.settings.consumer.timing.assignment_interval = Duration::from_secs(2);
+        self.topics.shapes.borrow_mut().remove("a2");
+        self.replace_coordinator();
+        (0..self.rng.below(100)).for_each(|_| self.tick());
+        for client in self.clients.iter_mut().flatten() {
+            (client.pauses, client.next_at) = (true, self.ms);
+        }
+        (0..4).for_each(|_| self.tick());
+        self.topics.create("a2", 1);
+        let change = CatalogChange::Topics(Arc::new([topic("a2")].into()));
+        self.coordinator.catalog_changed(self.now(), &change);
     }
 
     fn change_permission(&mut self, name: &str) {

@@ -94,6 +94,9 @@ impl Invariants {
         claim: &Claim,
         result: Result<(), GroupError>,
     ) {
+        if result == Err(GroupError::TimedOut) {
+            return; // The outcome is unknown.
+        }
         let commit = &mut self.commits[number];
         commit.outcome = Some((now, result.is_ok()));
         if result.is_err() {

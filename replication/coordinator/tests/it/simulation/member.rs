@@ -293,7 +293,10 @@ impl Member {
             | GroupError::IllegalGeneration
             | GroupError::GroupNotFound => self.stage = Stage::Joining,
             // These errors are retriable.
-            GroupError::NotAvailable | GroupError::Loading | GroupError::NotCoordinator => {}
+            GroupError::NotAvailable
+            | GroupError::TimedOut
+            | GroupError::Loading
+            | GroupError::NotCoordinator => {}
             other => panic!("unexpected error: {other:?}"),
         }
     }

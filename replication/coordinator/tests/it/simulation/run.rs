@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::{
-    Action, AppendFailure, AppendId, Claim, Coordinator, GroupId, GroupState, Now, OffsetDelete,
-    Record, RecordBytes, Request, RequestId, Response, Settings,
+    Action, AppendFailure, AppendId, Claim, Coordinator, GroupError, GroupId, GroupState, Now,
+    OffsetDelete, Record, RecordBytes, Request, RequestId, Response, Settings,
 };
 use types::{Monotonic, TimestampMs};
 
@@ -88,6 +88,8 @@ pub(crate) struct SimRun {
     log: Log,
     appends: BTreeMap<AppendId, Vec<RecordBytes>>,
     log_free_at: u64,
+    /// The groups of deletions that have timed out, and may be among the appends in flight.
+    late_deletions: Vec<usize>,
     waiting: BTreeMap<RequestId, InFlight>,
     request_count: u64,
     stamp: u64,
@@ -125,6 +127,7 @@ impl SimRun {
             log: Log::default(),
             appends: BTreeMap::new(),
             log_free_at: 0,
+            late_deletions: Vec::new(),
             waiting: BTreeMap::new(),
             request_count: 0,
             stamp: 0,
@@ -365,7 +368,9 @@ impl SimRun {
         self.appends.insert(append_id, records);
         let is_slow = self.injects_faults && self.rng.permille(50);
         let delay = if is_slow {
-            self.rng.between(100, 3_000)
+            // In some runs, requests time out.
+            let delay_max = if self.seed % 4 == 3 { 15_000 } else { 3_000 };
+            self.rng.between(100, delay_max)
         } else {
             self.rng.between(1, 20)
         };
@@ -396,6 +401,11 @@ impl SimRun {
         } else {
             coordinator.committed(now, append_id)
         };
+        if self.appends.is_empty() {
+            for group in self.late_deletions.drain(..) {
+                self.invariants.deletion_ends(group);
+            }
+        }
         self.execute(actions);
         if self.rng.permille(20) {
             self.compact();
@@ -476,6 +486,8 @@ impl SimRun {
                         .fetched(sent.at, group, partition.get(), stamp);
                 }
             }
+            Response::DeleteGroup(Err(GroupError::TimedOut))
+            | Response::OffsetDelete(Err(GroupError::TimedOut)) => self.late_deletions.push(group),
             Response::DeleteGroup(_) | Response::OffsetDelete(_) => {
                 self.invariants.deletion_ends(group);
             }
@@ -568,6 +580,7 @@ impl SimRun {
             self.make_durable(records);
         }
         self.invariants.deletions_end();
+        self.late_deletions.clear();
         for (_, sent) in std::mem::take(&mut self.waiting) {
             if let Some((member, process, request_number)) = sent.from {
                 let lost = Event::Timeout {
