@@ -18,6 +18,12 @@ pub fn isolate_directory(path: &Path) {
     dispatch!(isolate_directory(path));
 }
 
+/// Keeps this shard running while its only disk hangs, at the cost of a thread switch for each read
+/// and write. A shard with several [isolated](isolate_directory) directories always does this.
+pub fn offload_disk_operations() {
+    dispatch!(offload_disk_operations());
+}
+
 /// Creates a directory and its missing parents, and syncs every directory that changed.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     dispatch!(create_dir_all(path).await)

@@ -22,6 +22,10 @@ pub(crate) fn isolate_directory(path: &Path) {
     });
 }
 
+pub(crate) fn offload_disk_operations() {
+    context::with(|context| context.disk.offload());
+}
+
 /// Creates a directory and its missing parents, and syncs the parent of each new directory.
 pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
     on_path(path, |path| {

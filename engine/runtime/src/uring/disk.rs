@@ -105,14 +105,21 @@ impl DiskRing {
         self.eventfd.as_fd()
     }
 
-    /// Keeps a hung directory from stopping the operations of the others.
-    ///
-    /// The kernel normally starts an operation on the submitting thread, where ext4 can wait for
-    /// its journal to update the modification time. With several directories, kernel workers start
-    /// all operations instead, and each directory adds to their limit.
+    /// Makes kernel workers start all operations. The kernel otherwise starts them on the
+    /// submitting thread, where ext4 can wait for its journal to update the modification time.
+    pub(super) fn offload(&self) {
+        self.flags.set(Flags::ASYNC);
+    }
+
+    pub(super) fn is_offloading(&self) -> bool {
+        self.flags.get().contains(Flags::ASYNC)
+    }
+
+    /// Keeps a hung directory from stopping the operations of the others. Each directory adds to
+    /// the limit on kernel workers.
     pub(super) fn isolate(&self, directories: usize) {
         if directories > 1 {
-            self.flags.set(Flags::ASYNC);
+            self.offload();
         }
         let factor = u32::try_from(directories).unwrap_or(1);
         let limits = RING_WORKERS_MAX.map(|limit| limit.saturating_mul(factor));

@@ -123,8 +123,8 @@ impl File {
     ///
     /// This is normally only a memory copy, because whole blocks need no read from disk and the
     /// journal limits the amount of dirty data. It runs on the shard's thread, since io_uring would
-    /// hand it to a kernel thread. But it can block if the disk hangs, so a shard that has other
-    /// directories to serve pays that cost.
+    /// hand it to a kernel thread. But it can block if the disk hangs, so a shard that must keep
+    /// running then pays that cost.
     async fn write_cached(
         &self,
         buffer: AlignedBuffer,
@@ -135,7 +135,7 @@ impl File {
             Ok(cached) => cached,
             Err(error) => return (buffer, Err(error)),
         };
-        if context::with(|context| context.files.directory_count()) > 1 {
+        if disk_ring().is_offloading() {
             return disk_ring().write(cached, buffer, from, position).await;
         }
         let (_, rest) = buffer.as_slice().split_at(from);

@@ -74,8 +74,8 @@ pub(crate) use context::{coarse_now, next_signal, shortages, stalls, take_buffer
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
-    isolate_directory, list_dir, lock_file, read_file, remove_dir_all, remove_file, rename,
-    sync_dir, write_file_durably,
+    isolate_directory, list_dir, lock_file, offload_disk_operations, read_file, remove_dir_all,
+    remove_file, rename, sync_dir, write_file_durably,
 };
 pub(crate) use file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};

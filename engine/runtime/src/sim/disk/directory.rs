@@ -124,6 +124,8 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Does nothing, because simulated operations share no threads.
 pub(crate) fn isolate_directory(_: &Path) {}
 
+pub(crate) fn offload_disk_operations() {}
+
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = disk();
     disk.names.borrow().find(path)?;
