@@ -139,4 +139,5 @@ def is_up(prometheus):
         return False
 
 
-main()
+if __name__ == "__main__":
+    main()
