@@ -75,6 +75,8 @@ fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_ch
     restart_without_the_latest_voter(&mut nodes);
     (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
     nodes.await_partition("t", |it| it["leader_epoch"].as_i64() >= Some(1_024));
+    nodes.await_partition("t", |it| it["leader"].is_number());
+    let skipped = nodes.partition("t")["leader_epoch"].as_i64();
     nodes.spawn(3, &[]);
     let error = nodes.await_failure(3, "lacks metadata that this node has committed");
     assert!(
@@ -88,6 +90,8 @@ fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_ch
     nodes.spawn(3, &[]);
     nodes.await_log(3, " ready");
     nodes.await_partition("t", |it| it["leader"].is_number());
+    // The cluster cannot tell which history the epochs in that node's logs belong to.
+    nodes.await_partition("t", |it| it["leader_epoch"].as_i64() > skipped);
     assert_eq!(consume(&nodes, "t"), "first\n");
     let set_aside = std::fs::read_dir(nodes.data(3).join("unknown")).unwrap();
     assert_eq!(set_aside.count(), 1, "the log of the undone topic is kept");
@@ -154,6 +158,21 @@ fn the_only_controller_stops_after_losing_metadata_and_is_recovered_from_a_broke
     nodes.await_roles(&[(1, "voter"), (2, "observer"), (3, "observer")]);
     nodes.await_health();
     assert_eq!(consume(&nodes, "new"), "acknowledged\n");
+}
+
+#[test]
+fn the_only_controller_with_an_empty_disk_stops_although_it_has_a_topic() {
+    let mut nodes = Nodes::reserve("rollbacks-used", 2);
+    (1..=2).for_each(|id| spawn(&mut nodes, id, (1, 0), &[]));
+    (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.kill(2);
+    nodes.kill(1);
+    std::fs::remove_dir_all(nodes.data(1)).unwrap();
+    spawn(&mut nodes, 1, (1, 0), &[]);
+    nodes.await_log(1, " ready");
+    nodes.run_ok("topic create accidental", b"");
+    spawn(&mut nodes, 2, (1, 0), &[]);
+    nodes.await_failure(1, "has started a new cluster");
 }
 
 fn problems(nodes: &Nodes) -> Value {

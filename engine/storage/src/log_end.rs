@@ -74,6 +74,11 @@ impl LogEnd {
         self.next
     }
 
+    /// Returns the latest leader epoch, which may have no records.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
     /// Returns the last journaled high watermark, which may lag behind the real one.
     pub fn high_watermark(&self) -> Offset {
         self.replicated_watermark.unwrap_or(self.next)

@@ -388,6 +388,7 @@ async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check>
         node: own,
         cluster: None,
         shards: 1,
+        known_peer: None,
     };
     let image = Rc::new(RefCell::new(Image::empty()));
     let calls = RpcClient::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));

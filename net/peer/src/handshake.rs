@@ -26,7 +26,11 @@ pub enum Error {
     #[error("the shared secrets differ (cluster.secret.file)")]
     SecretMismatch,
     #[error("node {node} belongs to another cluster")]
-    ClusterMismatch { node: NodeId },
+    ClusterMismatch {
+        node: NodeId,
+        /// Whether that cluster has a member with this node's ID and address.
+        expects_member: bool,
+    },
     #[error("both nodes have the same ID, {node} (node.id)")]
     DuplicateNodeId { node: NodeId },
     #[error("node {node} has no cluster protocol version in common with this node")]
@@ -96,6 +100,8 @@ pub struct Identity {
     /// `None` if the node has not joined a cluster yet.
     pub cluster: Option<[u8; 16]>,
     pub shards: u16,
+    /// The node that is being dialed, if the dialer's metadata has it.
+    pub known_peer: Option<NodeId>,
 }
 
 /// The kind of traffic that a connection carries.
@@ -218,6 +224,7 @@ async fn dial_with(
             purpose: purpose.code(),
             shard: shard.0.into(),
             nonce: runtime::random_bytes(),
+            known_peer: own.known_peer.map_or(-1, |node| node.0),
         };
         handshake.send_greeting(&hello, policy).await?;
         let (challenge, peer_asks) = handshake.receive_greeting::<Challenge>().await?;
@@ -271,7 +278,10 @@ pub async fn admit(
         let connection = accepted.into_connection()?;
         let mut handshake = Handshake::new(connection, secret, Side::Listener)?;
         let (hello, peer_asks) = handshake.receive_greeting::<Hello>().await?;
-        let peer = identity(hello.node_id, hello.cluster_id, hello.shards);
+        let peer = Identity {
+            known_peer: (hello.known_peer >= 0).then_some(NodeId(hello.known_peer)),
+            ..identity(hello.node_id, hello.cluster_id, hello.shards)
+        };
         let range = VersionRange {
             min: hello.version_min,
             max: hello.version_max,
@@ -349,6 +359,7 @@ fn identity(node: i32, cluster: [u8; 16], shards: i32) -> Identity {
         node: NodeId(node),
         cluster: (cluster != [0; 16]).then_some(cluster),
         shards: u16::try_from(shards).unwrap_or(1).max(1),
+        known_peer: None,
     }
 }
 
@@ -358,8 +369,12 @@ fn check(own: &Identity, peer: &Identity) -> Result<(), Error> {
     if node == own.node {
         return Err(Error::DuplicateNodeId { node });
     }
+    let expects_member = peer.known_peer == Some(own.node);
     match (own.cluster, peer.cluster) {
-        (Some(own), Some(other)) if own != other => Err(Error::ClusterMismatch { node }),
+        (Some(own), Some(other)) if own != other => Err(Error::ClusterMismatch {
+            node,
+            expects_member,
+        }),
         _ => Ok(()),
     }
 }

@@ -31,6 +31,7 @@ fn node(node: i32, cluster: u8) -> Identity {
         node: NodeId(node),
         cluster: (cluster > 0).then_some([cluster; 16]),
         shards: 2,
+        known_peer: None,
     }
 }
 

@@ -314,6 +314,18 @@ impl Member {
         }
     }
 
+    /// Reports that this member has not run for longer than an election takes. A leader steps down,
+    /// because a restored voter would follow it without knowing that it was replaced meanwhile.
+    pub fn on_stall(&mut self) {
+        if self.leads_unsynced()
+            && is_dispensable(self.id, &self.membership)
+            && !is_on(Mutant::StalledLeaderStays)
+        {
+            let term = self.raw.raft.term;
+            self.raw.raft.become_follower(term, NO_MEMBER);
+        }
+    }
+
     /// Reports that all writes up to and including `write_id` are durable.
     pub fn persisted(&mut self, write_id: WriteId) {
         self.raw.on_persist_ready(write_id.0);

@@ -26,5 +26,7 @@ types::mutants! {
         TermIdsIgnored,
         /// A leader keeps leading although the members have committed entries that it lacks.
         RolledBackLeaderStays,
+        /// A leader resumes its term after a stall in which it may have been replaced.
+        StalledLeaderStays,
     }
 }

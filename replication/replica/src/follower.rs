@@ -10,6 +10,10 @@ use crate::mutants::{self, Mutant};
 /// The maximum backoff after a failed fetch, and the backoff after an inconsistent response.
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
+/// A leader this many epochs ahead of a log shows that the controller has skipped epochs, which it
+/// does whenever changes to the metadata may have been undone.
+const EPOCH_GAP_MIN: i32 = 1 << 9;
+
 /// A follower's timeouts for fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchTimeouts {
@@ -31,8 +35,8 @@ pub enum Step {
     /// Truncate the log to `to`.
     Truncate {
         to: Offset,
-        /// An unclean election may have lost committed records, so save a copy of the truncated
-        /// data.
+        /// An unclean election or a rollback of the metadata may have lost committed records, so
+        /// save a copy of the truncated data.
         keeps_copy: bool,
     },
     /// Delete all records and restart the log at `at`.
@@ -318,13 +322,18 @@ impl Follower {
         self.state = State::Writing;
         // Save the records even above the high watermark, which may lag behind the committed
         // offset.
-        let keeps_copy = is_new_loss;
+        let keeps_copy = is_new_loss || self.has_skipped_epochs();
         Ok(Some(if to < self.log.start {
             let at = leader.log_start;
             Step::Restart { at, keeps_copy }
         } else {
             Step::Truncate { to, keeps_copy }
         }))
+    }
+
+    fn has_skipped_epochs(&self) -> bool {
+        let last = self.log.record_epoch;
+        last.is_some_and(|last| self.epoch.get() - last.get() >= EPOCH_GAP_MIN)
     }
 
     fn accepts_stale_response(&self, fetch: &Fetch) -> bool {

@@ -21,6 +21,7 @@ fuzz_target!(|input: &[u8]| {
             node: NodeId(1),
             cluster: None,
             shards: 2,
+            known_peer: None,
         };
         let accepted = listener.accept().await.expect("the stranger connects");
         let (secret, pacer) = (Secret::new("secret"), Pacer::new());

@@ -247,6 +247,10 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Quorum(Quorum::RolledBackLeaderStays),
     ),
     (
+        "stalled-leader-stays",
+        Mutant::Quorum(Quorum::StalledLeaderStays),
+    ),
+    (
         "undone-epochs-reused",
         Mutant::Controller(Controller::UndoneEpochsReused),
     ),

@@ -177,7 +177,7 @@ impl ControllerDriver {
             }
             self.quorum.propose(data).await?;
             tracing::info!(
-                "this controller was elected while other nodes were missing: skipped epochs and IDs that they may have seen"
+                "this controller cannot tell whether other nodes have later metadata: skipped epochs and IDs that they may have seen"
             );
         };
         let index = self.quorum.propose(data).await?;
@@ -191,16 +191,18 @@ impl ControllerDriver {
     }
 
     /// Handles a node of another cluster that has this cluster's secret and connects to this node.
-    /// If this cluster has never been used, it was bootstrapped by voters that have lost their data.
-    pub(super) fn on_foreign_node(&self, own: NodeId, other: NodeId) {
-        let is_unused = {
+    /// If no other broker has joined this cluster, it was bootstrapped by voters that have lost their
+    /// data. A node with topics may also be a cluster of its own that the other node dials by
+    /// mistake, so it stops only if the other's metadata has it as a member.
+    pub(super) fn on_foreign_node(&self, own: NodeId, other: NodeId, expects_member: bool) {
+        let is_accidental = {
             let image = self.image();
             let mut others = image.brokers().filter(|&(node, _)| node != own);
             self.leads()
-                && image.topic_count() == 0
+                && (expects_member || image.topic_count() == 0)
                 && others.all(|(_, it)| it.is_dedicated_controller())
         };
-        if is_unused && self.status().voters.iter().any(|it| it.id.node() == own) {
+        if is_accidental && self.status().voters.iter().any(|it| it.id.node() == own) {
             self.quorum.exit(ExitReason::ClusterExists { other });
         }
     }

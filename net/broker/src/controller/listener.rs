@@ -94,8 +94,12 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                 let address = accepted.peer_addr();
                 if let Err(error) = node.handle_connection(accepted, ticket).await {
                     node.rejections.warn(&address, with_causes(&error));
-                    if let Error::ClusterMismatch { node: other } = error {
-                        node.service.on_foreign_node(other);
+                    if let Error::ClusterMismatch {
+                        node: other,
+                        expects_member,
+                    } = error
+                    {
+                        node.service.on_foreign_node(other, expects_member);
                     }
                 }
                 drop(permit);

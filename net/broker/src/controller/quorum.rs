@@ -159,7 +159,7 @@ pub(crate) struct QuorumDriver<S> {
     sync_count: Cell<u64>,
     /// The arrival of the leader's last message.
     heard_at: Cell<Monotonic>,
-    /// The last time that the timer or a message woke the member.
+    /// The last time that the timer, a message or a proposal woke the member.
     woken_at: Cell<Monotonic>,
     abstains: Cell<bool>,
     refusals: PeerWarnings,
@@ -359,6 +359,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         if self.has_left() {
             return Err(QuorumError::Left);
         }
+        self.check_stall();
         let id = self.member.borrow_mut().propose(data)?;
         let (sender, receiver) = oneshot();
         let waiter = Some(sender);
@@ -604,7 +605,8 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         }
     }
 
-    /// Tells the member if it has not run for a long time. Call this before a tick or a message.
+    /// Tells the member if it has not run for a long time. Call this before a tick, a message or a
+    /// proposal.
     fn check_stall(&self) {
         let now = runtime::now();
         if now.since(self.woken_at.replace(now)) >= STALL {

@@ -118,6 +118,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
         stopped_runs: message.stopped_runs,
         recent_logs: (message.recent_logs.into_iter().filter_map(incarnation)).collect(),
         newest_log: incarnation(message.newest_log),
+        undone_epoch: LeaderEpoch::new(message.undone_epoch),
         level_max: u16::try_from(message.level_max).unwrap_or(0),
         ..Registration::new(node, run)
     }

@@ -91,10 +91,12 @@ impl NodeService {
     }
 
     /// Handles a node that knows the secret but belongs to another cluster.
-    pub(super) fn on_foreign_node(&self, other: NodeId) {
+    pub(super) fn on_foreign_node(&self, other: NodeId, expects_member: bool) {
         if let Some(active) = self.active.get() {
             let own = self.dialer.identity().node;
-            active.controller().on_foreign_node(own, other);
+            active
+                .controller()
+                .on_foreign_node(own, other, expects_member);
         }
     }
 
@@ -202,7 +204,8 @@ impl peer::Service for NodeService {
         // The handshake could not compare the clusters if this node had none yet.
         let clusters = from.cluster.zip(self.dialer.identity().cluster);
         if clusters.is_some_and(|(theirs, own)| theirs != own) {
-            self.on_foreign_node(from.node);
+            let own = self.dialer.identity().node;
+            self.on_foreign_node(from.node, from.known_peer == Some(own));
             let refused: Result<calls::Applied, _> = Err(CallRejection::NotController);
             return vec![Chunk::Memory(encode(&refused, version))];
         }

@@ -14,7 +14,7 @@ use quorum::Generations;
 use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
 use storage::{DataDir, DataDirs, MetadataLog};
 use types::quorum::{LogContent, Membership};
-use types::{Incarnation, NodeId, VoterId};
+use types::{Incarnation, LeaderEpoch, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
 
 use super::peer_handler::PeerHandler;
@@ -224,6 +224,7 @@ async fn listen(
         node: shard.node(),
         cluster,
         shards: shard.mesh.shards(),
+        known_peer: None,
     };
     let image = shard.shared_image();
     let dialer = Rc::new(Dialer::new(Arc::clone(settings), identity, image));
@@ -394,6 +395,7 @@ impl Joined {
             lost_logs: Vec::new(),
             offline_logs: Vec::new(),
             unsynced_logs: Vec::new(),
+            undone_epoch: -1,
             ..message
         };
         let (broker, is_rejected) = (Rc::clone(&self.broker), Rc::clone(&self.is_rejected));
@@ -520,6 +522,12 @@ impl Joined {
         } else {
             start.conditions.intact.clone()
         };
+        // Without its former metadata, a node cannot tell which history its logs belong to.
+        let undone_epoch = if self.is_new {
+            start.conditions.highest_epoch
+        } else {
+            start.conditions.undone_epoch
+        };
         RegisterBroker {
             run_generation: start.data.first().generation().cast_signed(),
             run_id: start.run_id,
@@ -536,6 +544,7 @@ impl Joined {
             stopped_runs: Vec::new(),
             recent_logs: Vec::new(),
             newest_log: start.newest_log.map_or(-1, |log| log.0.cast_signed()),
+            undone_epoch: undone_epoch.map_or(-1, LeaderEpoch::get),
             level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
         }
     }

@@ -2,7 +2,7 @@
 
 use controller::Image;
 use replica::{BrokerEpoch, Loss, Recovered, Shutdown, check_recovered_log};
-use types::{Incarnation, NodeId};
+use types::{Incarnation, LeaderEpoch, NodeId};
 
 use crate::config::{NodeConfig, TopicConfig};
 use crate::shard::Directories;
@@ -17,6 +17,10 @@ pub(crate) struct Conditions {
     pub(crate) offline: Vec<i64>,
     /// Logs that may have lost unsynced records in a power failure.
     pub(crate) unsynced: Vec<i64>,
+    /// The highest leader epoch of any log.
+    pub(crate) highest_epoch: Option<LeaderEpoch>,
+    /// The highest leader epoch of the logs that are ahead of their partition's epoch.
+    pub(crate) undone_epoch: Option<LeaderEpoch>,
 }
 
 impl Conditions {
@@ -39,6 +43,10 @@ impl Conditions {
                 let is_damaged = directories.is_duplicated(log)
                     || (directories.has_lost(log) && partition.replicas.len() > 1);
                 conditions.classify(log, is_damaged, durability, directories);
+                let epoch = directories.end_of(log).map(|(end, _)| end.epoch());
+                let undone = epoch.filter(|&it| it > partition.leader_epoch);
+                conditions.highest_epoch = conditions.highest_epoch.max(epoch);
+                conditions.undone_epoch = conditions.undone_epoch.max(undone);
             }
         }
         conditions

@@ -33,7 +33,7 @@ pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
 async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: an unclean election chose a leader that lacks them");
+    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, and an unclean election or a loss of metadata may be the cause");
     Ok(())
 }
 

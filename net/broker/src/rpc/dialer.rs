@@ -128,10 +128,7 @@ impl Dialer {
     fn addresses(&self, node: NodeId) -> Vec<HostPort> {
         let listed = self.settings.voters.iter().find(|voter| voter.node == node);
         let listed = listed.map(|it| (it.address.host().to_owned(), it.address.port()));
-        let registered = match self.registry.get() {
-            Some(registry) => registry(node),
-            None => registered_address(&self.image.borrow(), node),
-        };
+        let registered = self.registered(node);
         let introduced = self.introduced.borrow().get(&node).cloned();
         let known = [listed, registered, introduced].into_iter().flatten();
         if is_on(Mutant::OneAddressDialed) {
@@ -146,6 +143,13 @@ impl Dialer {
             }
         }
         addresses
+    }
+
+    fn registered(&self, node: NodeId) -> Option<HostPort> {
+        match self.registry.get() {
+            Some(registry) => registry(node),
+            None => registered_address(&self.image.borrow(), node),
+        }
     }
 
     fn reached_at(&self, node: NodeId) -> Option<SocketAddr> {
@@ -195,7 +199,11 @@ impl Dialer {
         purpose: Purpose,
         shard: ShardId,
     ) -> Result<Connected, Error> {
-        let (identity, secret) = (self.identity.get(), &self.settings.secret);
+        let identity = Identity {
+            known_peer: self.registered(node).map(|_| node),
+            ..self.identity.get()
+        };
+        let secret = &self.settings.secret;
         // Boxed to keep the futures of callers small, since they rarely need to connect.
         let dialed = Box::pin(peer::dial(
             address,
@@ -326,6 +334,7 @@ mod tests {
             node: NodeId(node),
             cluster: None,
             shards: 1,
+            known_peer: None,
         }
     }
 

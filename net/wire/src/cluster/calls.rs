@@ -239,6 +239,9 @@ message! {
         /// The logs that are as complete as any other replica, even if their directory is an older
         /// copy.
         pub recent_logs: Vec<i64> [0+ tag 2],
+        /// The highest leader epoch in the logs that undone changes to the metadata may have handed
+        /// out, or -1 for none.
+        pub undone_epoch: i32 [0+ tag 3] default (-1),
     }
 }
 

@@ -13,6 +13,7 @@ use types::{Incarnation, NodeId};
 use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
 use crate::decide::draft::{Context, Draft};
+use crate::decide::rollback::skip_epoch;
 use crate::error::DecideError;
 use crate::image::{
     Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_DEDICATED_CONTROLLERS,
@@ -83,7 +84,10 @@ pub(crate) fn register(
         broker = broker.at_level_1();
         draft.push(registered(node, broker));
     } else {
-        let mut records = restart(image, registration).into_records();
+        if let Some(epoch) = registration.undone_epoch {
+            skip_epoch(&mut draft, epoch);
+        }
+        let mut records = restart(draft.image(), registration).into_records();
         records.push(registered(node, broker));
         draft.push_independent(records);
     }
@@ -178,6 +182,13 @@ fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
     let conditions = Conditions::new(image.broker(node), registration);
     Changes::of_broker(image, (node, !registration.is_fenced), |change, replica| {
         change.end_leadership(node);
+        // In undone changes, a sole replica may have had followers in its epoch. A log with an undone
+        // epoch can be compared only with a leader in a later one.
+        let epoch = change.next.leader_epoch;
+        let is_skipped = image.leader_epoch_after(epoch) > epoch.next();
+        if (is_skipped && change.next.leader == Some(node)) || registration.undone_epoch.is_some() {
+            change.renew_epoch();
+        }
         // If these brokers stayed in the ISR, they would be assumed to keep committing records, and
         // this replica would lose its eligibility.
         for &other in &registration.restarting {

@@ -74,6 +74,11 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Makes the leader, if there is one, continue in a new epoch.
+    pub(crate) fn renew_epoch(&mut self) {
+        self.deposed = self.deposed.or(self.next.leader);
+    }
+
     /// Updates a replica according to the log condition that its broker reported.
     pub(crate) fn set_log_condition(&mut self, node: NodeId, condition: LogCondition) {
         let mut replicas = self.next.replicas.iter_mut();

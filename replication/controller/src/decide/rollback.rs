@@ -7,12 +7,13 @@
 use types::{Incarnation, LeaderEpoch};
 
 use crate::decide::draft::{Context, Draft};
-use crate::image::{COUNTER_MAX, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS};
+use crate::image::{COUNTER_MAX, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, LEVEL_TERM_IDS};
 use crate::record::{ProducerIdsAllocated, Record};
 use crate::recovery::RecoveryTime;
 use crate::request::{Decision, Mode, Reply};
 
-/// An upper bound on the elections of one partition in the undone changes.
+/// An upper bound on the elections of one partition in the undone changes. A follower recognizes a
+/// skip by half of this gap, and then keeps a copy of the records that it truncates.
 const EPOCHS_SKIPPED: u64 = 1 << 10;
 
 /// An upper bound on the replicas or producers in the undone changes.
@@ -40,6 +41,20 @@ pub(crate) fn skip_counters(context: &Context<'_>) -> Decision {
         draft.push(Record::ProducerIdsAllocated(block));
     }
     draft.finish(Mode::Commit, Reply::SkipCounters)
+}
+
+/// Skips past an epoch in a broker's log, because a replica can neither lead nor follow in an earlier
+/// one. The clock does not ensure this if the undone changes had several skips.
+pub(crate) fn skip_epoch(draft: &mut Draft<'_>, undone: LeaderEpoch) {
+    let image = draft.current();
+    let next = u64::from(undone.get().unsigned_abs()) + EPOCHS_SKIPPED;
+    if let Some(next) = i32::try_from(next).ok().and_then(LeaderEpoch::new)
+        && image.level() >= LEVEL_TERM_IDS
+        && next > image.first_leader_epoch()
+        && next <= FIRST_LEADER_EPOCH_MAX
+    {
+        draft.push(Record::LeaderEpochsSkipped { next });
+    }
 }
 
 fn next_leader_epoch(image: &Image, seconds: u64) -> Option<LeaderEpoch> {

@@ -36,6 +36,9 @@ pub struct Registration {
     pub restarting: BTreeSet<NodeId>,
     /// The highest incarnation of any log on the broker's disks.
     pub newest_log: Option<Incarnation>,
+    /// The highest leader epoch in the broker's logs that undone changes may have handed out. That
+    /// is any epoch if the broker has lost its metadata, and otherwise one ahead of its partition's.
+    pub undone_epoch: Option<LeaderEpoch>,
     /// The highest metadata level that the broker supports.
     pub level_max: u16,
     /// Whether the broker starts fenced, until a heartbeat unfences it. A broker with a current
@@ -59,6 +62,7 @@ impl Registration {
             recent_logs: BTreeSet::new(),
             restarting: BTreeSet::new(),
             newest_log: None,
+            undone_epoch: None,
             level_max: LEVEL_NEWEST,
             is_fenced: false,
         }

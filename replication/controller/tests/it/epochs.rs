@@ -160,6 +160,38 @@ fn after_a_skip_no_epoch_incarnation_or_producer_id_of_undone_changes_is_reused(
 }
 
 #[test]
+fn a_sole_replica_that_restarts_after_a_skip_gets_a_new_epoch() {
+    let mut harness = cluster(2, &[&[1], &[2, 1]]);
+    harness.restart(1);
+    assert_eq!(harness.summary(0), "1@0 1i");
+    harness.commit(&Request::SkipCounters).unwrap();
+    let first = harness.image().first_leader_epoch();
+    for _ in 0..2 {
+        harness.restart(1);
+        assert_eq!(harness.summary(0), format!("1@{first} 1i"));
+        assert_eq!(harness.summary(1), "2@0 2i 1i");
+    }
+}
+
+#[test]
+fn the_partitions_of_a_broker_move_past_an_undone_epoch_in_its_logs() {
+    let mut harness = cluster(3, &[&[1, 2], &[2, 1], &[2, 3], &[1]]);
+    let with_epoch = |epoch| Registration {
+        undone_epoch: LeaderEpoch::new(epoch),
+        ..registration(1)
+    };
+    harness.register(with_epoch(5_000)).unwrap();
+    assert_eq!(
+        [0, 1, 2, 3].map(|it| harness.summary(it)),
+        ["2@6024 1i 2i", "2@6024 2i 1i", "2@0 2i 3i", "1@6024 1i"]
+    );
+    for epoch in [7, i32::MAX] {
+        harness.register(with_epoch(epoch)).unwrap();
+        assert_eq!(harness.image().first_leader_epoch().get(), 6_024);
+    }
+}
+
+#[test]
 fn below_level_6_an_election_skips_no_epoch() {
     let mut harness = Harness::empty(Settings::default());
     for node in 1..=2 {

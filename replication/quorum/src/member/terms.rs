@@ -2,7 +2,7 @@
 //! election could have undone committed entries.
 
 use raft::eraftpb::Entry;
-use types::quorum::TermStart;
+use types::quorum::{EntryKind, TermStart};
 
 use super::Member;
 use crate::leader::Leadership;
@@ -45,10 +45,7 @@ impl Member {
             let mut learners = self.membership.learners.iter();
             let has_all =
                 learners.all(|it| progress.get(it.get()).is_some_and(|it| it.matched > 0));
-            if has_all || self.now >= STARTUP_WAIT {
-                self.leadership.awaits_learners = false;
-                self.leadership.is_unverified |= !has_all;
-            }
+            self.leadership.awaits_learners = !has_all && self.now < STARTUP_WAIT;
         }
         // A single node has nobody to compare its history with.
         let wants_id = (self.writes_term_ids && self.needs_ticks())
@@ -76,13 +73,21 @@ impl Member {
             .len()
             .max(self.membership.outgoing.len())
             > 2;
+        // If this change was committed, there are voters that the election has not waited for.
+        let pending = log.entries_after(self.applied().index);
+        let may_have_grown = pending.iter().any(|it| it.kind == EntryKind::Membership);
+        let awaits_learners = is_sole && !self.votes.has_caught_up();
+        // The learners cannot verify a sole voter, because an older copy may not know all of them.
+        let may_be_restored = awaits_learners && self.run.generations.current > 1;
         self.leadership = Leadership {
             term,
             has_id: false,
             is_unverified: self.leadership.is_unverified
                 || is_inherited
+                || may_be_restored
+                || may_have_grown
                 || (has_minority && self.votes.is_election_unverified(term)),
-            awaits_learners: is_sole && !self.votes.has_caught_up(),
+            awaits_learners,
         };
     }
 

@@ -234,6 +234,45 @@ fn only_an_election_without_all_voters_is_unverified_until_the_first_proposal() 
 }
 
 #[test]
+fn a_sole_voter_is_unverified_after_each_restart() {
+    for learners in [voters([]), voters([2])] {
+        let sole = voter(1);
+        let mut cluster = Cluster::new(&Membership {
+            voters: voters([1]),
+            learners,
+            ..Membership::default()
+        });
+        cluster.tick(5);
+        assert!(!cluster.members[&sole].is_unverified());
+        restart(&mut cluster, sole);
+        cluster.tick(5);
+        assert!(cluster.members[&sole].is_unverified());
+        commit(&mut cluster, b"skip");
+        assert!(!cluster.members[&sole].is_unverified());
+    }
+}
+
+#[test]
+fn a_stalled_leader_does_not_resume_its_term_with_a_restored_voter() {
+    let (mut cluster, [first, restored, _]) = started();
+    let copy = cluster.disks[&restored].clone();
+    let mut stalled = cluster.members.remove(&first).unwrap();
+    cluster.tick(SETTLE);
+    commit(&mut cluster, b"undone");
+    cluster.members.clear();
+    cluster.start(restored, copy);
+    stalled.on_stall();
+    cluster.members.insert(first, stalled);
+    cluster.tick(40);
+    assert!(
+        !has_leader(&cluster),
+        "the restored voter waits for the third"
+    );
+    cluster.tick(SETTLE);
+    assert!(cluster.members[&cluster.leader()].is_unverified());
+}
+
+#[test]
 fn a_restored_sole_voter_stops_before_it_accepts_a_proposal() {
     for (has_term_ids, restarts) in [(false, 1), (false, 3), (true, 1), (true, 3)] {
         let sole = voter(1);
@@ -250,7 +289,7 @@ fn a_restored_sole_voter_stops_before_it_accepts_a_proposal() {
         for _ in 0..restarts {
             restart(&mut cluster, sole);
             cluster.tick(5);
-            assert!(!cluster.members[&sole].is_unverified());
+            assert!(cluster.members[&sole].is_current());
             commit(&mut cluster, b"kept");
         }
         cluster.start(sole, copy);

@@ -191,6 +191,20 @@ fn committed_records_are_truncated_after_an_unclean_election_or_with_durability_
 }
 
 #[test]
+fn records_above_the_high_watermark_are_kept_after_a_skip_of_epochs() {
+    for (leader_epoch, keeps_copy) in [(20, false), (1_000, true)] {
+        let mut committed = Committed::new(2, 2, 1);
+        committed.leader_epoch = leader_epoch;
+        let (mut follower, first) = follower_of(&committed);
+        let to = offset(90);
+        assert_eq!(
+            follower.diverged(&first, &leader_marks(90), theirs(90), to, at(1)),
+            Ok(Some(Step::Truncate { to, keeps_copy }))
+        );
+    }
+}
+
+#[test]
 fn an_out_of_range_log_restarts_at_the_leaders_log_start() {
     let (mut follower, first) = follower();
     let marks = LeaderMarks {

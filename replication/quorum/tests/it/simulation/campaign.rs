@@ -67,12 +67,13 @@ mod mutants {
     const SEEDS_MAX: u64 = 400;
 
     /// These require a restored disk, which only the cluster simulator provides.
-    const CLUSTER_ONLY: [Mutant; 5] = [
+    const CLUSTER_ONLY: [Mutant; 6] = [
         Mutant::LostEntriesNotReported,
         Mutant::RestoredVoterVotesFreely,
         Mutant::OlderCopyVotes,
         Mutant::TermIdsIgnored,
         Mutant::RolledBackLeaderStays,
+        Mutant::StalledLeaderStays,
     ];
 
     fn assert_detected(mutant: Mutant) {

@@ -112,25 +112,29 @@ impl Run<'_> {
         if !restores.iter().any(|it| self.state.plan.steps.contains(it)) {
             return;
         }
-        let voters = self.voters();
         let mut nodes = self.fleet.members();
         // A disk on which no node has become ready is as good as an empty one.
         nodes.retain(|it| self.monitor.epochs.revisions.contains_key(it));
         for node in nodes {
-            let host = self.fleet.host(node);
-            if host.backup.is_none() || self.rng.percent(30) {
-                host.backup = Some(Backup {
-                    disk: host.broker.node.copy_disk(),
-                    starts: Some(host.starts),
-                    voters: voters.clone(),
-                });
+            if self.fleet.host(node).backup.is_none() || self.rng.percent(30) {
+                self.back_up(node);
             }
         }
     }
 
+    pub(super) fn back_up(&mut self, node: NodeId) {
+        let voters = self.voters();
+        let host = self.fleet.host(node);
+        host.backup = Some(Backup {
+            disk: host.broker.node.copy_disk(),
+            starts: Some(host.starts),
+            voters,
+        });
+    }
+
     /// Waits until the cluster can tolerate the loss of a node's disk, and returns whether it can.
     /// It cannot after a segment was damaged, because the damage persists until it is read.
-    fn can_lose_disk(&mut self) -> Checked<bool> {
+    pub(super) fn can_lose_disk(&mut self) -> Checked<bool> {
         if self.state.context.has_damage.get() {
             return Ok(false);
         }
@@ -177,6 +181,12 @@ impl Run<'_> {
         if lagging.is_some() && self.rng.percent(60) {
             self.delay_up_to_date_nodes(&[Some(node), lagging]);
         }
+        self.roll_back(node, step);
+        Ok(())
+    }
+
+    /// Replaces the disk or the metadata of a node that is down.
+    pub(super) fn roll_back(&mut self, node: NodeId, step: Step) {
         let backup = self.fleet.host(node).backup.clone();
         let backup = backup.filter(|_| step != Step::ReplaceDisk);
         match &backup {
@@ -188,7 +198,6 @@ impl Run<'_> {
         }
         self.trace(&format!("node {node} has lost data: {step:?}"));
         self.begin_rollback(node, backup.as_ref(), step);
-        Ok(())
     }
 
     /// Keeps the voters that have the latest metadata down for longer than the others wait for them.

@@ -17,6 +17,7 @@ mod caller;
 mod epochs;
 mod faults;
 mod fleet;
+mod fork;
 mod ledger;
 mod logins;
 mod maintenance;

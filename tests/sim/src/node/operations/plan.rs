@@ -132,6 +132,8 @@ pub(super) struct Plan {
     pub(super) topics: Vec<TopicPlan>,
     pub(super) actions: Vec<Action>,
     pub(super) steps: Vec<Step>,
+    /// The number of steps after which the run tries to fork the metadata.
+    pub(super) fork_after: Option<u64>,
 }
 
 impl Plan {
@@ -179,6 +181,7 @@ impl Plan {
             actions: (ACTIONS.iter().copied().filter(|_| rng.percent(40))).collect(),
             has_acls: rng.clone().percent(30),
             steps,
+            fork_after: None,
         };
         if layout.percent(if plan.has_dedicated { 50 } else { 15 }) {
             plan.voters = 1;
@@ -186,6 +189,9 @@ impl Plan {
         if plan.has_dedicated {
             plan.voters = plan.voters.min(3);
             plan.nodes = plan.voters + nodes.min(4);
+        }
+        if copies_min == 2 && layout.percent(40) {
+            plan.fork_after = Some(layout.between(0, 2));
         }
         plan
     }
@@ -239,6 +245,7 @@ mod tests {
             DESTRUCTIVE_STEPS
                 .iter()
                 .any(|(it, _)| plan.steps.contains(it))
+                || plan.fork_after.is_some()
         };
         for plan in plans.iter().filter(is_destructive) {
             assert_eq!(plan.min_isr, 2);

@@ -1,7 +1,10 @@
 //! What a run knows about a voter that has lost metadata. `rollback` acts on it.
 
+use std::rc::Rc;
+
 use types::{Monotonic, NodeId};
 
+use super::state::Partition;
 use crate::history::Mark;
 
 /// The errors with which a node reports a fork.
@@ -33,8 +36,12 @@ pub(super) struct Rollback {
     pub(super) awaited: Vec<NodeId>,
     /// Whether the other voters are no majority.
     pub(super) is_needed: bool,
+    /// Whether the node was the only voter when the copy was taken.
+    pub(super) was_sole: bool,
     pub(super) must_recover: bool,
     pub(super) started: Option<Monotonic>,
     pub(super) exits: Vec<(NodeId, Exit)>,
     pub(super) mark: Mark,
+    /// Partitions with the offset below which all replicas had the records before the copy.
+    pub(super) old_records: Vec<(Rc<Partition>, i64)>,
 }

@@ -2,9 +2,11 @@
 //!
 //! Records may be lost only in the cases that the manual lists: no other node had the latest change,
 //! or a copy that cannot be recognized has voted while other nodes were missing. In the second case
-//! a node must report the fork. In both, replicas in the ISR must stay identical.
+//! a node must report the fork. In both, replicas in the ISR must stay identical, and must keep the
+//! records from before the copy.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::sim::Crash;
@@ -15,10 +17,17 @@ use super::fleet::{Backup, Shards};
 use super::plan::Step;
 use super::restored::{Exit, Risk, Rollback};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
+use super::state::Partition;
 use crate::node::link::pause;
 
 /// Slightly less than the time for which a starting voter waits for the other nodes.
 const STARTUP_WAIT: Duration = Duration::from_millis(1_400);
+
+/// The time after which all nodes that have noticed a fork have exited.
+const REACTION_TIME: Duration = Duration::from_secs(3);
+
+/// The number of reads without progress after which a log counts as too short. They take 5 seconds.
+const WAITS_MAX: u32 = 20;
 
 const EXITS: [(Exit, &str); 3] = [
     (Exit::RolledBack, "this controller lacks metadata"),
@@ -71,10 +80,12 @@ impl Run<'_> {
             risk: if may_vote { Risk::Possible } else { Risk::None },
             awaited: if was_sole { members } else { former.clone() },
             is_needed,
+            was_sole,
             must_recover,
             started: None,
             exits: Vec::new(),
             mark: self.state.context.mark(),
+            old_records: Vec::new(),
         });
         if was_sole || must_recover {
             self.suspend_for_rollback();
@@ -117,7 +128,6 @@ impl Run<'_> {
         {
             rollback.risk = Risk::Taken;
             self.suspend_for_rollback();
-            self.end_group();
         }
         self.rollback = Some(rollback);
     }
@@ -129,8 +139,12 @@ impl Run<'_> {
         let (Some(&(exit, _)), Some(rollback)) = (exit, &mut self.rollback) else {
             return false;
         };
-        let is_explained =
-            rollback.risk == Risk::Taken || (node == rollback.node && exit != Exit::Diverged);
+        // A restored node has no history to defend, and the only voter always gives way.
+        let is_explained = if node == rollback.node {
+            exit != Exit::Diverged
+        } else {
+            rollback.risk == Risk::Taken && !(rollback.is_needed && rollback.was_sole)
+        };
         if !self.monitor.is_suspended || !is_explained {
             return false;
         }
@@ -160,10 +174,15 @@ impl Run<'_> {
                     "the nodes neither agree nor report a fork".to_owned(),
                 );
             }
+            if has_exits(self) {
+                self.wait_until(REACTION_TIME, |_| false)?;
+            }
             let rollback = self
                 .rollback
                 .as_mut()
                 .expect("it lasts while the monitor is suspended");
+            // A recovery needs the metadata of a diverged node, so it comes first.
+            rollback.exits.sort_by_key(|it| it.1 != Exit::Diverged);
             let Some((node, exit)) = rollback.exits.pop() else {
                 break;
             };
@@ -240,11 +259,13 @@ impl Run<'_> {
         let rollback = self.rollback.as_ref().expect("there is a rollback");
         let may_lose = rollback.is_change_lost || (rollback.risk == Risk::Taken && is_reported);
         let (mark, survivor) = (rollback.mark, rollback.survivor);
+        let old_records = rollback.old_records.clone();
         self.trace(&format!(
             "the nodes have one history; records may be lost: {may_lose}"
         ));
         if may_lose {
             self.operate(|it| compare_replicas(it.caller))?;
+            self.operate(|it| find_old_records(it.caller, old_records))?;
             self.accept_loss(mark);
             self.monitor.forget_leaderships();
             self.forget_backups();
@@ -270,7 +291,7 @@ impl Run<'_> {
 
 /// Checks for some seconds that the replicas in each ISR have the same record at every offset.
 async fn compare_replicas(mut caller: Caller) {
-    let state = std::rc::Rc::clone(&caller.state);
+    let state = Rc::clone(&caller.state);
     for _ in 0..4 {
         pause(&mut caller.rng, 700, 800).await;
         for partition in state.live_partitions() {
@@ -290,4 +311,51 @@ async fn compare_replicas(mut caller: Caller) {
             }
         }
     }
+}
+
+/// Checks that the replicas in each ISR have the records below an offset.
+async fn find_old_records(mut caller: Caller, partitions: Vec<(Rc<Partition>, i64)>) {
+    for (partition, end) in partitions {
+        for node in caller.isr(&partition).await {
+            if let Err(what) = read_until(&mut caller, node, &partition, end).await
+                && !partition.is_doomed.get()
+            {
+                let (name, index) = (&partition.name, partition.index);
+                let what = format!("{name}-{index} on node {node}: {what}");
+                caller.state.violate("records before the copy", what);
+            }
+        }
+    }
+}
+
+async fn read_until(
+    caller: &mut Caller,
+    node: NodeId,
+    partition: &Partition,
+    end: i64,
+) -> Result<(), String> {
+    let (mut next, mut waits) = (0, 0);
+    while next < end {
+        let Some(mut read) = caller.read(node, partition, next).await else {
+            return Ok(());
+        };
+        read.records.retain(|(offset, _)| *offset < end);
+        (read.log_start, read.until) = (read.log_start.min(end), read.until.min(end));
+        let now_ms = runtime::wall_clock().0;
+        partition.ledger.borrow_mut().read(&read, now_ms)?;
+        if read.until <= next {
+            // The high watermark does not advance without enough replicas.
+            let isr = caller.isr(partition).await;
+            if isr.len() < 2 || !isr.contains(&node) {
+                return Ok(());
+            }
+            waits += 1;
+            if waits == WAITS_MAX {
+                return Err(format!("the log ends at {next}, but had reached {end}"));
+            }
+            pause(&mut caller.rng, 200, 300).await;
+        }
+        next = next.max(read.until);
+    }
+    Ok(())
 }

@@ -90,7 +90,10 @@ impl Run<'_> {
         for _ in 0..2 {
             self.spawn(Operator::run);
         }
-        for _ in 0..self.rng.between(3, 8) {
+        for taken in 0..self.rng.between(3, 8) {
+            if self.state.plan.fork_after == Some(taken) {
+                self.provoke_fork()?;
+            }
             self.state.operators_paused.set(false);
             self.take_backups();
             self.wait(1_200)?;
