@@ -73,6 +73,7 @@ impl AdminPort {
         let is_node =
             |it: &NodeListener| is_local(&it.host) && port_owner::is_same(it.port, peer.port());
         peer.ip().to_canonical().is_loopback()
+            && port_owner::is_listening_at(peer)
             && port_owner::user(peer.port()).is_some_and(|it| self.users.contains(&it))
             && self.others.iter().any(is_node)
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::{IpAddr, SocketAddr};
 
 /// A process that listens on a port.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,8 +54,31 @@ pub(crate) fn user(port: u16) -> Option<u32> {
     users.pop_first().filter(|_| users.is_empty())
 }
 
+/// Returns whether a socket listens for connections to `address`. Another user can take the same
+/// port on another address, accept one connection, and close the listener before anyone looks.
+pub(crate) fn is_listening_at(address: SocketAddr) -> bool {
+    let wanted = address.ip().to_canonical();
+    let accepts = |it: &Socket| match it.host.to_canonical() {
+        IpAddr::V4(host) if host.is_unspecified() => wanted.is_ipv4(),
+        host => host.is_unspecified() || host == wanted,
+    };
+    listening(address.port()).iter().any(accepts)
+}
+
+/// Parses an address that the kernel has printed as 32-bit words in the machine's byte order.
+fn parse_host(hex: &str) -> Option<IpAddr> {
+    let mut bytes = Vec::new();
+    for start in (0..hex.len()).step_by(8) {
+        let word = u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let short = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
+    (short.or_else(|_| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from))).ok()
+}
+
 /// A listening socket.
 struct Socket {
+    host: IpAddr,
     user: u32,
     inode: u64,
 }
@@ -67,8 +91,9 @@ fn listening(port: u16) -> Vec<Socket> {
     let lines = tables.iter().flatten().flat_map(|it| it.lines().skip(1));
     let sockets = lines.filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let local_port = fields.get(1)?.rsplit(':').next()?;
+        let (host, local_port) = fields.get(1)?.rsplit_once(':')?;
         let socket = Socket {
+            host: parse_host(host)?,
             user: fields.get(7)?.parse().ok()?,
             inode: fields.get(9)?.parse().ok()?,
         };
@@ -87,5 +112,20 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         assert_eq!(of(port).map(|owner| owner.pid), Some(std::process::id()));
+    }
+
+    #[test]
+    fn a_listener_counts_only_for_its_own_address() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        for (host, want) in [
+            ("127.0.0.1", true),
+            ("::ffff:127.0.0.1", true),
+            ("127.0.0.2", false),
+            ("::1", false),
+        ] {
+            let address = SocketAddr::new(host.parse().unwrap(), port);
+            assert_eq!(is_listening_at(address), want, "{host}");
+        }
     }
 }

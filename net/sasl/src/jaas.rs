@@ -125,7 +125,8 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, Error> {
     let mut tokens = Vec::new();
     while let Some(first) = chars.next() {
         match (first, chars.peek()) {
-            (..=' ', _) => {}
+            // A variable keeps the backslashes that continue a line in a properties file.
+            (..=' ', _) | ('\\', Some(..=' ')) => {}
             ('=', _) => tokens.push(Token::Equals),
             ('{', _) if has_sections => tokens.push(Token::Open),
             ('}', _) if has_sections => tokens.push(Token::Close),

@@ -200,6 +200,29 @@ fn the_salt_of_an_unknown_user_is_stable_and_cannot_be_computed_by_clients() {
 }
 
 #[test]
+fn a_stranger_on_the_port_for_nodes_cannot_fill_the_log() {
+    let node = Secured::start("login-nodes-log", &[]);
+    let address = node.voters().split_once('@').unwrap().1.parse().unwrap();
+    for node_id in 100..200 {
+        let hello = Hello {
+            version_min: i16::MAX,
+            version_max: i16::MAX,
+            node_id,
+            ..Default::default()
+        };
+        let mut raw = Raw::connect(address);
+        raw.send_frame(&encode(&hello, VERSION_MIN).unwrap().into_bytes());
+        while raw.frame().is_some() {}
+    }
+    log_in(&mut node.caller(), &plain("bob")).unwrap();
+    let log = std::iter::repeat_with(|| node.await_log(1, ""));
+    let before_login = log.take_while(|it| !it.contains("User:bob"));
+    let refusals = before_login.filter(|it| it.contains("refused another node"));
+    // A slow run may span two minutes.
+    assert!((1..=20).contains(&refusals.count()));
+}
+
+#[test]
 fn guesses_of_the_cluster_secret_are_slowed_down() {
     let node = Secured::start("login-nodes", &[]);
     let address = node.voters().split_once('@').unwrap().1.parse().unwrap();

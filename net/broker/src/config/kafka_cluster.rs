@@ -387,6 +387,10 @@ impl Translation<'_> {
                 }
                 (None, true) => return Err(origin.refused("a broker needs a listener for clients")),
                 (None, false) => return Ok(()),
+                // Without a name, the address is refused if other settings promise a protection.
+                (Some(only), true) if clients.len() == 1 && !origin.value().contains("://") => {
+                    self.set(origin, "listen", only.address());
+                }
                 (Some(_), true) => self.set(origin, "listen", join(&clients)),
             }
         } else {

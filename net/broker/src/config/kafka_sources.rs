@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use tls::ClientAuth;
+
 use super::file::{self, EncodingError, Ignored, Location, NodeConfigError, normalized, unquoted};
 use super::secrets::shown_name;
+use super::security::{ListenerSecurity, Protocol, Security};
 use super::{properties, security};
 
 /// Variables after `KAFKA_` that configure the JVM, the image's scripts or clients. A name that
@@ -205,11 +208,48 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
         .unwrap_or(rest)
         .replace("___", "-");
     let words: Vec<_> = words.split("__").map(|it| it.replace('_', ".")).collect();
+    let property = words.join("_").to_ascii_lowercase();
+    // An environment file with Windows line endings leaves a carriage return.
+    let mut verbatim = value.trim_end_matches('\r').to_owned();
+    // The images copy a variable into a properties file, so Kafka reads two backslashes as one. A
+    // rule that failed to match would give a client another principal, without its Deny rules.
+    let is_escaped = !verbatim.replace(r"\\", "").contains('\\');
+    if is_escaped && normalized(&property).ends_with("ssl.principal.mapping.rules") {
+        verbatim = verbatim.replace(r"\\", r"\");
+    }
     Some(KafkaSetting {
         location: Location::Environment,
-        property: words.join("_").to_ascii_lowercase(),
-        // An environment file with Windows line endings leaves a carriage return.
-        verbatim: value.trim_end_matches('\r').to_owned(),
         name,
+        property,
+        verbatim,
     })
+}
+
+/// Fails if a variable of Bitnami's scripts asks for client certificates on a listener that would
+/// serve clients without one.
+pub(super) fn check_client_auth(
+    settings: &[KafkaSetting],
+    security: &Security,
+) -> Result<(), NodeConfigError> {
+    for setting in settings {
+        let (key, value) = (setting.key(), setting.value().to_ascii_lowercase());
+        let name = (key.strip_prefix("tls.")).and_then(|it| it.strip_suffix("client.auth"));
+        let Some(name) = name.filter(|_| matches!(&*value, "required" | "requested")) else {
+            continue;
+        };
+        let is_open = |it: &&ListenerSecurity| {
+            let is_meant = match name.strip_suffix('.') {
+                Some(name) => it.protocol.has_tls() && name == normalized(&it.name),
+                None => it.protocol == Protocol::Ssl,
+            };
+            is_meant && security.client_auth(it) == ClientAuth::None
+        };
+        if let Some(open) = security.listeners().iter().find(is_open) {
+            let listener = open.name.to_ascii_lowercase();
+            return Err(setting.refused(format!(
+                "only Bitnami's scripts read this; set listener.name.{listener}.ssl.client.auth"
+            )));
+        }
+    }
+    Ok(())
 }

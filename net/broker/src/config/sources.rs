@@ -6,7 +6,7 @@ use sasl::providers;
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::kafka_cluster::Context;
 use super::kafka_sources::{
-    KafkaSetting, is_of_service, read_properties, read_variables, variable_name,
+    KafkaSetting, check_client_auth, is_of_service, read_properties, read_variables, variable_name,
 };
 use super::node::{self, NodeConfig};
 use super::placeholders::{RawSetting, Resolver};
@@ -141,6 +141,9 @@ impl<'a> Sources<'a> {
         }
         file::settings(&mut given, &self.settings, resolver)?;
         let mut config = NodeConfig::from_checked(given)?;
+        if self.toml.is_none() {
+            check_client_auth(&self.kafka, &config.security)?;
+        }
         // Whatever source enables security, an open port for nodes must not bypass it.
         let mut listeners = config.security.listeners().iter();
         config.cluster_secret_required |= listeners

@@ -1,7 +1,7 @@
 //! RPCs to other nodes, over one connection per node.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -106,12 +106,15 @@ impl RpcClient {
     }
 }
 
-/// Logs one kind of warning about other nodes. Repeats of the same reason are rate-limited.
+/// The most reasons that [`PeerWarnings`] logs in a minute. A stranger can vary them at will.
+const REASONS_MAX: usize = 10;
+
+/// Logs one kind of warning about other nodes, with each reason once a minute.
 pub(crate) struct PeerWarnings {
     message: &'static str,
     rate_limiter: LogRateLimiter,
-    /// The last reason that was logged.
-    last: RefCell<String>,
+    /// The reasons that were logged in this minute.
+    logged: RefCell<BTreeSet<String>>,
 }
 
 impl PeerWarnings {
@@ -119,15 +122,18 @@ impl PeerWarnings {
         Self {
             message,
             rate_limiter: LogRateLimiter::default(),
-            last: RefCell::default(),
+            logged: RefCell::default(),
         }
     }
 
     pub(crate) fn warn(&self, node: &dyn std::fmt::Display, reason: String) {
-        let is_new = *self.last.borrow() != reason;
-        if is_new || self.rate_limiter.is_due() {
+        let mut logged = self.logged.borrow_mut();
+        if self.rate_limiter.is_due() {
+            logged.clear();
+        }
+        if logged.len() < REASONS_MAX && !logged.contains(&reason) {
             tracing::warn!(%node, reason, "{}", self.message);
-            *self.last.borrow_mut() = reason;
+            logged.insert(reason);
         }
     }
 }

@@ -104,7 +104,8 @@ impl GivenSecurity {
         let entry = Entry {
             location,
             name: shown_name(name),
-            value: Secret::new(value),
+            // A Kubernetes Secret that was made with `echo` has a line end, which Kafka trims.
+            value: Secret::new(value.trim_end_matches(['\r', '\n'])),
         };
         self.entries
             .insert(normalized(name), entry)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sasl::{Mechanism, jaas, providers};
+use sasl::{Mechanism, jaas, plain, providers};
 use types::Secret;
 
 use super::settings::{Entry, Security, listener_prefix};
@@ -141,6 +141,14 @@ fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
     )
 }
 
+/// Returns whether a JAAS line defines users, or is malformed and seems meant to.
+fn has_users(line: &str) -> bool {
+    match jaas::parse(line) {
+        Ok(entry) => !plain::Users::of(&entry).is_empty(),
+        Err(_) => line.contains("user_"),
+    }
+}
+
 /// SCRAM is left out, because its entry has no options that a server uses.
 fn mechanisms_without_entry(security: &Security) -> Vec<(String, Mechanism)> {
     let mut wanted = Vec::new();
@@ -156,7 +164,7 @@ fn mechanisms_without_entry(security: &Security) -> Vec<(String, Mechanism)> {
             // Without a prefix or users, the entry is the one by which Kafka logs in as a client.
             let is_for_server = |it: &Secret| {
                 scope.name_of(KEY).len() > KEY.len()
-                    || it.expose().contains("user_")
+                    || has_users(it.expose())
                     || mechanism != Mechanism::Plain
             };
             if enabled.any(|it| it.eq_ignore_ascii_case(mechanism.name()))

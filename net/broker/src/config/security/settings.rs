@@ -163,7 +163,7 @@ impl Security {
             let value = entry.value.expose();
             // A URL can have a password or a token in it.
             let is_secret =
-                row.is_secret || name.ends_with("endpoint.url") && value.contains(['@', '?']);
+                row.is_secret || name.ends_with("endpoint.url") && value.contains(['@', '?', '#']);
             Some((entry.name.as_str(), row, (!is_secret).then_some(value)))
         })
     }

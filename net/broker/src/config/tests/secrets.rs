@@ -232,9 +232,12 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
         "listener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN",
     ] {
         let fallback = [("RIVERRUN_FALLBACK_LISTEN", "h:1")];
+        let advertised = [("KAFKA_ADVERTISED_LISTENERS", "h:1")];
         for refused in [
             load(ConfigText::Toml(b"listen='h:1'"), &[], &[protection]),
             load(ConfigText::Properties(b"listen=h:1"), &[], &[protection]),
+            load(ConfigText::Properties(b"listeners=h:1"), &[], &[protection]),
+            load(ConfigText::None, &advertised, &[protection]),
             load(ConfigText::None, &fallback, &[protection]),
             load(
                 ConfigText::None,
@@ -261,6 +264,72 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
     ] {
         NodeConfig::parse("", &["listen=h:1", harmless]).unwrap();
     }
+}
+
+#[test]
+fn bitnamis_request_for_client_certificates_is_never_ignored() {
+    let (general, own) = ("KAFKA_TLS_CLIENT_AUTH", "KAFKA_TLS_SASL_SSL_CLIENT_AUTH");
+    for (protocol, more, name, value, is_refused) in [
+        ("SSL", "", general, "required", true),
+        ("SSL", "", general, "requested", true),
+        ("SASL_SSL", "", own, "required", true),
+        (
+            "SSL",
+            "ssl.client.auth=required",
+            general,
+            "required",
+            false,
+        ),
+        ("SSL", "", general, "none", false),
+        ("SSL", "", own, "required", false),
+        ("PLAINTEXT", "", general, "required", false),
+    ] {
+        let text = format!("listeners={protocol}://:1\n{more}");
+        let error = properties(&text, &[(name, value)]).err();
+        let seen = error.map(|it| it.contains(".ssl.client.auth"));
+        assert_eq!(seen, is_refused.then_some(true), "{text} {name}={value}");
+    }
+}
+
+#[test]
+fn mapping_rules_in_a_variable_have_the_escapes_of_a_properties_file() {
+    for (name, pattern) in [
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\\w+)\\\\,.*"),
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\w+)\\,.*"),
+        ("RIVERRUN_SSL_PRINCIPAL_MAPPING_RULES", r"([a-z]+)\\,.*"),
+    ] {
+        let rules = format!("RULE:CN={pattern}/$1/,DEFAULT");
+        let (config, _) = properties("listeners=SSL://:1", &[(name, &rules)]).unwrap();
+        let rules = config.security.listener("SSL").mapping_rules().unwrap();
+        assert_eq!(rules.apply(r"CN=bob\,b").unwrap(), "bob", "{pattern}");
+    }
+}
+
+#[test]
+fn secrets_in_variables_may_have_line_ends() {
+    for gap in [" \\\n", " \\ "] {
+        let line = format!("{PLAIN}{gap}user_a=\"b \\\\ c\";\n");
+        let variables = [
+            ("KAFKA_SASL_JAAS_CONFIG", &*line),
+            ("KAFKA_SSL_KEY_PASSWORD", " a \n"),
+        ];
+        let (config, _) = properties(LOGIN, &variables).unwrap();
+        assert_eq!(plain_entry(&config).options["user_a"].expose(), r"b \ c");
+        let password = config.security.node().secret("ssl.key.password");
+        assert_eq!(password.unwrap().expose(), " a ");
+    }
+}
+
+#[test]
+fn the_login_of_a_client_does_not_hide_the_users_of_a_jaas_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let content = format!("KafkaServer {{ {PLAIN} user_a=\"b\"; }};");
+    std::fs::write(file.path(), content).unwrap();
+    let path = file.path().display();
+    let options = format!("-Djava.security.auth.login.config={path}");
+    let text = format!("{LOGIN}sasl.jaas.config={PLAIN} username=\"user_1\" password=\"c\";");
+    let (config, _) = properties(&text, &[("KAFKA_OPTS", &options)]).unwrap();
+    assert_eq!(plain_entry(&config).options["user_a"].expose(), "b");
 }
 
 /// No part of a secret may be printed, so the marker is repeated in each.
@@ -346,7 +415,9 @@ fn a_path_or_a_placeholder_may_be_named_after_a_secret() {
 
 #[test]
 fn a_url_with_credentials_is_not_shown() {
-    let line = "sasl.oauthbearer.jwks.endpoint.url=https://a:zq7@h/keys";
-    let (_, printed) = properties(&format!("{LOGIN}{line}"), &[]).unwrap();
-    assert!(!printed.contains(MARKER), "{printed}");
+    for url in ["a:zq7@h/keys", "h/keys?zq7", "h/keys#zq7"] {
+        let line = format!("sasl.oauthbearer.jwks.endpoint.url=https://{url}");
+        let (_, printed) = properties(&format!("{LOGIN}{line}"), &[]).unwrap();
+        assert!(!printed.contains(MARKER), "{printed}");
+    }
 }
