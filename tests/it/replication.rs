@@ -217,7 +217,7 @@ fn the_second_batch_of_a_producer_is_not_stored_before_its_refused_first() {
     };
     assert_eq!(send(early(0)), Some(ErrorCode::UnknownTopicOrPartition));
     create(&nodes, "new", &[1]);
-    assert_eq!(send(early(1)), Some(ErrorCode::OutOfOrderSequenceNumber));
+    assert_eq!(send(early(1)), Some(ErrorCode::UnknownTopicOrPartition));
     // This connection sent no first batch, so the log may simply have expired the producer.
     assert_eq!(code(&other.call(&early(7), 9)), None);
 

@@ -112,11 +112,11 @@ impl FirstBatches {
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::KafkaStorageError
-            | ErrorCode::RequestTimedOut => first.error = Some(code),
-            ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::NotEnoughReplicasAfterAppend
-            | ErrorCode::CorruptMessage => {}
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId => first.error = Some(code),
+            // These would be false for a batch that is sound and was not appended.
+            ErrorCode::NotEnoughReplicasAfterAppend | ErrorCode::CorruptMessage => {}
             _ => {
                 self.0.remove(&key);
             }
@@ -208,6 +208,19 @@ mod tests {
         }
         assert!(!batches.is_behind(&topic("a"), 0, sequence(10), NOW));
         assert_eq!(batches.record_result(&topic("a"), 0, gap), None);
+    }
+
+    #[test]
+    fn a_batch_behind_an_unknown_topic_gets_the_same_error() {
+        for refusal in [
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::UnknownTopicId,
+        ] {
+            let (mut batches, gap) = (after(0), ErrorCode::OutOfOrderSequenceNumber);
+            assert_eq!(batches.record_result(&topic("a"), 0, refusal), None);
+            assert!(batches.is_behind(&topic("a"), 0, sequence(1), NOW));
+            assert_eq!(batches.record_result(&topic("a"), 0, gap), Some(refusal));
+        }
     }
 
     #[test]

@@ -12,7 +12,8 @@ use crate::identity::{Producer, Protocol};
 use crate::leader::ProducerView;
 use crate::mutants::{Mutant, is_on};
 
-/// The maximum number of producers with a refused batch per partition.
+/// The maximum number of producers with a refused batch per partition. Beyond it, the oldest refusal
+/// is dropped, because its producer is the least likely to return.
 const PRODUCERS_MAX: usize = 1_024;
 
 /// What applies to a batch if the log has no sequences of its producer.
@@ -31,12 +32,27 @@ pub enum FirstBatch {
 pub struct RefusedSequences {
     /// The latest leader epoch for which this node has received a batch.
     leader_epoch: Option<LeaderEpoch>,
-    lowest: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+    lowest: BTreeMap<ProducerId, Refused>,
+    /// The number of refusals that have been recorded.
+    recorded: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Refused {
+    epoch: ProducerEpoch,
+    sequence: Sequence,
+    /// Higher for later refusals.
+    number: u64,
 }
 
 impl RefusedSequences {
     pub fn is_empty(&self) -> bool {
         self.lowest.is_empty()
+    }
+
+    /// Returns the number of producers with a refused batch.
+    pub fn len(&self) -> usize {
+        self.lowest.len()
     }
 
     /// Call this for each batch, with the epoch in which the metadata named this node as the leader.
@@ -91,18 +107,24 @@ impl RefusedSequences {
             epoch < producer.epoch || (epoch == producer.epoch && sequence.follows(other))
         };
         let is_stored = log.last_batch.is_some_and(|it| !precedes(it));
-        let is_superseded = self
-            .lowest
-            .get(&producer.id)
-            .is_some_and(|&(epoch, lowest)| {
-                epoch > producer.epoch || (epoch == producer.epoch && sequence.follows(lowest))
-            });
+        let is_superseded = self.lowest.get(&producer.id).is_some_and(|it| {
+            it.epoch > producer.epoch
+                || (it.epoch == producer.epoch && sequence.follows(it.sequence))
+        });
         if is_stored || is_superseded {
             return;
         }
-        self.lowest.insert(producer.id, (producer.epoch, sequence));
-        if self.lowest.len() > PRODUCERS_MAX {
-            self.lowest.pop_first();
+        self.recorded += 1;
+        let refused = Refused {
+            epoch: producer.epoch,
+            sequence,
+            number: self.recorded,
+        };
+        self.lowest.insert(producer.id, refused);
+        if self.lowest.len() > PRODUCERS_MAX
+            && let Some((&oldest, _)) = self.lowest.iter().min_by_key(|(_, it)| it.number)
+        {
+            self.lowest.remove(&oldest);
         }
     }
 
@@ -111,14 +133,14 @@ impl RefusedSequences {
         if self
             .lowest
             .get(&producer.id)
-            .is_some_and(|it| it.0 <= producer.epoch)
+            .is_some_and(|it| it.epoch <= producer.epoch)
         {
             self.lowest.remove(&producer.id);
         }
     }
 
     fn lowest(&self, producer: Producer) -> Option<Sequence> {
-        let &(epoch, lowest) = self.lowest.get(&producer.id)?;
-        (epoch == producer.epoch).then_some(lowest)
+        let refused = self.lowest.get(&producer.id)?;
+        (refused.epoch == producer.epoch).then_some(refused.sequence)
     }
 }

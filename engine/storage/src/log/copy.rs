@@ -46,8 +46,17 @@ impl Log {
             .iter()
             .any(|batch| batch.header().producer_id().is_some());
         self.admit_copy(&batches, has_producers)?;
-        let mut removed = pending_removal(&self.core.state.borrow());
-        for (batch, epoch) in self.check_copy(&batches)? {
+        let checked = self.check_copy(&batches)?;
+        let mut removed = {
+            let state = self.core.state.borrow();
+            let removed = pending_removal(&state);
+            // Gaps and removals also change the producer state, which a later load would replace.
+            if state.needs_load() && (removed.is_some() || has_gap(&checked, state.end)) {
+                return Err(CopyError::Busy);
+            }
+            removed
+        };
+        for (batch, epoch) in checked {
             self.store_copy(bytes, &batch, epoch, now);
             if removed.take_if(|it| *it <= batch.end_offset()).is_some() {
                 self.end_compacted_transactions();
@@ -158,6 +167,14 @@ impl Log {
         stamp(&mut bytes, new.first, new.epoch);
         new.bytes = bytes.freeze();
     }
+}
+
+/// Returns whether batches that follow `end` skip any offsets, or fill them with an empty batch.
+fn has_gap(batches: &[(CheckedBatch<'_>, LeaderEpoch)], mut end: Offset) -> bool {
+    batches.iter().any(|(batch, _)| {
+        let previous = std::mem::replace(&mut end, batch.end_offset());
+        batch.base_offset() > previous || batch.header().record_count() == 0
+    })
 }
 
 /// Returns the leader's [`Log::tombstones_removed`], unless the log has already reached it.

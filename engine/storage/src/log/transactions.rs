@@ -281,8 +281,13 @@ impl Log {
     ) -> Result<Transactions, ReadError> {
         let first = self.core.state.borrow().transactions.first();
         let range = (first.unwrap_or(Offset::ZERO), until);
-        let mut scanned = scan_transactions(&self.shared, &self.core, range, active).await?;
+        let (mut scanned, mut prefix) =
+            scan_transactions(&self.shared, &self.core, range, active).await?;
         let state = self.core.state.borrow();
+        if let Some(end) = until {
+            prefix.truncate(end, &state.transactions);
+        }
+        prefix.finish(&mut scanned);
         let end = until.unwrap_or(state.end);
         scanned.inherit(&state.transactions, state.first_segment, end);
         Ok(scanned)

@@ -124,7 +124,7 @@ async fn rebuild(
     for (base, next) in unknown.into_iter().rev() {
         tracing::info!(log = %core.id, segment = %base, "rebuilding a list of aborted transactions");
         let from = last.map_or(base, |previous| previous.open_from);
-        let mut scanned = scan_transactions(shared, core, (from, Some(next)), base).await?;
+        let (mut scanned, _) = scan_transactions(shared, core, (from, Some(next)), base).await?;
         if edition(core) != before {
             return Ok(None);
         }
@@ -178,12 +178,13 @@ pub(crate) async fn forget_transactions(
 /// transactions whose markers are at or after `aborted_from`.
 ///
 /// Without an upper offset, the result covers the log up to its end at the time of the return.
+/// Transactions whose marker was compacted away stay open until [`CompactedPrefix::finish`].
 pub(crate) async fn scan_transactions(
     shared: &Shared,
     core: &LogCore,
     (mut next, until): (Offset, Option<Offset>),
     aborted_from: Offset,
-) -> Result<Transactions, ReadError> {
+) -> Result<(Transactions, CompactedPrefix), ReadError> {
     let mut scan = Scan {
         prefix: CompactedPrefix::new(core.state.borrow().staged_end.tombstones_removed),
         transactions: Transactions::default(),
@@ -209,10 +210,7 @@ pub(crate) async fn scan_transactions(
         scan.segment(&open, next).await?;
         next = next.max(open.index.end.0);
     }
-    if until.is_none() {
-        scan.prefix.finish(&mut scan.transactions);
-    }
-    Ok(scan.transactions)
+    Ok((scan.transactions, scan.prefix))
 }
 
 struct Scan {
@@ -230,8 +228,11 @@ impl Scan {
 
     fn record(&mut self, event: Option<Event>, offsets: Range<Offset>, seen: types::TimestampMs) {
         let offset = offsets.start;
+        if !self.wants(offset) {
+            return;
+        }
         self.prefix.record(&self.transactions, event, offsets, seen);
-        if let Some(event) = event.filter(|_| self.wants(offset)) {
+        if let Some(event) = event {
             let transactions = &mut self.transactions;
             transactions.record(event, offset, seen, self.high_watermark);
             transactions.forget_aborted_below(self.aborted_from);

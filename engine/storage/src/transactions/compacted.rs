@@ -79,6 +79,19 @@ impl CompactedPrefix {
         }
     }
 
+    /// Call this if the scan stopped at `end` for a truncation. The transactions whose marker may be
+    /// in the truncated offsets stay open, as they are on the leader. `before` is the state of the
+    /// whole log.
+    pub(crate) fn truncate(&mut self, end: Offset, before: &Transactions) {
+        let keeps_removals = self.tombstones_removed <= end;
+        self.open.retain(|&producer, _| {
+            keeps_removals
+                && before
+                    .last_marker(producer)
+                    .is_none_or(|it| it.offset < end)
+        });
+    }
+
     /// Takes the batches before the last gap out of the transactions that are still open.
     pub(crate) fn finish(&self, transactions: &mut Transactions) {
         if mutants::is_on(Mutant::CompactedTransactionReopened) {

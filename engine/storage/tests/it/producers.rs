@@ -2,7 +2,7 @@
 
 use record::Producer;
 use runtime::both_backends;
-use storage::{AppendError, Duplicate, Log, StoreOptions};
+use storage::{AppendError, CopyError, Duplicate, Log, StoreOptions};
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
 use crate::support::*;
@@ -294,5 +294,25 @@ both_backends!(
             ));
             node.close().await;
         }
+    }
+);
+
+both_backends!(
+    a_gap_that_is_copied_just_after_a_restart_is_not_forgotten,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(send(&node.log(0), 0).await, Ok((0, Duplicate::No)));
+        node.close().await;
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        let mut bytes = batch_of(&[NOW.0], 100, 1, None).to_vec();
+        record::stamp(&mut bytes, offset(4), epoch(0));
+        let bytes = bytes.into();
+        while let Err(error) = log.copy(&bytes, NOW) {
+            assert!(matches!(error, CopyError::Busy), "{error}");
+            log.until_writable().await.unwrap();
+        }
+        assert_eq!(send(&log, 4).await, Ok((5, Duplicate::No)));
+        node.close().await;
     }
 );

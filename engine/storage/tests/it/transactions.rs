@@ -349,6 +349,29 @@ async fn check_copies(dir: PathBuf) {
     }
 }
 
+both_backends!(
+    a_truncation_reopens_only_the_transactions_whose_marker_it_removes,
+    |dir| async move {
+        let node = open(&dir, compacted(ByteCount::kib(64))).await;
+        let (log, leader) = (node.log(0), node.log(1));
+        write(&leader, 1, "compacted").await;
+        write(&leader, 2, "truncated").await;
+        end(&leader, 1, 0, Commit).await;
+        for id in [3, 2, 3, 3] {
+            end(&leader, id, 0, Commit).await;
+        }
+        log.set_tombstones_removed(offset(3));
+        copy(&node, [0, 1]).await;
+        copy(&node, 3..7).await;
+        assert_eq!(log.positions().last_stable.get(), 7);
+        log.truncate(offset(4)).await.unwrap();
+        let open = log.open_transactions().into_iter();
+        assert_eq!(open.map(|it| it.producer.0).collect::<Vec<_>>(), [2]);
+        assert_eq!(log.positions().last_stable.get(), 1);
+        node.close().await;
+    }
+);
+
 both_backends!(open_transactions_survive_a_crash, |dir| async move {
     let node = open(&dir, config()).await;
     write(&node.log(0), 1, "aborted").await;

@@ -68,3 +68,15 @@ fn a_refusal_lasts_until_another_node_may_have_led() {
     assert_eq!(is_behind, [true, true, true, false]);
     assert_eq!([6, 5].map(|it| refused.enter(epoch(it))), [true, false]);
 }
+
+#[test]
+fn producers_that_never_returned_do_not_displace_a_new_refusal() {
+    let (mut refused, log) = (RefusedSequences::default(), ProducerView::default());
+    for id in 100..2_000 {
+        refused.refused((Producer::new(id, 0), Sequence::ZERO), log);
+    }
+    refused.refused(batch(0, 5), log);
+    refused.refused((Producer::new(2_000, 0), Sequence::ZERO), log);
+    assert_eq!(refused.check(batch(0, 5), V2, log), Accepted);
+    assert_eq!(refused.len(), 1_024);
+}
