@@ -25,6 +25,12 @@ fn restore(data: &Path) {
     std::fs::rename(data.with_extension("copy"), data).unwrap();
 }
 
+fn remove_metadata(data: &Path) {
+    for file in std::fs::read_dir(data.join("metadata")).unwrap() {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+}
+
 fn consume(nodes: &Nodes, topic: &str) -> String {
     nodes.run_ok(&format!("consume {topic} --offset beginning --exit"), b"")
 }
@@ -75,8 +81,7 @@ fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_ch
     restart_without_the_latest_voter(&mut nodes);
     (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
     nodes.await_partition("t", |it| it["leader_epoch"].as_i64() >= Some(1_024));
-    nodes.await_partition("t", |it| it["leader"].is_number());
-    let skipped = nodes.partition("t")["leader_epoch"].as_i64();
+    // Node 2 had left the ISR and node 1 may be a copy, so the partition waits for node 3.
     nodes.spawn(3, &[]);
     let error = nodes.await_failure(3, "lacks metadata that this node has committed");
     assert!(
@@ -84,17 +89,44 @@ fn a_fork_by_a_snapshot_of_a_running_voter_stops_the_node_that_has_the_undone_ch
         "{error}"
     );
 
-    for file in std::fs::read_dir(nodes.data(3).join("metadata")).unwrap() {
-        std::fs::remove_file(file.unwrap().path()).unwrap();
-    }
+    remove_metadata(&nodes.data(3));
     nodes.spawn(3, &[]);
     nodes.await_log(3, " ready");
     nodes.await_partition("t", |it| it["leader"].is_number());
-    // The cluster cannot tell which history the epochs in that node's logs belong to.
-    nodes.await_partition("t", |it| it["leader_epoch"].as_i64() > skipped);
     assert_eq!(consume(&nodes, "t"), "first\n");
     let set_aside = std::fs::read_dir(nodes.data(3).join("unknown")).unwrap();
     assert_eq!(set_aside.count(), 1, "the log of the undone topic is kept");
+}
+
+#[test]
+fn a_partition_moves_past_the_epochs_of_a_node_whose_changes_were_undone() {
+    let mut nodes = start("rollbacks-epochs", &[3], "min.insync.replicas=1");
+    let epoch = |nodes: &Nodes| nodes.partition("t")["leader_epoch"].as_i64().unwrap();
+    nodes.signal(1, "-STOP");
+    back_up(&nodes.data(1));
+    nodes.signal(1, "-CONT");
+    nodes.kill(2);
+    // Each start without node 2 skips epochs, so this history gets further than the next one.
+    for _ in 0..3 {
+        [1, 3].into_iter().for_each(|id| nodes.kill(id));
+        [1, 3].into_iter().for_each(|id| nodes.spawn(id, &[]));
+        nodes.await_log(1, " ready");
+        nodes.await_log(3, " ready");
+    }
+    nodes.run_ok("produce t", b"second\n");
+    let undone = epoch(&nodes);
+    [1, 3].into_iter().for_each(|id| nodes.kill(id));
+    restore(&nodes.data(1));
+    (1..=2).for_each(|id| nodes.spawn(id, &[]));
+    (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));
+    assert!(epoch(&nodes) < undone);
+
+    remove_metadata(&nodes.data(3));
+    nodes.spawn(3, &[]);
+    nodes.await_log(3, " ready");
+    nodes.run_ok("produce t", b"third\n");
+    assert!(epoch(&nodes) > undone);
+    assert_eq!(consume(&nodes, "t"), "first\nsecond\nthird\n");
 }
 
 /// Starts a node of a cluster whose first `voters` nodes are listed. Nodes up to `dedicated` are not
@@ -173,6 +205,46 @@ fn the_only_controller_with_an_empty_disk_stops_although_it_has_a_topic() {
     nodes.run_ok("topic create accidental", b"");
     spawn(&mut nodes, 2, (1, 0), &[]);
     nodes.await_failure(1, "has started a new cluster");
+}
+
+#[test]
+fn a_cluster_keeps_running_when_a_broker_of_another_one_dials_it_by_mistake() {
+    let mut own = Nodes::start("rollbacks-own", 1);
+    own.run_ok("topic create kept --replication 1", b"");
+    let mut other = Nodes::reserve("rollbacks-other", 2);
+    (1..=2).for_each(|id| spawn(&mut other, id, (1, 0), &[]));
+    (1..=2).for_each(|id| drop(other.await_log(id, " ready")));
+    other.stop(2);
+    let mistake = format!("quorum.voters={}", own.voters());
+    spawn(&mut other, 2, (1, 0), &[&mistake]);
+    own.await_log(1, "belongs to another cluster");
+    other.await_log(2, " ready");
+    own.run_ok("topic create later --replication 1", b"");
+    own.stop(1);
+}
+
+#[test]
+fn a_frozen_controller_skips_epochs_when_it_resumes_beside_a_restored_voter() {
+    let mut nodes = Nodes::start("rollbacks-frozen", 3);
+    nodes.await_health();
+    let quorum = nodes.run_ok("cluster quorum -o json", b"");
+    let quorum: Value = serde_json::from_str(&quorum).unwrap();
+    let frozen = usize::try_from(quorum["controller"].as_u64().unwrap()).unwrap();
+    let restored = frozen % 3 + 1;
+    let other = restored % 3 + 1;
+    nodes.signal(restored, "-STOP");
+    back_up(&nodes.data(restored));
+    // No election follows, so the controller finds no later term in its sockets when it resumes.
+    nodes.signal(frozen, "-STOP");
+    nodes.kill(restored);
+    nodes.kill(other);
+    restore(&nodes.data(restored));
+    nodes.spawn(restored, &[]);
+    nodes.await_log(restored, "waiting for a majority of the voters");
+    nodes.signal(frozen, "-CONT");
+    nodes.await_log(restored, " ready");
+    nodes.run_ok("topic create new --replication 2", b"");
+    assert!(nodes.partition("new")["leader_epoch"].as_i64() >= Some(1_024));
 }
 
 fn problems(nodes: &Nodes) -> Value {

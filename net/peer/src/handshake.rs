@@ -100,7 +100,7 @@ pub struct Identity {
     /// `None` if the node has not joined a cluster yet.
     pub cluster: Option<[u8; 16]>,
     pub shards: u16,
-    /// The node that is being dialed, if the dialer's metadata has it.
+    /// The node that is being dialed, if the dialer's metadata has it at this address.
     pub known_peer: Option<NodeId>,
 }
 

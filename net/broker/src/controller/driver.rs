@@ -193,7 +193,7 @@ impl ControllerDriver {
     /// Handles a node of another cluster that has this cluster's secret and connects to this node.
     /// If no other broker has joined this cluster, it was bootstrapped by voters that have lost their
     /// data. A node with topics may also be a cluster of its own that the other node dials by
-    /// mistake, so it stops only if the other's metadata has it as a member.
+    /// mistake, so it stops only if the other's metadata has a member with its ID and address.
     pub(super) fn on_foreign_node(&self, own: NodeId, other: NodeId, expects_member: bool) {
         let is_accidental = {
             let image = self.image();

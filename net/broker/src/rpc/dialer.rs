@@ -46,6 +46,8 @@ pub struct Dialer {
     introduced: RefCell<BTreeMap<NodeId, HostPort>>,
     /// The address of the last successful connection to each node.
     reached: RefCell<BTreeMap<NodeId, SocketAddr>>,
+    /// The result of the last lookup of each node's registered address.
+    resolved: RefCell<BTreeMap<NodeId, (HostPort, Vec<SocketAddr>)>>,
     /// The nodes about which [`Self::note_version`] has warned.
     unencrypted: RefCell<BTreeSet<NodeId>>,
     /// The last time that each node refused a connection with [`hung_refusal`].
@@ -67,6 +69,7 @@ impl Dialer {
             stored_level: Cell::new(0),
             introduced: RefCell::default(),
             reached: RefCell::default(),
+            resolved: RefCell::default(),
             unencrypted: RefCell::default(),
             hung: RefCell::default(),
             resolver: Resolver::default(),
@@ -152,6 +155,15 @@ impl Dialer {
         }
     }
 
+    /// Returns whether the metadata has the node at this address. Any other address, such as a
+    /// mistake in `quorum.voters`, may belong to another cluster's node with the same ID.
+    fn is_registered_at(&self, node: NodeId, address: SocketAddr) -> bool {
+        let resolved = self.resolved.borrow();
+        resolved.get(&node).is_some_and(|(name, found)| {
+            found.contains(&address) && self.registered(node).as_ref() == Some(name)
+        })
+    }
+
     fn reached_at(&self, node: NodeId) -> Option<SocketAddr> {
         self.reached.borrow().get(&node).copied()
     }
@@ -172,10 +184,14 @@ impl Dialer {
             let failed = |error| errors.borrow_mut().push((Some(address) == reached, error));
             dialed.map_err(failed).ok()
         };
-        let try_host = async |(host, port): HostPort| {
-            let found = self.resolver.resolve(&host, port).await;
+        let try_host = async |name: HostPort| {
+            let found = self.resolver.resolve(&name.0, name.1).await;
             let failed = |error: io::Error| errors.borrow_mut().push((false, error.into()));
             let mut found = found.map_err(failed).ok()?;
+            if self.registered(node).as_ref() == Some(&name) {
+                let entry = (name, found.clone());
+                self.resolved.borrow_mut().insert(node, entry);
+            }
             found.retain(|&address| tried.borrow_mut().insert(address));
             first_success(found.into_iter().map(&try_address).collect()).await
         };
@@ -200,7 +216,7 @@ impl Dialer {
         shard: ShardId,
     ) -> Result<Connected, Error> {
         let identity = Identity {
-            known_peer: self.registered(node).map(|_| node),
+            known_peer: self.is_registered_at(node, address).then_some(node),
             ..self.identity.get()
         };
         let secret = &self.settings.secret;

@@ -22,7 +22,7 @@ message! {
         pub shard: i32 [0+],
         /// A random value generated for this connection.
         pub nonce: [u8; 16] [0+],
-        /// The node that the sender is dialing if its metadata has that node, or else -1.
+        /// The node that the sender is dialing if its metadata has it at this address, or else -1.
         pub known_peer: i32 [0+ tag 0] default (-1),
     }
 }
