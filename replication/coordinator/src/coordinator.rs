@@ -261,6 +261,13 @@ impl<C: Catalog> Coordinator<C> {
             self.in_scope(now, &beat.group, &mut actions, |scope| {
                 response = scope.unchanged_heartbeat(beat);
             });
+            // The client has given up on a heartbeat that still waits. That one would otherwise
+            // take effect last, with an outdated subscription and list of partitions.
+            if self.queues.has_heartbeat(&beat.group, &beat.member)
+                && !mutants::is_on(Mutant::AbandonedHeartbeatWins)
+            {
+                response = None;
+            }
         }
         if let Some(response) = response {
             actions.push(Action::Reply {

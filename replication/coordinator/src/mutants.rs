@@ -47,5 +47,7 @@ types::mutants! {
         PatternResolvedAsAnother,
         /// A member moves to its target although that has topics that it no longer subscribes to.
         DroppedTopicAssigned,
+        /// A heartbeat that changes nothing passes an earlier one of its member.
+        AbandonedHeartbeatWins,
     }
 }

@@ -16,7 +16,7 @@ use types::Monotonic;
 use crate::consumer::Plan;
 use crate::deleted::TopicsDeleted;
 use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, Stability};
-use crate::text::{GroupId, MemberId};
+use crate::text::{GroupId, InstanceId, MemberId};
 use crate::timers::TimerKey;
 
 /// The approximate size limit for the records of the tasks that share one write.
@@ -57,6 +57,13 @@ impl Task {
         }
     }
 
+    fn instance(&self) -> Option<&InstanceId> {
+        match self {
+            Self::Request(_, request) => request.instance(),
+            Self::Timer(_) | Self::Expire | Self::TopicsDeleted(_) | Self::Planned(_) => None,
+        }
+    }
+
     /// Returns whether the task must wait for all offset commits in flight.
     fn needs_stable_offsets(&self) -> bool {
         match self {
@@ -81,11 +88,25 @@ struct GroupQueue {
     is_locked: bool,
     /// Each task and the time at which it was queued.
     waiting: VecDeque<(Monotonic, Task)>,
+    /// The heartbeats of the consumer protocol in `waiting`.
+    heartbeats: BTreeSet<(MemberId, RequestId)>,
 }
 
 impl GroupQueue {
     fn can_run(&self, task: &Task) -> bool {
         !self.is_locked && (self.commits == 0 || !task.needs_stable_offsets())
+    }
+
+    fn note_queued(&mut self, task: &Task) {
+        if let Task::Request(id, Request::ConsumerHeartbeat(beat)) = task {
+            self.heartbeats.insert((beat.member.clone(), *id));
+        }
+    }
+
+    fn note_taken(&mut self, id: RequestId, request: &Request) {
+        if let Request::ConsumerHeartbeat(beat) = request {
+            self.heartbeats.remove(&(beat.member.clone(), id));
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -117,13 +138,23 @@ impl GroupQueues {
             .map_or(0, |queue| queue.waiting.len())
     }
 
+    /// Returns whether a heartbeat of this member of the consumer protocol is waiting.
+    pub(crate) fn has_heartbeat(&self, group: &GroupId, member: &MemberId) -> bool {
+        self.queues.get(group).is_some_and(|queue| {
+            let mut following = queue.heartbeats.range((member.clone(), RequestId(0))..);
+            following.next().is_some_and(|it| it.0 == *member)
+        })
+    }
+
     pub(crate) fn push_back(&mut self, group: &GroupId, now: Monotonic, task: Task) {
         let queue = self.queues.entry(group.clone()).or_default();
+        queue.note_queued(&task);
         queue.waiting.push_back((now, task));
     }
 
     pub(crate) fn push_front(&mut self, group: &GroupId, now: Monotonic, task: Task) {
         let queue = self.queues.entry(group.clone()).or_default();
+        queue.note_queued(&task);
         queue.waiting.push_front((now, task));
     }
 
@@ -137,7 +168,11 @@ impl GroupQueues {
         if !queue.can_run(&queue.waiting.front()?.1) {
             return None;
         }
-        queue.waiting.pop_front().map(|(_, task)| task)
+        let (_, task) = queue.waiting.pop_front()?;
+        if let Task::Request(id, request) = &task {
+            queue.note_taken(*id, request);
+        }
+        Some(task)
     }
 
     /// Moves waiting heartbeats of the consumer protocol to `beats`, as many as fit in one write.
@@ -174,6 +209,7 @@ impl GroupQueues {
 
     /// Takes the tasks that have a size, to join one whose records have `size` bytes. None passes
     /// a task of its own member: a commit would be refused after the heartbeat that follows it.
+    /// Nor does a static member pass its predecessor, which would not have left yet.
     fn take_shared(
         &mut self,
         group: &GroupId,
@@ -181,18 +217,24 @@ impl GroupQueues {
         size_of: impl Fn(&Task) -> Option<usize>,
     ) -> Vec<Task> {
         let (mut taken, mut passed) = (Vec::new(), BTreeSet::new());
+        let mut passed_instances = BTreeSet::new();
         let Some(queue) = self.queues.get_mut(group) else {
             return taken;
         };
         for (since, task) in std::mem::take(&mut queue.waiting) {
             if size < SHARED_BYTES_MAX && taken.len() + 1 < SHARED_TASKS_MAX {
-                let is_next = task.member().is_none_or(|it| !passed.contains(it));
+                let is_next = task.member().is_none_or(|it| !passed.contains(it))
+                    && (task.instance()).is_none_or(|it| !passed_instances.contains(it));
                 if let Some(added) = size_of(&task).filter(|_| is_next) {
                     size += added;
+                    if let Task::Request(id, request) = &task {
+                        queue.note_taken(*id, request);
+                    }
                     taken.push(task);
                     continue;
                 }
                 passed.extend(task.member().cloned());
+                passed_instances.extend(task.instance().cloned());
             }
             queue.waiting.push_back((since, task));
         }
@@ -209,6 +251,7 @@ impl GroupQueues {
             for entry in std::mem::take(&mut queue.waiting) {
                 match entry {
                     (since, Task::Request(id, request)) if is_overdue(since) => {
+                        queue.note_taken(id, &request);
                         taken.push((group.clone(), id, request));
                     }
                     entry => queue.waiting.push_back(entry),

@@ -292,4 +292,23 @@ impl Request {
             | Self::TopicsDeleted(_) => None,
         }
     }
+
+    /// Returns the instance ID of a static sender, which its successor shares.
+    pub(crate) fn instance(&self) -> Option<&InstanceId> {
+        match self {
+            Self::Join(join) => join.instance.as_ref(),
+            Self::Sync(sync) => sync.claim.instance.as_ref(),
+            Self::Heartbeat(heartbeat) => heartbeat.claim.instance.as_ref(),
+            Self::OffsetCommit(commit) => commit.claim.instance.as_ref(),
+            Self::ConsumerHeartbeat(beat) => beat.instance.as_ref(),
+            Self::OffsetFetch(_)
+            | Self::Leave(_)
+            | Self::OffsetDelete(_)
+            | Self::DeleteGroup(_)
+            | Self::Describe(_)
+            | Self::ConsumerDescribe(_)
+            | Self::List(_)
+            | Self::TopicsDeleted(_) => None,
+        }
+    }
 }

@@ -297,8 +297,8 @@ node_keys! {
     /// cluster of this many brokers, the controller adds the missing replicas.
     offsets_replication_factor: usize = "offsets.topic.replication.factor",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("3");
-    /// How long committed offsets are kept after their group becomes empty or stops consuming the
-    /// partition.
+    /// How long committed offsets are kept after their group becomes empty. For a topic that a
+    /// group with members no longer subscribes to, the time counts from the commit.
     offsets_retention_minutes: u32 = "offsets.retention.minutes",
         Kind::Integer { min: 1, max: COUNT_MAX }, Minutes, Some("10080");
     /// How often the broker checks for expired consumer group offsets.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use types::TimestampMs;
+use types::{TimestampMs, TopicName};
 
 use crate::assignor::{Assignor, Candidate, TopicShape};
 use crate::catalog::{Catalog, CatalogChange, Subscriber};
@@ -55,6 +55,7 @@ pub struct Plan {
     pub(crate) epoch: i32,
     pub(crate) topics_hash: i64,
     pub(crate) views: BTreeMap<Text, Views>,
+    pub(crate) views_bytes: usize,
     pub(crate) is_truncated: bool,
     /// The records of patterns that have changed.
     pub(crate) patterns: Vec<ConsumerRecord>,
@@ -106,7 +107,7 @@ impl Job {
             stored: state.patterns.clone(),
             stored_hash: state.epoch.map_or(0, |it| it.topics_hash),
             change,
-            room: Room::new(free_bytes.saturating_add(state.matches_bytes())),
+            room: Room::new(free_bytes.saturating_add(group.patterns_bytes())),
             is_required: state.assignment_epoch() < state.group_epoch(),
             has_new_views: std::mem::take(&mut group.has_new_subscriber),
             now,
@@ -139,18 +140,25 @@ impl Job {
         if budget.is_strict() {
             self.charge_assignment(catalog, budget)?;
         }
+        self.plan.views_bytes = self.room.used_bytes;
         self.plan.is_truncated = self.room.was_exceeded;
         let matches = self.update_patterns(catalog);
         let lists = self.members.iter().map(|it| &it.subscription.topics);
         let named = distinct(lists).flat_map(|it| it.iter());
         let names = named.chain(matches.values().flat_map(|it| &it.topics));
         self.plan.topics_hash = topics_hash(&names.collect(), catalog);
-        // After a failover, the targets stay as they are until all members have been heard from.
+        // After a failover, the targets stay as they are until all members have been heard from,
+        // unless one of them has lost a permission.
         let is_known = |it: &Member| it.subscription.pattern.is_none() || it.subscriber.is_some();
         if self.is_required
             || self.plan.topics_hash != self.stored_hash
             || !self.plan.patterns.is_empty()
             || (self.has_new_views && self.members.iter().all(is_known))
+            || (self.has_new_views
+                && self
+                    .members
+                    .iter()
+                    .any(|it| self.has_lost_topic(it, catalog)))
         {
             self.assign(&matches, catalog);
         }
@@ -186,6 +194,15 @@ impl Job {
             return views.values().next();
         }
         views.get(member.subscriber.as_ref()?)
+    }
+
+    /// Returns whether a member's target has a topic that its pattern no longer gives it.
+    fn has_lost_topic(&self, member: &Member, catalog: &dyn Catalog) -> bool {
+        self.view(member).is_some_and(|view| {
+            let lists = [view, &member.subscription.topics];
+            target_topics(member, catalog)
+                .any(|name| !lists.iter().any(|it| it.contains(name.as_str())))
+        })
     }
 
     /// Returns the topics of each pattern in use, which are those that any of its members may see,
@@ -270,11 +287,15 @@ impl Job {
 /// Returns the matching topics that a member already has. It gets no others while its principal is
 /// unknown.
 fn kept_topics(member: &Member, matches: &Matches, catalog: &dyn Catalog) -> Vec<TopicShape> {
-    let partitions = member.target.iter().flat_map(|it| it.iter());
-    let ids: BTreeSet<_> = partitions.map(|it| it.topic).collect();
-    let names = ids.into_iter().filter_map(|id| catalog.topic_name(id));
+    let names = target_topics(member, catalog);
     let names = names.filter(|it| matches.topics.contains(it.as_str()));
     names.filter_map(|it| catalog.topic(it.as_str())).collect()
+}
+
+fn target_topics(member: &Member, catalog: &dyn Catalog) -> impl Iterator<Item = TopicName> {
+    let partitions = member.target.iter().flat_map(|it| it.iter());
+    let ids: BTreeSet<_> = partitions.map(|it| it.topic).collect();
+    ids.into_iter().filter_map(|id| catalog.topic_name(id))
 }
 
 /// Skips the lists that share their memory with an earlier one.

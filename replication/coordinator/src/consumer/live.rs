@@ -19,6 +19,8 @@ pub(crate) struct ConsumerGroup {
     pub(crate) subscribers: BTreeMap<MemberId, Subscriber>,
     /// The result of the last job for each pattern.
     pub(crate) views: BTreeMap<Text, Views>,
+    /// The memory of `views`.
+    pub(crate) views_bytes: usize,
     /// Whether the latest job resolves a pattern. The next one builds on its views.
     pub(crate) has_views: bool,
     /// Whether `views` lacks topics because of a memory limit.
@@ -50,6 +52,17 @@ impl ConsumerGroup {
             state,
             ..Self::default()
         }
+    }
+
+    /// Returns the memory that counts against the limit.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.state.size_bytes() + self.patterns_bytes() - self.state.matches_bytes()
+    }
+
+    /// Returns the part of [`Self::size_bytes`] that the topics of patterns take. Views share their
+    /// names with the stored matches, and are larger only if members have different permissions.
+    pub(crate) fn patterns_bytes(&self) -> usize {
+        self.views_bytes.max(self.state.matches_bytes())
     }
 
     /// Views outlast their members until the next job, and would be stale for one that returns.

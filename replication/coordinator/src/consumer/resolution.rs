@@ -56,6 +56,8 @@ impl Budget {
 #[derive(Debug)]
 pub(super) struct Room {
     free_bytes: usize,
+    /// The memory of the admitted lists, including those that did not fit.
+    pub(super) used_bytes: usize,
     lists: BTreeSet<TopicNames>,
     pub(super) was_exceeded: bool,
 }
@@ -64,6 +66,7 @@ impl Room {
     pub(super) fn new(free_bytes: usize) -> Self {
         Self {
             free_bytes,
+            used_bytes: 0,
             lists: BTreeSet::new(),
             was_exceeded: false,
         }
@@ -79,6 +82,7 @@ impl Room {
             self.was_exceeded = true;
             Arc::make_mut(&mut list).retain(is_stored);
         }
+        self.used_bytes += text_bytes(list.iter());
         list
     }
 

@@ -173,7 +173,7 @@ impl Group {
 
     pub(crate) fn size_bytes(&self) -> usize {
         let consumer = self.consumer.as_ref();
-        self.metadata_bytes + self.assigned_bytes + consumer.map_or(0, |it| it.state.size_bytes())
+        self.metadata_bytes + self.assigned_bytes + consumer.map_or(0, |it| it.size_bytes())
     }
 
     /// Validates the sender of a request, like Kafka's `ClassicGroup.validateMember`.

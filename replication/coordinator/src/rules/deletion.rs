@@ -28,8 +28,6 @@ enum Remaining {
 #[derive(Clone, Copy, Debug)]
 enum Retention {
     SinceCommit,
-    /// The time at which the group became empty.
-    Since(TimestampMs),
     /// The time at which the group became empty, or that of the commit if it is later.
     SinceLater(TimestampMs),
 }
@@ -102,7 +100,8 @@ impl Scope<'_> {
     /// Returns the start of the retention period, or `None` if the group's offsets cannot expire
     /// now.
     ///
-    /// This follows Kafka's `ClassicGroup.offsetExpirationCondition`.
+    /// This follows Kafka's `ClassicGroup.offsetExpirationCondition`, except that an offset is never
+    /// deleted before its own commit is old enough, such as after a reset of an idle group.
     fn retention(&self) -> Option<Retention> {
         if let Some(state) = &self.persistent.consumer {
             // The subscribed topics are certain only once the group's epoch has its assignment. In
@@ -121,7 +120,7 @@ impl Scope<'_> {
         }
         match self.group.phase {
             Phase::Empty => {
-                let since = self.group.since.map(Retention::Since);
+                let since = self.group.since.map(Retention::SinceLater);
                 Some(since.unwrap_or(Retention::SinceCommit))
             }
             Phase::Stable if self.group.has_known_subscriptions() => Some(Retention::SinceCommit),
@@ -136,7 +135,6 @@ impl Scope<'_> {
         }
         let since = match retention {
             Retention::SinceCommit => committed.committed_at,
-            Retention::Since(since) => since,
             Retention::SinceLater(since) => since.max(committed.committed_at),
         };
         let kept = self.settings.offsets_retention.as_millis();

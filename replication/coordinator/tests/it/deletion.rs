@@ -68,6 +68,22 @@ fn offsets_of_an_empty_group_expire_a_while_after_it_became_empty() {
 }
 
 #[test]
+fn an_offset_that_is_committed_to_an_empty_group_is_kept_for_the_whole_retention_time() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a"]);
+    harness
+        .commit(commit(claims[0].clone(), "t", 0, 1))
+        .unwrap();
+    harness.leave(&[(claims[0].member.as_str(), None)]);
+    harness.advance(6 * DAY_MS);
+    harness.commit(commit(non_member(), "t", 1, 7)).unwrap();
+    harness.advance(7 * DAY_MS - CHECK_MS);
+    assert_eq!([0, 1].map(|it| harness.offset("t", it)), [None, Some(7)]);
+    harness.advance(2 * CHECK_MS);
+    assert_eq!(harness.state(), "Dead");
+}
+
+#[test]
 fn a_stable_group_expires_only_offsets_of_unsubscribed_topics() {
     let mut harness = Harness::new();
     harness.settings.offsets_retention = std::time::Duration::from_hours(1);

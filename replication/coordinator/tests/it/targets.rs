@@ -112,6 +112,20 @@ fn a_member_gets_only_the_matches_that_it_may_see_also_after_a_failover() {
 }
 
 #[test]
+fn a_lost_permission_applies_while_another_member_is_silent_after_a_failover() {
+    let mut harness = Harness::new();
+    harness.topics.create("a1", 3);
+    let [mut x, mut y, mut silent] = ["x", "y", "z"].map(|it| Member::matching(it, "a.*"));
+    settle(&mut harness, [&mut x, &mut y, &mut silent]);
+    harness.restart();
+    assert_eq!(settle(&mut harness, [&mut x, &mut y]), [["a1"], ["a1"]]);
+    harness.topics.toggle_denial("y", "a1");
+    change(&mut harness, &CatalogChange::Everything);
+    let [kept, lost] = settle(&mut harness, [&mut x, &mut y]);
+    assert_eq!((kept.len(), lost.len()), (2, 0));
+}
+
+#[test]
 fn the_first_response_revokes_a_dropped_topic_despite_the_assignment_interval() {
     let mut settings = Settings::default();
     settings.consumer.timing.assignment_interval = std::time::Duration::from_secs(15);
@@ -283,6 +297,29 @@ fn no_group_takes_all_memory_with_members_matches_or_partitions() {
     harness.run_jobs();
     assert_eq!(member.beat(&mut harness).len(), 11_000);
     assert!(another_group_can_join(&mut harness));
+}
+
+#[test]
+fn the_matches_of_members_with_different_permissions_count_against_the_memory_limit() {
+    let (mut harness, names) = (small_coordinator(), long_names(300));
+    names.iter().for_each(|it| harness.topics.create(it, 1));
+    let mut join = |index: usize| {
+        let user = index.to_string();
+        harness.topics.toggle_denial(&user, &names[index]);
+        let joined = Member::matching(&user, ".*").try_beat(&mut harness);
+        harness.run_jobs();
+        joined.map(drop)
+    };
+    // Each view takes 63 KiB, and the group's share is about 830 KiB.
+    let results: Vec<_> = (0..20).map(&mut join).collect();
+    assert_eq!(results[..12], [Ok(()); 12]);
+    assert_eq!(results[14..], [Err(GroupError::CoordinatorFull); 6]);
+    assert!(another_group_can_join(&mut harness));
+    for id in ["0", "1", "2"] {
+        harness.call(Request::ConsumerHeartbeat(Box::new(beat(id, -1))));
+        harness.run_jobs();
+    }
+    Member::matching("0", ".*").beat(&mut harness);
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! Requests and timers that wait for a slow or hung log.
 
 use coordinator::{
-    ConsumerHeartbeat, GroupError, Heartbeat, Request, RequestId, Response, Stability,
+    ConsumerHeartbeat, GroupError, Heartbeat, OffsetCommit, Request, RequestId, Response, Stability,
 };
 
 use crate::consumer::beat;
 use crate::support::{
-    DELAY_MS, Harness, claim, commit, fetch, group, leave, legacy_join, member, modern_join,
-    non_member, static_join, sync,
+    DELAY_MS, Harness, claim, commit, fetch, group, instance, leave, legacy_join, member,
+    modern_join, non_member, static_join, sync,
 };
 
 fn send_beat(harness: &mut Harness, beat: ConsumerHeartbeat) -> RequestId {
@@ -123,12 +123,91 @@ fn a_heartbeat_does_not_pass_a_commit_of_its_member() {
     call_beat(&mut harness, beat("a", 0));
     send_beat(&mut harness, beat("b", 0));
     send_beat(&mut harness, beat("c", 0));
-    let mut last = commit(non_member(), "t", 0, 7);
-    (last.claim.member, last.claim.generation) = (member("a"), 2);
-    let last = harness.send(Request::OffsetCommit(last));
+    let last = harness.send(Request::OffsetCommit(last_commit("a", 2)));
     assert_eq!(call_beat(&mut harness, beat("a", -1)), None);
     let committed = Response::OffsetCommit(Ok(vec![Ok(())]));
     assert_eq!(harness.take_response(last), committed);
+}
+
+#[test]
+fn a_heartbeat_does_not_pass_one_that_its_member_has_abandoned() {
+    let mut harness = Harness::new();
+    call_beat(&mut harness, beat("a", 0));
+    let other = ConsumerHeartbeat {
+        rebalance_timeout_ms: Some(4_000),
+        ..beat("b", 3)
+    };
+    call_beat(&mut harness, beat("b", 0));
+    call_beat(&mut harness, beat("a", 2));
+    send_beat(&mut harness, other);
+    let [abandoned, latest] = ["u", "t"].map(|it| ConsumerHeartbeat {
+        topics: Some([it.parse().unwrap()].into()),
+        ..beat("a", 3)
+    });
+    send_beat(&mut harness, abandoned);
+    assert_eq!(call_beat(&mut harness, latest.clone()), None);
+    let described = harness.call(Request::ConsumerDescribe(group()));
+    let Response::ConsumerDescribe(Ok(described)) = described else {
+        panic!("{described:?}");
+    };
+    let topics = &described.members[0].subscription.topics;
+    assert_eq!(Some(&**topics), latest.topics.as_ref());
+}
+
+#[test]
+fn a_heartbeat_that_has_timed_out_does_not_hold_up_the_next_one() {
+    let mut harness = Harness::new();
+    call_beat(&mut harness, beat("a", 0));
+    let write = harness.send(Request::OffsetCommit(last_commit("a", 2)));
+    let stable = harness.send(fetch("t", 0, Stability::Required));
+    let change = ConsumerHeartbeat {
+        rebalance_timeout_ms: Some(4_000),
+        ..beat("a", 2)
+    };
+    let change = send_beat(&mut harness, change);
+    assert_times_out(&mut harness, &[write, stable, change]);
+    harness.send(fetch("t", 0, Stability::Required));
+    let unchanged = send_beat(&mut harness, beat("a", 2));
+    assert_eq!(harness.take_response(unchanged).error(), None);
+}
+
+fn last_commit(id: &str, epoch: i32) -> OffsetCommit {
+    let mut last = commit(non_member(), "t", 0, 7);
+    (last.claim.member, last.claim.generation) = (member(id), epoch);
+    last
+}
+
+fn static_beat(id: &str, epoch: i32) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        instance: Some(instance("i")),
+        ..beat(id, epoch)
+    }
+}
+
+#[test]
+fn only_the_last_of_a_static_members_joins_and_leaves_in_one_batch_counts() {
+    let unreleased = Some(GroupError::UnreleasedInstance);
+    for (epochs, expected) in [(&[0, -2][..], None), (&[0, -2, 0], unreleased)] {
+        let mut harness = Harness::new();
+        send_beat(&mut harness, beat("other", 0));
+        for epoch in epochs {
+            send_beat(&mut harness, static_beat("old", *epoch));
+        }
+        harness.sync_log();
+        assert_eq!(call_beat(&mut harness, static_beat("new", 0)), expected);
+    }
+}
+
+#[test]
+fn a_static_member_does_not_pass_the_departure_of_its_predecessor() {
+    let mut harness = Harness::new();
+    call_beat(&mut harness, static_beat("old", 0));
+    send_beat(&mut harness, beat("b", 0));
+    send_beat(&mut harness, beat("c", 0));
+    harness.send(Request::OffsetCommit(last_commit("old", 2)));
+    send_beat(&mut harness, static_beat("old", -2));
+    assert_eq!(call_beat(&mut harness, static_beat("new", 0)), None);
+    assert_eq!(harness.offset("t", 0), Some(7));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! ConsumerGroupHeartbeat.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,9 +42,13 @@ impl Draft<'_, '_> {
     /// Decides heartbeats together, so that they share one run of the assignor and one write.
     pub(super) fn heartbeats(&mut self, beats: Vec<(RequestId, Box<ConsumerHeartbeat>)>) {
         let mut accepted = Vec::with_capacity(beats.len());
+        // For each member that has left, the number of heartbeats that were accepted before that.
+        let mut left_after = BTreeMap::new();
         for (request_id, beat) in beats {
             let result = if beat.epoch < 0 {
-                self.leave(&beat)
+                self.leave(&beat).inspect(|_| {
+                    left_after.insert(beat.member.clone(), accepted.len());
+                })
             } else if let Err(error) = self.accept(&beat) {
                 Err(error)
             } else {
@@ -55,14 +60,17 @@ impl Draft<'_, '_> {
         if !(self.has_new_input && self.downgrade()) {
             self.update_target();
         }
-        for (request_id, beat) in accepted {
+        for (index, (request_id, beat)) in accepted.into_iter().enumerate() {
             // A later heartbeat of this batch may have removed the member.
             let result = self.member(&beat.member, None).map(|_| {
                 let before = self.group.state.current(&beat.member);
                 // A member that has missed its epoch learns it first. If the epoch rose again and
                 // that response were lost too, the member would be fenced.
                 let is_behind = beat.epoch != before.epoch && beat.epoch != 0;
-                let has_moved = !is_behind && self.advance(&beat.member, beat.owned.as_ref());
+                // A new epoch would bring back a static member that has left since.
+                let has_left = left_after.get(&beat.member).is_some_and(|it| index < *it);
+                let has_moved =
+                    !is_behind && !has_left && self.advance(&beat.member, beat.owned.as_ref());
                 let after = self.group.state.current(&beat.member);
                 let is_new = has_moved && !after.assigned.keys().eq(before.assigned.keys());
                 self.update_for(&beat, is_new)

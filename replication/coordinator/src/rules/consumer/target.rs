@@ -78,6 +78,7 @@ impl Draft<'_, '_> {
         }
         let group = &mut *self.group;
         (group.ticket, group.views) = (None, plan.views);
+        group.views_bytes = plan.views_bytes;
         group.is_truncated |= plan.is_truncated;
         let (state, mut targets) = (&group.state, plan.targets);
         let latest = state.group_epoch();

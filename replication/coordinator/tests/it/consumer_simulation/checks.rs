@@ -2,7 +2,7 @@
 //! well-behaved member is never fenced. `World` checks that replay gives the live state.
 
 use coordinator::record::{MemberState, Partitions};
-use coordinator::{Catalog, DescribedConsumerGroup, MemberUpdate};
+use coordinator::{Catalog, DescribedConsumerGroup, MemberUpdate, Text};
 
 use super::client::{Client, Kind};
 use super::topics::Topics;
@@ -44,6 +44,21 @@ pub(super) fn gains_are_subscribed(
         for name in gained.filter_map(|it| topics.topic_name(it.topic)) {
             let is_named = subscription.topics.contains(name.as_str());
             assert!(is_named || subscription.pattern.is_some(), "{member:?}");
+        }
+    }
+}
+
+/// No earlier heartbeat replaces a subscription that the coordinator has confirmed.
+pub(super) fn subscriptions_are_kept(clients: &[&Client], group: &DescribedConsumerGroup) {
+    for client in clients.iter().filter(|it| it.is_confirmed()) {
+        if let Some(member) = group.members.iter().find(|it| it.member == client.id) {
+            let stored = &member.subscription;
+            let names = stored.topics.iter().map(Text::as_str);
+            assert_eq!(stored.pattern.is_some(), client.uses_pattern, "{member:?}");
+            assert!(
+                client.uses_pattern || names.eq(client.topics.iter().copied()),
+                "{member:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A simulated consumer of either protocol. It has at most one request in flight.
+//! A simulated consumer of either protocol. It waits for at most one response.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub(super) struct Client {
     pub(super) topics: Vec<&'static str>,
     /// The topics in the last JoinGroup request. The subscription can change while that waits.
     joined_topics: Vec<&'static str>,
-    uses_pattern: bool,
+    pub(super) uses_pattern: bool,
     /// Whether the next heartbeat drops all topics, to which the one after it subscribes again.
     pub(super) pauses: bool,
     subscriber: Subscriber,
@@ -109,6 +109,11 @@ impl Client {
     pub(super) fn wants(&self, name: &str, topics: &Topics) -> bool {
         self.topics.contains(&name)
             && (!self.uses_pattern || topics.may_describe(&self.subscriber, name))
+    }
+
+    /// Returns whether the coordinator has confirmed the client's present subscription.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.reported.is_some() && self.in_flight.is_none()
     }
 
     /// Returns a heartbeat that changes nothing.

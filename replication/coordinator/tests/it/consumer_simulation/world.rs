@@ -264,6 +264,9 @@ impl World {
         described.iter().for_each(checks::state_is_consistent);
         let clients: Vec<_> = self.clients.iter().flatten().collect();
         checks::readers_are_exclusive(&clients, described.as_ref());
+        if let Some(described) = &described {
+            checks::subscriptions_are_kept(&clients, described);
+        }
         let stored = self.coordinator.persistent().group(&group());
         assert!(stored.is_none_or(|it| it.metadata.is_none() || it.consumer.is_none()));
         self.conversions += usize::from(self.was_consumer != described.is_some());
@@ -320,7 +323,17 @@ impl World {
                 let name = self.rng.choose(&NAMES);
                 self.change_permission(name);
             }
+            36..=75 if self.coordinator.is_writing() => self.abandon_heartbeat(index),
             _ => {}
+        }
+    }
+
+    /// Sends a heartbeat that drops all topics, and lets the client go on without its response.
+    fn abandon_heartbeat(&mut self, index: usize) {
+        if let Some(client) = self.clients[index].as_mut().filter(|it| !it.is_classic()) {
+            (client.pauses, client.in_flight, client.next_at) = (true, None, self.ms);
+            let request = client.request(&mut self.rng, &self.topics);
+            self.send(request);
         }
     }
 
