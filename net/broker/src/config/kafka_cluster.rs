@@ -377,6 +377,7 @@ impl Translation<'_> {
         let advertised_origin = self.settings.take("advertised.listeners");
         if let Some(origin) = &listeners {
             self.check_protocols(origin, &clients)?;
+            let has_unnamed = origin.items().any(|it| !it.contains("://"));
             match (clients.first(), self.has_role("broker")) {
                 (Some(it), false) => {
                     let why = format!(
@@ -388,7 +389,9 @@ impl Translation<'_> {
                 (None, true) => return Err(origin.refused("a broker needs a listener for clients")),
                 (None, false) => return Ok(()),
                 // Without a name, the address is refused if other settings promise a protection.
-                (Some(only), true) if clients.len() == 1 && !origin.value().contains("://") => {
+                (Some(only), true)
+                    if clients.len() == 1 && only.name == PLAINTEXT && has_unnamed =>
+                {
                     self.set(origin, "listen", only.address());
                 }
                 (Some(_), true) => self.set(origin, "listen", join(&clients)),

@@ -213,7 +213,10 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
     let mut verbatim = value.trim_end_matches('\r').to_owned();
     // The images copy a variable into a properties file, so Kafka reads two backslashes as one. A
     // rule that failed to match would give a client another principal, without its Deny rules.
-    let is_escaped = !verbatim.replace(r"\\", "").contains('\\');
+    // Beside single backslashes, `\\w` still shows the escaping, because no subject has `\w` in it.
+    let is_class = |after: &str| after.starts_with(|it: char| it.is_ascii_alphabetic());
+    let is_escaped =
+        !verbatim.replace(r"\\", "").contains('\\') || verbatim.split(r"\\").skip(1).any(is_class);
     if is_escaped && normalized(&property).ends_with("ssl.principal.mapping.rules") {
         verbatim = verbatim.replace(r"\\", r"\");
     }
@@ -222,6 +225,19 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
         name,
         property,
         verbatim,
+    })
+}
+
+/// Returns whether a listener has a setting that overrides `KAFKA_TLS_CLIENT_AUTH`.
+fn has_own_client_auth(settings: &[KafkaSetting], listener: &str) -> bool {
+    let listener = normalized(listener);
+    let keys = [
+        format!("tls.{listener}.client.auth"),
+        format!("listener.name.{listener}.ssl.client.auth"),
+    ];
+    settings.iter().any(|it| {
+        let value = it.value().to_ascii_lowercase();
+        keys.contains(&it.key()) && matches!(&*value, "none" | "requested" | "required")
     })
 }
 
@@ -240,9 +256,12 @@ pub(super) fn check_client_auth(
         let is_open = |it: &&ListenerSecurity| {
             let is_meant = match name.strip_suffix('.') {
                 Some(name) => it.protocol.has_tls() && name == normalized(&it.name),
-                None => it.protocol == Protocol::Ssl,
+                None => it.protocol == Protocol::Ssl && !has_own_client_auth(settings, &it.name),
             };
-            is_meant && security.client_auth(it) == ClientAuth::None
+            let actual = security.client_auth(it);
+            let is_weaker = actual == ClientAuth::None
+                || actual == ClientAuth::Requested && value == "required";
+            is_meant && is_weaker
         };
         if let Some(open) = security.listeners().iter().find(is_open) {
             let listener = open.name.to_ascii_lowercase();

@@ -233,10 +233,12 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
     ] {
         let fallback = [("RIVERRUN_FALLBACK_LISTEN", "h:1")];
         let advertised = [("KAFKA_ADVERTISED_LISTENERS", "h:1")];
+        let combined = b"listeners=h:1,C://h:2\ncontroller.listener.names=C";
         for refused in [
             load(ConfigText::Toml(b"listen='h:1'"), &[], &[protection]),
             load(ConfigText::Properties(b"listen=h:1"), &[], &[protection]),
             load(ConfigText::Properties(b"listeners=h:1"), &[], &[protection]),
+            load(ConfigText::Properties(combined), &[], &[protection]),
             load(ConfigText::None, &advertised, &[protection]),
             load(ConfigText::None, &fallback, &[protection]),
             load(
@@ -269,6 +271,8 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
 #[test]
 fn bitnamis_request_for_client_certificates_is_never_ignored() {
     let (general, own) = ("KAFKA_TLS_CLIENT_AUTH", "KAFKA_TLS_SASL_SSL_CLIENT_AUTH");
+    let requested = "ssl.client.auth=requested";
+    let exempt = "listener.name.ssl.ssl.client.auth=none";
     for (protocol, more, name, value, is_refused) in [
         ("SSL", "", general, "required", true),
         ("SSL", "", general, "requested", true),
@@ -280,6 +284,9 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
             "required",
             false,
         ),
+        ("SSL", requested, general, "required", true),
+        ("SSL", requested, general, "requested", false),
+        ("SSL", exempt, general, "required", false),
         ("SSL", "", general, "none", false),
         ("SSL", "", own, "required", false),
         ("PLAINTEXT", "", general, "required", false),
@@ -289,6 +296,8 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
         let seen = error.map(|it| it.contains(".ssl.client.auth"));
         assert_eq!(seen, is_refused.then_some(true), "{text} {name}={value}");
     }
+    let variables = [(general, "required"), ("KAFKA_TLS_SSL_CLIENT_AUTH", "none")];
+    assert!(properties("listeners=SSL://:1", &variables).is_ok());
 }
 
 #[test]
@@ -296,6 +305,7 @@ fn mapping_rules_in_a_variable_have_the_escapes_of_a_properties_file() {
     for (name, pattern) in [
         ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\\w+)\\\\,.*"),
         ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\w+)\\,.*"),
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\\w+)\\\\\,.*"),
         ("RIVERRUN_SSL_PRINCIPAL_MAPPING_RULES", r"([a-z]+)\\,.*"),
     ] {
         let rules = format!("RULE:CN={pattern}/$1/,DEFAULT");
