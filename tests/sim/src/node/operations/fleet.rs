@@ -47,6 +47,8 @@ pub(super) struct Backup {
 pub(super) struct Fleet<'a> {
     /// A node that the only listed voter also lists, so that it joins instead of bootstrapping.
     pub(super) also_listed: Option<NodeId>,
+    /// One of several voters that lists it too, because the quorum was recovered on that broker.
+    pub(super) guide: Option<NodeId>,
     plan: Plan,
     hosts: BTreeMap<NodeId, Host<'a>>,
 }
@@ -72,6 +74,7 @@ impl<'a> Fleet<'a> {
         let hosts = (1..).zip(hosts(simulation, plan.hosts()));
         Self {
             also_listed: None,
+            guide: None,
             plan: plan.clone(),
             hosts: hosts.map(host).collect(),
         }
@@ -169,10 +172,9 @@ impl<'a> Fleet<'a> {
         if has_voters {
             let voter = |voter: &NodeId| format!("{voter}@{}", address(&self.hosts[voter]));
             let mut listed = self.listed();
-            listed.extend(
-                self.also_listed
-                    .filter(|&it| listed == [node] && it != node),
-            );
+            let lists_more = listed == [node] || self.guide == Some(node);
+            let more = self.also_listed.filter(|it| !listed.contains(it));
+            listed.extend(more.filter(|_| lists_more));
             let voters: Vec<String> = listed.iter().map(voter).collect();
             if !self.plan.is_broker(node) {
                 settings.push("process.roles=controller".to_owned());

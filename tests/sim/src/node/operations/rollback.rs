@@ -219,6 +219,10 @@ impl Run<'_> {
         self.run_recovery_command(survivor)?;
         self.fleet.clear_metadata(node);
         self.fleet.also_listed = Some(survivor);
+        let listed = self.fleet.listed();
+        if listed.len() > 1 && !listed.contains(&survivor) {
+            self.fleet.guide = Some(node);
+        }
         self.start(survivor);
         for member in self.fleet.select(|it| it.is_member && !it.is_started) {
             self.start(member);
@@ -227,10 +231,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Restarts the only listed voter with its usual configuration, once it has joined the cluster.
+    /// Restarts the voter that lists another node with its usual configuration, once it has joined
+    /// the cluster.
     pub(super) fn restore_usual_voters(&mut self) -> Checked {
         let listed = self.fleet.listed();
-        if let (Some(_), &[node]) = (self.fleet.also_listed, &listed[..])
+        let sole = (listed.len() == 1).then(|| listed[0]);
+        if let (Some(_), Some(node)) = (self.fleet.also_listed, self.fleet.guide.take().or(sole))
             && self.fleet.host(node).is_started
         {
             self.wait_until(HEALING_TIMEOUT, |run| {
