@@ -175,13 +175,16 @@ impl Translation<'_> {
 
     /// Returns whether the setup encrypts, authenticates or authorizes anything.
     fn is_secured(&self) -> bool {
+        self.has_secure_protocol() || self.value("authorizer.class.name").is_some()
+    }
+
+    fn has_secure_protocol(&self) -> bool {
         let names = self.listeners.iter().map(|it| it.name.clone());
         let names = names.chain(self.controller_names.iter().cloned());
         let mut protocols = names
             .map(|name| self.protocol(&name))
             .chain(self.settings.words("security.inter.broker.protocol"));
         protocols.any(|it| SECURE_PROTOCOLS.contains(&&*it))
-            || self.value("authorizer.class.name").is_some()
     }
 
     /// Translates the voters and the address for other nodes. Returns whether there is a cluster.
@@ -378,6 +381,11 @@ impl Translation<'_> {
         if let Some(origin) = &listeners {
             self.check_protocols(origin, &clients)?;
             let has_unnamed = origin.items().any(|it| !it.contains("://"));
+            if has_unnamed && self.protocol(PLAINTEXT) == PLAINTEXT && self.has_secure_protocol() {
+                return Err(origin.refused(
+                    "an address has no name, so it would serve plaintext; write its protocol before it, which may be PLAINTEXT://",
+                ));
+            }
             match (clients.first(), self.has_role("broker")) {
                 (Some(it), false) => {
                     let why = format!(

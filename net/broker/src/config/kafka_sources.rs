@@ -28,6 +28,8 @@ const NOT_SETTINGS: &[&str] = &[
     "BROKERS",
 ];
 
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+
 /// One setting in Kafka's terms.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KafkaSetting {
@@ -213,11 +215,7 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
     let mut verbatim = value.trim_end_matches('\r').to_owned();
     // The images copy a variable into a properties file, so Kafka reads two backslashes as one. A
     // rule that failed to match would give a client another principal, without its Deny rules.
-    // Beside single backslashes, `\\w` still shows the escaping, because no subject has `\w` in it.
-    let is_class = |after: &str| after.starts_with(|it: char| it.is_ascii_alphabetic());
-    let is_escaped =
-        !verbatim.replace(r"\\", "").contains('\\') || verbatim.split(r"\\").skip(1).any(is_class);
-    if is_escaped && normalized(&property).ends_with("ssl.principal.mapping.rules") {
+    if normalized(&property).ends_with(MAPPING_RULES) {
         verbatim = verbatim.replace(r"\\", r"\");
     }
     Some(KafkaSetting {
@@ -226,6 +224,25 @@ fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {
         property,
         verbatim,
     })
+}
+
+/// Fails if a variable has mapping rules whose backslashes the images do not all read alike.
+pub(super) fn check_mapping_rules(environment: &[(String, String)]) -> Result<(), NodeConfigError> {
+    for variable @ (_, raw) in environment {
+        let setting = read_variable(variable).filter(|it| it.key().ends_with(MAPPING_RULES));
+        let Some(setting) = setting else {
+            continue;
+        };
+        let is_mixed = raw.contains(r"\\") && raw.replace(r"\\", "").contains('\\');
+        // Some of Bitnami's scripts halve the backslashes once more.
+        let is_doubled_twice = setting.name.starts_with("KAFKA_CFG_") && raw.contains(r"\\\\");
+        if is_mixed || is_doubled_twice {
+            return Err(setting.refused(
+                "its backslashes are ambiguous; move the rules, without doubling, to a RIVERRUN_ variable",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a listener has a setting that overrides `KAFKA_TLS_CLIENT_AUTH`.
@@ -247,10 +264,24 @@ pub(super) fn check_client_auth(
     settings: &[KafkaSetting],
     security: &Security,
 ) -> Result<(), NodeConfigError> {
+    let is_given = |it: &KafkaSetting| it.key() == "tls.client.auth" && !it.value().is_empty();
+    let is_unset = |it: &ListenerSecurity| {
+        it.protocol == Protocol::Ssl
+            && !security.listener(&it.name).has_client_auth()
+            && !has_own_client_auth(settings, &it.name)
+    };
+    if let Some(origin) = settings.iter().find(|it| it.name == "KAFKA_CFG_LISTENERS")
+        && !settings.iter().any(is_given)
+        && security.listeners().iter().any(is_unset)
+    {
+        return Err(origin.refused(
+            "Bitnami's image requires client certificates by default; set ssl.client.auth to required or none",
+        ));
+    }
     for setting in settings {
         let (key, value) = (setting.key(), setting.value().to_ascii_lowercase());
         let name = (key.strip_prefix("tls.")).and_then(|it| it.strip_suffix("client.auth"));
-        let Some(name) = name.filter(|_| matches!(&*value, "required" | "requested")) else {
+        let Some(name) = name.filter(|_| !matches!(&*value, "" | "none")) else {
             continue;
         };
         let is_open = |it: &&ListenerSecurity| {
@@ -260,7 +291,7 @@ pub(super) fn check_client_auth(
             };
             let actual = security.client_auth(it);
             let is_weaker = actual == ClientAuth::None
-                || actual == ClientAuth::Requested && value == "required";
+                || actual == ClientAuth::Requested && value != "requested";
             is_meant && is_weaker
         };
         if let Some(open) = security.listeners().iter().find(is_open) {

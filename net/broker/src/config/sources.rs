@@ -6,7 +6,8 @@ use sasl::providers;
 use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::kafka_cluster::Context;
 use super::kafka_sources::{
-    KafkaSetting, check_client_auth, is_of_service, read_properties, read_variables, variable_name,
+    KafkaSetting, check_client_auth, check_mapping_rules, is_of_service, read_properties,
+    read_variables, variable_name,
 };
 use super::node::{self, NodeConfig};
 use super::placeholders::{RawSetting, Resolver};
@@ -135,6 +136,9 @@ impl<'a> Sources<'a> {
         environment: &[(String, String)],
         resolver: &Resolver,
     ) -> Result<(NodeConfig, Vec<Ignored>), NodeConfigError> {
+        if self.toml.is_none() {
+            check_mapping_rules(environment)?;
+        }
         let (mut given, mut ignored) = self.interpret_file(environment, resolver)?;
         for variable in &self.variables {
             variable.apply(&mut given, &mut ignored, resolver)?;

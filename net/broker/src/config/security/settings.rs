@@ -274,6 +274,10 @@ impl<'a> Scope<'a> {
         MappingRules::parse(self.text(KEY).unwrap_or_default())
     }
 
+    pub(in crate::config) fn has_client_auth(&self) -> bool {
+        self.text("ssl.client.auth").is_some()
+    }
+
     pub(crate) fn client_auth(&self) -> ClientAuth {
         match self.text("ssl.client.auth") {
             Some("required") => ClientAuth::Required,

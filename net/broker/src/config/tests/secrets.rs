@@ -259,6 +259,14 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
             NodeConfig::parse("", &[accepted, &[protection]].concat()).unwrap();
         }
     }
+    for text in [
+        "listeners=SASL_PLAINTEXT://h:1,h:2",
+        "listeners=h:2,SSL://h:1",
+        "listeners=h:1\nsecurity.inter.broker.protocol=SASL_PLAINTEXT",
+    ] {
+        let error = properties(text, &[]).unwrap_err();
+        assert!(error.contains("has no name"), "{text}: {error}");
+    }
     for harmless in [
         "admin.ssl.keystore.location=/k",
         "ssl.client.auth=none",
@@ -287,6 +295,8 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
         ("SSL", requested, general, "required", true),
         ("SSL", requested, general, "requested", false),
         ("SSL", exempt, general, "required", false),
+        ("SSL", "", general, "true", true),
+        ("SSL", requested, general, "require", true),
         ("SSL", "", general, "none", false),
         ("SSL", "", own, "required", false),
         ("PLAINTEXT", "", general, "required", false),
@@ -298,20 +308,35 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
     }
     let variables = [(general, "required"), ("KAFKA_TLS_SSL_CLIENT_AUTH", "none")];
     assert!(properties("listeners=SSL://:1", &variables).is_ok());
+
+    let listeners = ("KAFKA_CFG_LISTENERS", "SSL://:1");
+    let error = properties("", &[listeners]).unwrap_err();
+    assert!(error.contains("certificates by default"), "{error}");
+    for choice in [(general, "none"), ("KAFKA_CFG_SSL_CLIENT_AUTH", "none")] {
+        properties("", &[listeners, choice]).unwrap();
+    }
 }
 
 #[test]
 fn mapping_rules_in_a_variable_have_the_escapes_of_a_properties_file() {
     for (name, pattern) in [
         ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\\w+)\\\\,.*"),
-        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\w+)\\,.*"),
-        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\\w+)\\\\\,.*"),
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\w+)\W,.*"),
         ("RIVERRUN_SSL_PRINCIPAL_MAPPING_RULES", r"([a-z]+)\\,.*"),
     ] {
         let rules = format!("RULE:CN={pattern}/$1/,DEFAULT");
         let (config, _) = properties("listeners=SSL://:1", &[(name, &rules)]).unwrap();
         let rules = config.security.listener("SSL").mapping_rules().unwrap();
         assert_eq!(rules.apply(r"CN=bob\,b").unwrap(), "bob", "{pattern}");
+    }
+    for (name, pattern) in [
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(\w+)\\,.*"),
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"(.*)\\.example\,.*"),
+        ("KAFKA_CFG_SSL_PRINCIPAL_MAPPING_RULES", r"(\\\\w+)"),
+    ] {
+        let rules = format!("RULE:CN={pattern}/$1/,DEFAULT");
+        let error = properties("listeners=SSL://:1", &[(name, &rules)]).unwrap_err();
+        assert!(error.contains("ambiguous"), "{pattern}: {error}");
     }
 }
 
