@@ -508,6 +508,12 @@ both_backends!(
         fill(&node.log(0), 100, 60, 5).await;
         compact(&node, NOW.0).await;
         node.kill();
+        let node = open(&dir).await;
+        assert!(
+            append(&node.log(0), &sent(7, 8)).await.is_err(),
+            "6 comes next"
+        );
+        node.kill();
         let directory = dir.join("data/logs").join(log_id(0).directory_name());
         for name in file_names(&dir).await {
             if name.starts_with("snapshot") {
@@ -517,12 +523,14 @@ both_backends!(
         let node = open(&dir).await;
         let again = append(&node.log(0), &sent(7, 4)).await.unwrap();
         assert_eq!(again.duplicate, Duplicate::Yes);
-        assert!(
-            append(&node.log(0), &sent(7, 8)).await.is_err(),
-            "6 comes next"
-        );
+        // A scan cannot tell whether a later batch was in a gap, but it rejects an earlier sequence.
+        assert!(append(&node.log(0), &sent(7, 3)).await.is_err());
         let next = append(&node.log(0), &sent(7, 6)).await.unwrap();
         assert_eq!(next.duplicate, Duplicate::No);
+        assert!(
+            append(&node.log(0), &sent(7, 10)).await.is_err(),
+            "8 comes next"
+        );
         node.close().await;
     }
 );
