@@ -108,14 +108,17 @@ fn a_partition_moves_past_the_epochs_of_a_node_whose_changes_were_undone() {
     nodes.kill(2);
     // Each start without node 2 skips epochs, so this history gets further than the next one.
     for _ in 0..3 {
-        [1, 3].into_iter().for_each(|id| nodes.kill(id));
-        [1, 3].into_iter().for_each(|id| nodes.spawn(id, &[]));
+        nodes.kill(1);
+        nodes.kill(3);
+        nodes.spawn(1, &[]);
+        nodes.spawn(3, &[]);
         nodes.await_log(1, " ready");
         nodes.await_log(3, " ready");
     }
     nodes.run_ok("produce t", b"second\n");
     let undone = epoch(&nodes);
-    [1, 3].into_iter().for_each(|id| nodes.kill(id));
+    nodes.kill(1);
+    nodes.kill(3);
     restore(&nodes.data(1));
     (1..=2).for_each(|id| nodes.spawn(id, &[]));
     (1..=2).for_each(|id| drop(nodes.await_log(id, " ready")));

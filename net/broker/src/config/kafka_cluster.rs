@@ -381,11 +381,6 @@ impl Translation<'_> {
         if let Some(origin) = &listeners {
             self.check_protocols(origin, &clients)?;
             let has_unnamed = origin.items().any(|it| !it.contains("://"));
-            if has_unnamed && self.protocol(PLAINTEXT) == PLAINTEXT && self.has_secure_protocol() {
-                return Err(origin.refused(
-                    "an address has no name, so it would serve plaintext; write its protocol before it, which may be PLAINTEXT://",
-                ));
-            }
             match (clients.first(), self.has_role("broker")) {
                 (Some(it), false) => {
                     let why = format!(
@@ -447,6 +442,12 @@ impl Translation<'_> {
         origin: &KafkaSetting,
         clients: &[Listener],
     ) -> Result<(), NodeConfigError> {
+        let has_unnamed = origin.items().any(|it| !it.contains("://"));
+        if has_unnamed && self.protocol(PLAINTEXT) == PLAINTEXT && self.has_secure_protocol() {
+            return Err(origin.refused(
+                    "an address has no name, so it would serve plaintext; write its protocol before it, which may be PLAINTEXT://",
+                ));
+        }
         for Listener { name, .. } in clients {
             let protocol = self.protocol(name);
             if protocol != PLAINTEXT && !SECURE_PROTOCOLS.contains(&&*protocol) {

@@ -302,7 +302,9 @@ fn no_group_takes_all_memory_with_members_matches_or_partitions() {
 #[test]
 fn the_matches_of_members_with_different_permissions_count_against_the_memory_limit() {
     let (mut harness, names) = (small_coordinator(), long_names(300));
-    names.iter().for_each(|it| harness.topics.create(it, 1));
+    for name in &names {
+        harness.topics.create(name, 1);
+    }
     let mut join = |index: usize| {
         let user = index.to_string();
         harness.topics.toggle_denial(&user, &names[index]);

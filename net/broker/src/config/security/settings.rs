@@ -275,7 +275,7 @@ impl<'a> Scope<'a> {
     }
 
     pub(in crate::config) fn has_client_auth(&self) -> bool {
-        self.entry("ssl.client.auth").is_some()
+        self.secret("ssl.client.auth").is_some()
     }
 
     pub(crate) fn client_auth(&self) -> ClientAuth {

@@ -25,6 +25,7 @@ pub(super) enum Risk {
     Taken,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Rollback {
     pub(super) node: NodeId,
     /// The other node that had the latest metadata.
