@@ -6,6 +6,7 @@ import threading
 import time
 from collections import defaultdict
 from contextlib import suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -221,8 +222,10 @@ class Traffic:
                     topics[name] = False
                 self.last_changed = began
             except KafkaException:
-                # The change may still have been applied.
-                pass
+                # The change may still have been applied. Unlike Java's admin client, librdkafka looks for another
+                # controller only every ten seconds, unless the application asks for metadata.
+                with suppress(KafkaException):
+                    admin.list_topics(timeout=1)
             time.sleep(TOPIC_SECONDS)
         self.history.final_topics = set(admin.list_topics(timeout=10).topics)
 
