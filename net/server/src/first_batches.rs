@@ -115,8 +115,10 @@ impl FirstBatches {
             | ErrorCode::RequestTimedOut
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId => first.error = Some(code),
-            // These would be false for a batch that is sound and was not appended.
-            ErrorCode::NotEnoughReplicasAfterAppend | ErrorCode::CorruptMessage => {}
+            // These would be false for a batch that is sound and was not appended, so later batches
+            // could not be told to retry. The log or its shard keeps them behind such a first batch.
+            ErrorCode::NotEnoughReplicasAfterAppend | ErrorCode::CorruptMessage
+                if first.error.is_some() => {}
             _ => {
                 self.0.remove(&key);
             }
@@ -220,6 +222,24 @@ mod tests {
             assert_eq!(batches.record_result(&topic("a"), 0, refusal), None);
             assert!(batches.is_behind(&topic("a"), 0, sequence(1), NOW));
             assert_eq!(batches.record_result(&topic("a"), 0, gap), Some(refusal));
+        }
+    }
+
+    #[test]
+    fn a_batch_that_reached_the_log_holds_nothing_back_after_its_response() {
+        for code in [
+            ErrorCode::CorruptMessage,
+            ErrorCode::NotEnoughReplicasAfterAppend,
+        ] {
+            // Another leader stores the batch, and the client returns with the next one.
+            let mut batches = after(2);
+            batches.record_result(&topic("a"), 0, code);
+            assert!(!batches.is_behind(&topic("a"), 0, sequence(3), NOW));
+
+            let mut batches = after(2);
+            batches.record_result(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
+            batches.record_result(&topic("a"), 0, code);
+            assert!(batches.is_behind(&topic("a"), 0, sequence(4), NOW));
         }
     }
 
