@@ -98,6 +98,18 @@ impl Log {
         })
     }
 
+    /// Returns whether the log had records, and the files of all of them are known to be missing.
+    pub fn has_lost_all_records(&self) -> bool {
+        let state = self.core.state.borrow();
+        let mut lost_until = state.start;
+        for (base, missing) in state.missing_from(state.start) {
+            if base <= lost_until {
+                lost_until = missing.next;
+            }
+        }
+        state.start < state.end && lost_until >= state.end
+    }
+
     /// Records a read error as the log's fault, and returns it.
     pub(crate) fn record_error(&self, error: ReadError) -> ReadError {
         health::record_read_error(&self.shared, &self.core, &error);
