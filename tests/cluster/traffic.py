@@ -6,7 +6,6 @@ import threading
 import time
 from collections import defaultdict
 from contextlib import suppress
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 

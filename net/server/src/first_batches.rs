@@ -108,17 +108,20 @@ impl FirstBatches {
         let key = key(topic, partition);
         let first = self.0.get_mut(&key)?;
         match code {
-            ErrorCode::OutOfOrderSequenceNumber => return first.follower.and(first.error),
+            ErrorCode::OutOfOrderSequenceNumber if first.error.is_some() => {
+                return first.follower.and(first.error);
+            }
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::KafkaStorageError
             | ErrorCode::RequestTimedOut
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId => first.error = Some(code),
-            // These would be false for a batch that is sound and was not appended, so later batches
-            // could not be told to retry. The log or its shard keeps them behind such a first batch.
+            // These would be false for a batch that is sound and was not appended.
             ErrorCode::NotEnoughReplicasAfterAppend | ErrorCode::CorruptMessage
                 if first.error.is_some() => {}
+            // Without an error to repeat, a later batch could not be told to retry. The log or its
+            // shard keeps it behind a first batch that may still be retried.
             _ => {
                 self.0.remove(&key);
             }
@@ -230,6 +233,7 @@ mod tests {
         for code in [
             ErrorCode::CorruptMessage,
             ErrorCode::NotEnoughReplicasAfterAppend,
+            ErrorCode::OutOfOrderSequenceNumber,
         ] {
             // Another leader stores the batch, and the client returns with the next one.
             let mut batches = after(2);

@@ -190,6 +190,8 @@ pub(super) fn variable_name(name: &str) -> String {
 /// Returns the broker settings among the variables. Bitnami's `KAFKA_CFG_*` come last, so they win.
 pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetting> {
     let mut settings: Vec<_> = environment.iter().filter_map(read_variable).collect();
+    // An unset variable of a Compose file is empty, and must not erase the file's requirement.
+    settings.retain(|it| !(it.value().is_empty() && it.key().ends_with("ssl.client.auth")));
     settings.sort_by_key(|it| it.name.starts_with("KAFKA_CFG_"));
     settings
 }
@@ -237,6 +239,11 @@ pub(super) fn check_mapping_rules(environment: &[(String, String)]) -> Result<()
         // Some of Bitnami's scripts halve the backslashes once more.
         let is_doubled_twice = setting.name.starts_with("KAFKA_CFG_") && raw.contains(r"\\\\");
         if is_mixed || is_doubled_twice {
+            let verbatim = raw.clone();
+            let setting = KafkaSetting {
+                verbatim,
+                ..setting
+            };
             return Err(setting.refused(
                 "its backslashes are ambiguous; move the rules, without doubling, to a RIVERRUN_ variable",
             ));

@@ -309,6 +309,11 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
     let variables = [(general, "required"), ("KAFKA_TLS_SSL_CLIENT_AUTH", "none")];
     assert!(properties("listeners=SSL://:1", &variables).is_ok());
 
+    let text = "listeners=SSL://:1\nssl.client.auth=required";
+    let (config, _) = properties(text, &[("KAFKA_SSL_CLIENT_AUTH", "")]).unwrap();
+    let kept = config.security.listener("SSL").text("ssl.client.auth");
+    assert_eq!(kept, Some("required"));
+
     let listeners = ("KAFKA_CFG_LISTENERS", "SSL://:1");
     let error = properties("", &[listeners]).unwrap_err();
     assert!(error.contains("certificates by default"), "{error}");
