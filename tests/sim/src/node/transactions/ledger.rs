@@ -101,6 +101,18 @@ impl Ledger {
         }
     }
 
+    /// Returns the first offset of the transaction that has a record at `offset`, or `offset` if no
+    /// such record is known.
+    pub(super) fn start_of_transaction(&self, partition: Partition, offset: i64) -> i64 {
+        let transaction_of = |number: &RecordNumber| self.records[*number].transaction;
+        let wanted = self.by_offset.get(&(partition, offset)).map(transaction_of);
+        let mut earlier = self
+            .by_offset
+            .range((partition, 0)..(partition, offset.max(0)));
+        let first = earlier.find(|(_, number)| Some(transaction_of(number)) == wanted);
+        first.map_or(offset, |(&(_, first), _)| first)
+    }
+
     /// Checks a record that a `read_committed` fetch returned, as visible or as aborted.
     pub(super) fn see(
         &mut self,

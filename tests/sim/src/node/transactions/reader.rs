@@ -11,7 +11,7 @@ use super::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
 use super::ledger::RecordNumber;
 use super::producer::TIMEOUT;
 use super::stable::Offsets;
-use super::topics::{Partition, RECREATED};
+use super::topics::{COMPACTED, Partition, RECREATED};
 use crate::node::link::pause;
 
 /// The last version of Fetch that only leaders serve.
@@ -184,12 +184,15 @@ fn decode(
         return Err(format!("a response has {offsets:?}"));
     }
     if partition.0 != RECREATED {
-        shared
-            .stable
-            .borrow_mut()
-            .entry(partition)
-            .or_default()
-            .check(offsets)?;
+        let mut compared = offsets;
+        // After a restart, the high watermark can fall back below a marker. A replica that has
+        // compacted that transaction finds it open from its first remaining batch.
+        if partition.0 == COMPACTED && offsets.last_stable < offsets.high_watermark {
+            let ledger = shared.ledger.borrow();
+            compared.last_stable = ledger.start_of_transaction(partition, offsets.last_stable);
+        }
+        let mut stable = shared.stable.borrow_mut();
+        stable.entry(partition).or_default().check(compared)?;
     }
     let mut read = Read {
         visible: Vec::new(),
