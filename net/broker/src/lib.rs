@@ -6,11 +6,11 @@
 //! `cargo tidy` checks.
 
 mod admin;
-mod alarm;
 mod api;
 pub mod causes;
 pub mod config;
 pub mod controller;
+mod coordinators;
 mod fetch;
 mod groups;
 pub mod http;

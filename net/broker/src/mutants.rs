@@ -55,7 +55,7 @@ types::mutants! {
         /// A node that refuses a partition names itself as its leader in the error response.
         StaleLeaderHinted,
         /// A leader that reaches the controller but none of its followers keeps its partitions.
-        DesertedLeaderStays,
+        LeaderWithoutFollowersStays,
         /// A leader whose disk is slow keeps its partitions.
         SlowLeaderStays,
         /// A leader whose disk is slow hands over even if its followers are just as slow.

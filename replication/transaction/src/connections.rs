@@ -53,7 +53,8 @@ impl Connections {
     ) -> Result<(), TransactionError> {
         // Version 2 writes do not use this connection, so there the previous EndTxn shows which one
         // is current.
-        let newest = if writes == Protocol::V2 && !is_on(Mutant::MixedEndOnOlderConnection) {
+        let newest = if writes == Protocol::V2 && !is_on(Mutant::EndAfterV2WritesOnOlderConnection)
+        {
             self.added_on.max(self.ended_on)
         } else {
             self.added_on

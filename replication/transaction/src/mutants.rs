@@ -32,9 +32,9 @@ types::mutants! {
         /// A version 1 EndTxn is accepted from an abandoned connection.
         EndOnOlderConnection,
         /// The same, but only for a transaction with version 2 writes.
-        MixedEndOnOlderConnection,
+        EndAfterV2WritesOnOlderConnection,
         /// A version 1 EndTxn after version 2 writes succeeds before the markers are committed.
-        MixedEndBeforeMarkers,
+        EndAfterV2WritesBeforeMarkers,
         /// A version 1 batch is appended without a confirmation.
         BatchWithoutConfirmation,
         /// A confirmation is accepted although a later marker is in the log.

@@ -31,7 +31,7 @@ const IS_COMPLETE: u8 = 8;
 /// The deciders by their stored numbers.
 const DECIDERS: [Decider; 4] = [
     Decider::V1,
-    Decider::Mixed,
+    Decider::V1AfterV2Writes,
     Decider::V2,
     Decider::Coordinator,
 ];

@@ -165,7 +165,7 @@ fn decide(
         return Step::Wait;
     }
     let (producer, marker_epoch) = match by {
-        Decider::V1 | Decider::Mixed => (state.producer, state.producer.epoch),
+        Decider::V1 | Decider::V1AfterV2Writes => (state.producer, state.producer.epoch),
         Decider::V2 | Decider::Coordinator => match scope.bump(state.producer) {
             Some(next) => {
                 let epoch = state.producer.epoch.0.saturating_add(1);
@@ -180,7 +180,7 @@ fn decide(
         timeout: state.timeout,
         phase: Phase::Prepare,
         protocol: match by {
-            Decider::V1 | Decider::Mixed => Protocol::V1,
+            Decider::V1 | Decider::V1AfterV2Writes => Protocol::V1,
             Decider::V2 | Decider::Coordinator => Protocol::V2,
         },
         partitions: Partitions::new(),
@@ -428,7 +428,7 @@ fn end(
             }
             let by = match state.protocol {
                 Protocol::V1 => Decider::V1,
-                Protocol::V2 => Decider::Mixed,
+                Protocol::V2 => Decider::V1AfterV2Writes,
             };
             decide(entry, scope, result, by, None)
         }
@@ -436,7 +436,8 @@ fn end(
             Some(decision) if decision.result == result => {
                 // The next version 2 batch would have the same epoch and need no addition, so only
                 // the marker can separate it from this transaction.
-                let waits = decision.by == Decider::Mixed && !is_on(Mutant::MixedEndBeforeMarkers);
+                let waits = decision.by == Decider::V1AfterV2Writes
+                    && !is_on(Mutant::EndAfterV2WritesBeforeMarkers);
                 if waits && !entry.unmarked.is_empty() {
                     return Step::Wait;
                 }

@@ -60,7 +60,7 @@ pub enum Decider {
     /// A version 1 EndTxn, which keeps the epoch.
     V1,
     /// A version 1 EndTxn for a transaction with version 2 writes.
-    Mixed,
+    V1AfterV2Writes,
     /// A version 2 EndTxn.
     V2,
     /// A timeout, InitProducerId or an operator.

@@ -188,8 +188,8 @@ const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Broker(Broker::StaleLeaderHinted),
     ),
     (
-        "deserted-leader-stays",
-        Mutant::Broker(Broker::DesertedLeaderStays),
+        "leader-without-followers-stays",
+        Mutant::Broker(Broker::LeaderWithoutFollowersStays),
     ),
     ("slow-leader-stays", Mutant::Broker(Broker::SlowLeaderStays)),
     (

@@ -13,7 +13,7 @@ use wire::messages::create_topics;
 use super::topics;
 use crate::api::{Access, Caller, RequestContext};
 use crate::config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
-use crate::controller::forwarding;
+use crate::controller::{ControllerClient, forwarding};
 use crate::shard::Shard;
 
 /// Long enough to cover a controller election.
@@ -28,13 +28,21 @@ const TRANSACTIONS_MIN_ISR: usize = 2;
 pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 
 /// Creates internal topics on the node's own behalf, as [`create_as`] does.
-pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
-    create_as(shard, &Caller::NODE, names).await
+pub(crate) async fn create(
+    shard: &Shard,
+    controller: &ControllerClient,
+    names: &[&str],
+) -> Failures {
+    create_as(shard, controller, &Caller::NODE, names).await
 }
 
 /// Creates the topics that a client has asked for and may create, as [`create_as`] does. The caller
 /// audits those that were created.
-pub(crate) async fn create_for(context: &RequestContext<'_>, names: &[&str]) -> Failures {
+pub(crate) async fn create_for(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    names: &[&str],
+) -> Failures {
     if names.is_empty() {
         return Failures::new();
     }
@@ -43,7 +51,7 @@ pub(crate) async fn create_for(context: &RequestContext<'_>, names: &[&str]) -> 
         let failure = |&name: &&str| (name.to_owned(), (ErrorCode::LeaderNotAvailable, None));
         return names.iter().map(failure).collect();
     };
-    let failures = create_as(context.shard, &context.caller(), names).await;
+    let failures = create_as(context.shard, controller, &context.caller(), names).await;
     if (failures.values()).all(|it| it.0 != ErrorCode::LeaderNotAvailable) {
         change.finish(ErrorCode::None.code());
     }
@@ -52,7 +60,12 @@ pub(crate) async fn create_for(context: &RequestContext<'_>, names: &[&str]) -> 
 
 /// Creates topics with the default settings. It is not a failure if a concurrent request has
 /// already created a topic. A controller on another node checks the ACLs of `caller` again.
-async fn create_as(shard: &Shard, caller: &Caller, names: &[&str]) -> Failures {
+async fn create_as(
+    shard: &Shard,
+    controller: &ControllerClient,
+    caller: &Caller,
+    names: &[&str],
+) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (internal, others): (Vec<&str>, Vec<&str>) =
         names.iter().partition(|&&name| is_internal(name));
@@ -64,10 +77,10 @@ async fn create_as(shard: &Shard, caller: &Caller, names: &[&str]) -> Failures {
             timeout_ms: TIMEOUT_MS.into(),
             ..Default::default()
         };
-        let response = match forwarding::create_topics(shard, caller, body.clone(), deadline).await
-        {
+        let sent = forwarding::create_topics(shard, controller, caller, body.clone(), deadline);
+        let response = match sent.await {
             Some(response) => response,
-            None => topics::create(shard, &Access::NODE, &body, deadline).await,
+            None => topics::create(shard, controller, &Access::NODE, &body, deadline).await,
         };
         for topic in response.topics {
             let code = match ErrorCode::from_wire(topic.error_code) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use controller::image::{Configs, LEVEL_TRANSACTIONS};
-use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
+use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
 use controller::{DecideError, Reply as Controlled, Request as Control};
 use serde_json::{Value, json};
 use server::Request;
@@ -23,15 +23,15 @@ use wire::messages::{
 };
 
 use crate::api::{
-    Access, HandlerResult, Op, RequestContext, decode, error_text, limit_repeats, on, op, outcome,
-    refusal_text, respond,
+    Access, Failure, HandlerResult, Op, RequestContext, code_and_message, decode, error_text,
+    limit_repeats, merge, on, op, outcome, refusal_text, repeated, respond,
 };
 use crate::config::{
     ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
     describe_loggers, describe_topic,
 };
 use crate::controller::{
-    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
+    ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, mode, require_level,
 };
 use crate::shard::Shard;
 
@@ -118,12 +118,7 @@ fn node_faults(shard: &Shard) -> String {
 }
 
 /// Checks an operation on a topic or a group, or on the cluster for the configs of brokers.
-fn authorize(
-    access: &Access,
-    operation: impl Op,
-    kind: i8,
-    name: &str,
-) -> Result<(), ResourceError> {
+fn authorize(access: &Access, operation: impl Op, kind: i8, name: &str) -> Result<(), Failure> {
     let refusal = match kind {
         RESOURCE_TOPIC => access.authorize(operation, on::Topic(name)).err(),
         RESOURCE_GROUP => access.authorize(operation, on::Group(name)).err(),
@@ -135,12 +130,12 @@ fn authorize(
     refusal.map_or(Ok(()), |code| Err((code, refusal_text(code))))
 }
 
-fn unknown_type(kind: i8) -> ResourceError {
+fn unknown_type(kind: i8) -> Failure {
     let text = format!("resource type {kind} has no configs");
     (ErrorCode::InvalidRequest, text)
 }
 
-fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, ResourceError> {
+fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let image = shard.image();
     let resource = match kind {
         RESOURCE_GROUP | RESOURCE_CLIENT_METRICS if name.is_empty() => {
@@ -270,18 +265,15 @@ pub(crate) fn list_config_resources(
 /// Handles AlterConfigs, which replaces all configs of each resource.
 pub(crate) async fn alter_configs(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let body: replace::Request = decode(request)?;
-    let duplicates = repeated(&body.resources, |requested| {
-        (requested.resource_type, &requested.resource_name)
-    });
+    let resources = body.resources.iter();
+    let duplicates = repeated(resources.map(|it| (it.resource_type, &it.resource_name)));
     let plan = |requested: &replace::Resource| {
-        check_unique(
-            &duplicates,
-            requested.resource_type,
-            &requested.resource_name,
-        )?;
+        let (kind, name) = (requested.resource_type, &requested.resource_name);
+        check_unique(&duplicates, kind, name)?;
         distinct(requested.configs.iter().map(|config| config.name.as_str()))?;
         let mut configs = Vec::with_capacity(requested.configs.len());
         for config in &requested.configs {
@@ -291,12 +283,12 @@ pub(crate) async fn alter_configs(
             ));
         }
         Ok(ConfigAlteration {
-            resource: alterable(context, requested.resource_type, &requested.resource_name)?,
+            resource: alterable(context, kind, name)?,
             change: ConfigChanges::Replace(configs),
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = execute(context, request, planned, body.validate_only).await;
+    let results = execute(context, controller, request, planned, body.validate_only).await;
     let responses: Vec<replace::ResourceResult> = body
         .resources
         .into_iter()
@@ -322,30 +314,27 @@ pub(crate) async fn alter_configs(
 /// Handles IncrementalAlterConfigs, which changes only the configs that the request names.
 pub(crate) async fn incremental_alter_configs(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let body: edit::Request = decode(request)?;
-    let duplicates = repeated(&body.resources, |requested| {
-        (requested.resource_type, &requested.resource_name)
-    });
+    let resources = body.resources.iter();
+    let duplicates = repeated(resources.map(|it| (it.resource_type, &it.resource_name)));
     let plan = |requested: &edit::Resource| {
-        check_unique(
-            &duplicates,
-            requested.resource_type,
-            &requested.resource_name,
-        )?;
+        let (kind, name) = (requested.resource_type, &requested.resource_name);
+        check_unique(&duplicates, kind, name)?;
         distinct(requested.configs.iter().map(|change| change.name.as_str()))?;
         let mut changes = Vec::with_capacity(requested.configs.len());
         for change in &requested.configs {
             changes.push((change.name.clone(), operation(change)?));
         }
         Ok(ConfigAlteration {
-            resource: alterable(context, requested.resource_type, &requested.resource_name)?,
+            resource: alterable(context, kind, name)?,
             change: ConfigChanges::Edit(changes),
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = execute(context, request, planned, body.validate_only).await;
+    let results = execute(context, controller, request, planned, body.validate_only).await;
     let responses: Vec<edit::ResourceResult> = body
         .resources
         .into_iter()
@@ -371,16 +360,7 @@ pub(crate) async fn incremental_alter_configs(
 /// The type and name of each resource that appears more than once in a request.
 type Repeated<'a> = BTreeSet<(i8, &'a String)>;
 
-fn repeated<T>(resources: &[T], name: impl Fn(&T) -> (i8, &String)) -> Repeated<'_> {
-    let mut seen = BTreeSet::new();
-    resources
-        .iter()
-        .map(name)
-        .filter(|&name| !seen.insert(name))
-        .collect()
-}
-
-fn check_unique(duplicates: &Repeated<'_>, kind: i8, name: &String) -> Result<(), ResourceError> {
+fn check_unique(duplicates: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Failure> {
     if duplicates.contains(&(kind, name)) {
         let text = "appears more than once in the request".to_owned();
         return Err((ErrorCode::InvalidRequest, text));
@@ -394,7 +374,7 @@ fn alterable(
     context: &RequestContext<'_>,
     kind: i8,
     name: &str,
-) -> Result<ConfigResource, ResourceError> {
+) -> Result<ConfigResource, Failure> {
     if kind == RESOURCE_BROKER {
         // Kafka checks the broker's ID first. Anyone may list the brokers, so this reveals nothing.
         resolve_for_alter(context.shard, kind, name)?;
@@ -407,7 +387,7 @@ fn alterable(
     resolve_for_alter(context.shard, kind, name)
 }
 
-fn operation(change: &edit::Change) -> Result<ConfigOperation, ResourceError> {
+fn operation(change: &edit::Change) -> Result<ConfigOperation, Failure> {
     let value = || value(&change.name, change.value.as_ref());
     match change.config_operation {
         OPERATION_SET => value().map(ConfigOperation::Set),
@@ -422,7 +402,7 @@ fn operation(change: &edit::Change) -> Result<ConfigOperation, ResourceError> {
 }
 
 /// Fails if a config name appears twice. This is checked before the resource is resolved.
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ResourceError> {
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
@@ -433,7 +413,7 @@ fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ResourceErro
     Ok(())
 }
 
-fn value(name: &str, value: Option<&String>) -> Result<String, ResourceError> {
+fn value(name: &str, value: Option<&String>) -> Result<String, Failure> {
     let missing = || {
         (
             ErrorCode::InvalidRequest,
@@ -447,64 +427,38 @@ fn value(name: &str, value: Option<&String>) -> Result<String, ResourceError> {
 /// order.
 async fn execute(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
-    mut planned: Vec<Result<ConfigAlteration, ResourceError>>,
+    mut planned: Vec<Result<ConfigAlteration, Failure>>,
     validate_only: bool,
-) -> Vec<Result<(), ResourceError>> {
+) -> Vec<Result<(), Failure>> {
     for plan in &mut planned {
         if !validate_only
             && matches!(plan, Ok(it) if matches!(it.resource, ConfigResource::Group(_)))
-            && let Err(error) = require_level(context.shard, LEVEL_TRANSACTIONS).await
+            && let Err(error) = require_level(context.shard, controller, LEVEL_TRANSACTIONS).await
         {
-            *plan = Err((LevelError::CODE, error_text(&error)));
+            *plan = Err(error.into());
         }
     }
-    let resources: Vec<ConfigAlteration> = planned
-        .iter()
-        .filter_map(|planned| planned.as_ref().ok())
-        .cloned()
-        .collect();
-    let mode = if validate_only {
-        Mode::ValidateOnly
-    } else {
-        Mode::Commit
+    let alter = Control::AlterConfigs {
+        resources: planned.iter().flatten().cloned().collect(),
+        mode: mode(validate_only),
     };
-    let alter = Control::AlterConfigs { resources, mode };
-    let reply = match control_for(
-        context,
-        &context.shard.mesh,
-        alter,
-        default_deadline(request),
-    )
-    .await
-    {
+    let deadline = default_deadline(request);
+    let executed = match controller.execute_for(context, alter, deadline).await {
         Ok(Controlled::AlterConfigs(results)) => Ok(results),
-        Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
-        Err(error) => Err((control_code(&error), error_text(&error))),
+        Ok(_) => Err(UNEXPECTED_REPLY),
+        Err(error) => Err(error.into()),
     };
-    let mut results = reply
-        .as_ref()
-        .map(|results| results.iter())
-        .map_err(Clone::clone);
-    planned
-        .into_iter()
-        .map(|planned| {
-            let ConfigAlteration { resource, change } = planned?;
-            match &mut results {
-                Ok(results) => match results.next() {
-                    Some(Ok(())) => {
-                        if !validate_only {
-                            audit(context, &resource, &change);
-                        }
-                        Ok(())
-                    }
-                    Some(Err(error)) => Err((code(&resource, error), error_text(error))),
-                    None => Err((ErrorCode::UnknownServerError, String::new())),
-                },
-                Err(refused) => Err(refused.clone()),
-            }
-        })
-        .collect()
+    let results = merge(planned, executed).map(|result| {
+        let (ConfigAlteration { resource, change }, result) = result?;
+        result.map_err(|error| (code(&resource, &error), error_text(&error)))?;
+        if !validate_only {
+            audit(context, &resource, &change);
+        }
+        Ok(())
+    });
+    results.collect()
 }
 
 fn audit(access: &Access, resource: &ConfigResource, change: &ConfigChanges) {
@@ -563,18 +517,8 @@ fn code(resource: &ConfigResource, error: &DecideError) -> ErrorCode {
     }
 }
 
-fn code_and_message(result: Result<(), ResourceError>) -> (i16, Option<String>) {
-    match result {
-        Ok(()) => (ErrorCode::None.code(), None),
-        Err((code, text)) => (code.code(), Some(text)),
-    }
-}
-
-/// The error code and message for one resource.
-type ResourceError = (ErrorCode, String);
-
 /// Resolves a resource to describe. Fails if it is a topic that does not exist.
-fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
     let resource = parse_resource(shard, kind, name)?;
     if kind == RESOURCE_TOPIC && shard.image().topic_named(name).is_none() {
         let text = format!("there is no topic '{name}'");
@@ -585,7 +529,7 @@ fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceE
 
 /// Resolves a resource to alter. Any registered broker is accepted, because the controller stores
 /// the configs of all brokers.
-fn resolve_for_alter(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+fn resolve_for_alter(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
     let node = name.parse().map(NodeId).ok();
     let broker = node.filter(|&node| shard.image().broker(node).is_some());
     match broker {
@@ -595,7 +539,7 @@ fn resolve_for_alter(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResour
 }
 
 /// Parses a resource type and name, without checking that a topic exists.
-fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
     match kind {
         RESOURCE_TOPIC => {
             let topic = name.parse().map_err(|error: types::InvalidTopicName| {

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use server::Request;
-use types::{ByteCount, ErrorCode, PartitionIndex, TopicPartition};
+use types::{ByteCount, ErrorCode, TopicPartition};
 use wire::messages::alter_replica_log_dirs as alter;
 use wire::messages::describe_log_dirs::{
     LogDir, PartitionResult, Request as Body, Response, Topic, TopicResult,
 };
 
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, execute_all, limit_repeated_partitions, on, op,
-    outcome, respond,
+    Budget, HandlerResult, RequestContext, decode, execute_all, find_partition,
+    limit_repeated_partitions, on, op, outcome, respond,
 };
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
@@ -111,36 +111,21 @@ async fn offline(shard: &Shard) -> BTreeSet<PathBuf> {
 fn requested(shard: &Shard, topics: Option<&[Topic]>) -> Vec<(String, TopicPartition)> {
     let image = shard.image();
     let mut requested = Vec::new();
-    let mut add = |topic: &controller::image::Topic, partition: PartitionIndex| {
-        if topic.partition(partition).is_some() {
-            let id = TopicPartition {
-                topic: topic.id,
-                partition,
-            };
-            requested.push((topic.name.as_str().to_owned(), id));
-        }
+    let mut add = |topic: &controller::image::Topic, indexes: &mut dyn Iterator<Item = i32>| {
+        let found = indexes.filter_map(|index| find_partition(topic, index).ok());
+        requested.extend(found.map(|(id, _)| (topic.name.as_str().to_owned(), id)));
     };
     match topics {
         Some(topics) => {
             for wanted in topics {
-                let Some(topic) = image.topic_named(&wanted.topic) else {
-                    continue;
-                };
-                for partition in wanted
-                    .partitions
-                    .iter()
-                    .filter_map(|&i| PartitionIndex::new(i))
-                {
-                    add(topic, partition);
+                if let Some(topic) = image.topic_named(&wanted.topic) {
+                    add(topic, &mut wanted.partitions.iter().copied());
                 }
             }
         }
         None => {
             for topic in image.topics() {
-                let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-                for partition in (0..count).filter_map(PartitionIndex::new) {
-                    add(topic, partition);
-                }
+                add(topic, &mut (0..).take(topic.partitions.len()));
             }
         }
     }
@@ -235,17 +220,10 @@ fn moves(
         };
         for topic in &dir.topics {
             let entry = image.topic_named(&topic.name);
-            let find = |index| {
-                let partition = PartitionIndex::new(index)?;
-                let topic = entry
-                    .filter(|topic| topic.partition(partition).is_some())?
-                    .id;
-                Some(TopicPartition { topic, partition })
-            };
             for &index in &topic.partitions {
                 let wanted = to.and_then(|path| {
-                    let partition = find(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-                    Ok((partition, path.clone()))
+                    let entry = entry.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+                    Ok((find_partition(entry, index)?.0, path.clone()))
                 });
                 moves.insert((topic.name.clone(), index), wanted);
             }

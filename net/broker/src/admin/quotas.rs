@@ -12,9 +12,10 @@ use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
 use crate::api::{
-    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+    Failure, HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text,
+    respond,
 };
-use crate::controller::{control_code, control_for, decide_code, default_deadline};
+use crate::controller::{ControllerClient, UNEXPECTED_REPLY, default_deadline, mode, refused};
 use crate::shard::Shard;
 
 /// Handles DescribeClientQuotas.
@@ -94,6 +95,7 @@ fn filter_error_response(refusal: &FilterRefusal) -> describe_client_quotas::Res
 /// last result, and if an entity has two components of the same type, the later one wins.
 pub(crate) async fn alter_client_quotas(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let body: alter_client_quotas::Request = decode(request)?;
@@ -102,13 +104,9 @@ pub(crate) async fn alter_client_quotas(
         .iter()
         .map(|alteration| alteration.entity.clone())
         .collect();
-    let mode = if body.validate_only {
-        Mode::ValidateOnly
-    } else {
-        Mode::Commit
-    };
+    let mode = mode(body.validate_only);
     let results = match context.authorize(op::AlterConfigs, on::Cluster) {
-        Ok(_) => alter(context, request, alterations, mode).await,
+        Ok(_) => alter(context, controller, request, alterations, mode).await,
         Err(code) => Err((code, refusal_text(code))),
     };
     // As in Kafka, a repeated entity gets one result, unless the whole request fails.
@@ -132,25 +130,18 @@ pub(crate) async fn alter_client_quotas(
 
 async fn alter(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
     alterations: Vec<QuotaAlteration>,
     mode: Mode,
-) -> Result<Vec<EntityError>, (ErrorCode, String)> {
+) -> Result<Vec<EntityError>, Failure> {
     let control = Control::AlterQuotas {
         alterations: alterations.clone(),
         mode,
     };
-    let results = match control_for(
-        context,
-        &context.shard.mesh,
-        control,
-        default_deadline(request),
-    )
-    .await
-    {
-        Ok(Controlled::AlterQuotas(results)) => results,
-        Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
-        Err(error) => return Err((control_code(&error), error_text(&error))),
+    let executed = controller.execute_for(context, control, default_deadline(request));
+    let Controlled::AlterQuotas(results) = executed.await? else {
+        return Err(UNEXPECTED_REPLY);
     };
     for (result, QuotaAlteration { entity, changes }) in results.iter().zip(&alterations) {
         if result.is_ok() && mode == Mode::Commit {
@@ -179,11 +170,7 @@ async fn alter(
 }
 
 /// The error code and message for one entity, or `None` on success.
-type EntityError = Option<(ErrorCode, String)>;
-
-fn refused(error: &controller::DecideError) -> (ErrorCode, String) {
-    (decide_code(error), error_text(error))
-}
+type EntityError = Option<Failure>;
 
 fn alteration(entry: alter_client_quotas::Entry) -> QuotaAlteration {
     let parts = entry.entity.into_iter();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use controller::image::{Partition, Reassignment, Topic};
 use controller::request::{Election, PartitionName, ReplicaAssignment};
-use controller::{DecideError, Image, LogEnds, Reply as Controlled, Request as Control};
+use controller::{Image, LogEnds, Reply as Controlled, Request as Control};
 use server::Request;
 use types::limits::TOPIC_NAME_LENGTH_MAX;
 use types::{ErrorCode, NodeId, PartitionIndex};
@@ -16,10 +16,10 @@ use wire::messages::{
 };
 
 use crate::api::{
-    Budget, HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text,
-    respond,
+    Budget, Failure, HandlerResult, RequestContext, code_and_message, decode, find_partition,
+    merge, on, op, outcome, refusal_text, respond,
 };
-use crate::controller::{control_code, control_for, deadline, decide_code};
+use crate::controller::{ControllerClient, UNEXPECTED_REPLY, deadline, refused};
 use crate::shard::Shard;
 
 /// The first version in which the ElectLeaders response has a top-level error code.
@@ -31,13 +31,14 @@ type PartitionError = (ErrorCode, Option<String>);
 /// Handles ElectLeaders.
 pub(crate) async fn elect_leaders(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
     let body: elect_leaders::Request = decode(request)?;
     let allowed = context.authorize(op::Alter, on::Cluster);
     let elected = match allowed {
-        Ok(_) => elect_in_cluster(context, request, &body).await,
+        Ok(_) => elect_in_cluster(context, controller, request, &body).await,
         Err(code) => Err((code, refusal_text(code))),
     };
     for (topic, results) in elected.iter().flatten() {
@@ -103,7 +104,7 @@ fn every_topic(image: &Image, elected: &Elected) -> Vec<elect_leaders::Topic> {
     topics.collect()
 }
 
-fn not_elected(image: &Image, topic: &str, index: i32) -> (ErrorCode, String) {
+fn not_elected(image: &Image, topic: &str, index: i32) -> Failure {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let Some(entry) = image.topic_named(topic) else {
         return (
@@ -111,7 +112,7 @@ fn not_elected(image: &Image, topic: &str, index: i32) -> (ErrorCode, String) {
             format!("No such topic as {}", truncated_name(topic)),
         );
     };
-    if !has_partition(entry, index) {
+    if find_partition(entry, index).is_err() {
         return (unknown, format!("No such partition as {topic}-{index}"));
     }
     let reason = "Leader election not needed for topic partition.";
@@ -124,13 +125,10 @@ fn truncated_name(topic: &str) -> &str {
     topic.get(..end).unwrap_or_default()
 }
 
-fn has_partition(topic: &Topic, index: i32) -> bool {
-    PartitionIndex::new(index).is_some_and(|index| topic.partition(index).is_some())
-}
-
 /// Handles AlterPartitionReassignments.
 pub(crate) async fn alter_partition_reassignments(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
@@ -143,7 +141,7 @@ pub(crate) async fn alter_partition_reassignments(
         );
     }
     if shard.is_clustered() && !body.topics.is_empty() {
-        return reassign_in_cluster(context, request, body).await;
+        return reassign_in_cluster(context, controller, request, body).await;
     }
     let image = shard.image();
     let mut texts = Budget::for_error_messages();
@@ -222,7 +220,7 @@ fn check_reassignment(
             truncated_name(topic)
         ));
     };
-    if !has_partition(entry, index) {
+    if find_partition(entry, index).is_err() {
         return unknown(format!("Unable to find partition {topic}:{index}."));
     }
     let Some(replicas) = &partition.replicas else {
@@ -290,14 +288,10 @@ pub(crate) fn list_partition_reassignments(
 }
 
 /// The result for one partition.
-type Outcome = Result<(), (ErrorCode, String)>;
-
-fn refused(error: &DecideError) -> (ErrorCode, String) {
-    (decide_code(error), error_text(error))
-}
+type Outcome = Result<(), Failure>;
 
 /// Parses a partition's name. An invalid topic name is reported as an unknown topic.
-fn name(topic: &str, index: i32) -> Result<PartitionName, (ErrorCode, String)> {
+fn name(topic: &str, index: i32) -> Result<PartitionName, Failure> {
     let parsed = topic.parse();
     let topic = parsed.map_err(|_| {
         let text = "there is no topic with this name".to_owned();
@@ -313,9 +307,10 @@ type Elected = BTreeMap<String, BTreeMap<i32, Outcome>>;
 /// those that needed an election.
 async fn elect_in_cluster(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
     body: &elect_leaders::Request,
-) -> Result<Elected, (ErrorCode, String)> {
+) -> Result<Elected, Failure> {
     let shard = context.shard;
     let election = match body.election_type {
         elect_leaders::ELECTION_PREFERRED => Election::Preferred,
@@ -344,10 +339,9 @@ async fn elect_in_cluster(
         election,
         partitions,
     };
-    let results = match control_for(context, &shard.mesh, request, deadline).await {
-        Ok(Controlled::ElectLeaders(results)) => results,
-        Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
-        Err(error) => return Err((control_code(&error), error_text(&error))),
+    let executed = controller.execute_for(context, request, deadline);
+    let Controlled::ElectLeaders(results) = executed.await? else {
+        return Err(UNEXPECTED_REPLY);
     };
     for (name, result) in results {
         let of_topic = elected.entry(name.topic.as_str().to_owned()).or_default();
@@ -359,6 +353,7 @@ async fn elect_in_cluster(
 /// Submits the reassignments to the controller.
 async fn reassign_in_cluster(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
     body: alter::Request,
 ) -> HandlerResult {
@@ -376,43 +371,30 @@ async fn reassign_in_cluster(
             planned.push(assigned);
         }
     }
-    let count = assignments.len();
     let control_request = Control::AlterPartitionReassignments {
         assignments,
         allow_replication_factor_change: body.allow_replication_factor_change,
     };
-    let done = control_for(
-        context,
-        &context.shard.mesh,
-        control_request,
-        deadline(request, body.timeout_ms),
-    );
-    let results: Vec<Outcome> = match done.await {
-        Ok(Controlled::AlterPartitionReassignments(results)) => {
-            let results = results.into_iter();
-            results
-                .map(|result| result.map_err(|error| refused(&error)))
-                .collect()
-        }
-        Ok(_) => vec![Err((ErrorCode::UnknownServerError, String::new())); count],
-        Err(error) => {
-            let refusal = (control_code(&error), error_text(&error));
-            vec![Err(refusal); count]
-        }
+    let deadline = deadline(request, body.timeout_ms);
+    let executed = controller.execute_for(context, control_request, deadline);
+    let executed = match executed.await {
+        Ok(Controlled::AlterPartitionReassignments(results)) => Ok(results),
+        Ok(_) => Err(UNEXPECTED_REPLY),
+        Err(error) => Err(error.into()),
     };
-    let (mut results, mut planned) = (results.into_iter(), planned.into_iter());
+    let mut results = merge(planned, executed);
     let mut texts = Budget::for_error_messages();
     let responses = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let planned = planned.next().expect("one plan for each partition");
-            let outcome = planned.and_then(|()| results.next().unwrap_or(Ok(())));
+            let result = results.next().expect("one result for each partition");
+            let outcome = result.and_then(|((), it)| it.map_err(|error| refused(&error)));
             if outcome.is_ok() {
                 audit_reassignment(context, &topic.name, partition);
             }
-            let (code, text) = outcome.err().unzip();
+            let (error_code, text) = code_and_message(outcome);
             alter::PartitionResult {
                 partition_index: partition.partition_index,
-                error_code: code.unwrap_or(ErrorCode::None).code(),
+                error_code,
                 error_message: text.filter(|_| texts.take()),
             }
         });

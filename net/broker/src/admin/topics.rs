@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller::request::{CreatedTopic, Mode, NewPartitions, NewTopic, TopicReference};
+use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
 use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
@@ -11,38 +11,17 @@ use wire::messages::{create_partitions, create_topics, delete_topics};
 
 use super::configs;
 use crate::api::{
-    Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, on, op, outcome,
-    refusal_text, respond,
+    Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, merge, on, op,
+    outcome, refusal_text, repeated, respond,
 };
 use crate::config::{OFFSETS_TOPIC, is_internal};
-use crate::controller::{control_code, control_for, deadline, decide_code, fresh_topic_id};
+use crate::controller::{
+    ControlError, ControllerClient, control_code, deadline, decide_code, fresh_topic_id, mode,
+};
 use crate::shard::Shard;
 
 /// The error code and message for one topic.
 type Failure = (ErrorCode, Option<String>);
-
-fn mode(validate_only: bool) -> Mode {
-    if validate_only {
-        Mode::ValidateOnly
-    } else {
-        Mode::Commit
-    }
-}
-
-/// Returns one result per item. If the whole request failed, every item gets that failure.
-fn per_item<T, E>(
-    batch_result: Result<Vec<Result<T, E>>, Failure>,
-    count: usize,
-    failure_of: impl Fn(&E) -> Failure,
-) -> Vec<Result<T, Failure>> {
-    match batch_result {
-        Ok(results) => results
-            .into_iter()
-            .map(|result| result.map_err(|error| failure_of(&error)))
-            .collect(),
-        Err(failure) => (0..count).map(|_| Err(failure.clone())).collect(),
-    }
-}
 
 fn refused(error: &controller::DecideError) -> Failure {
     (decide_code(error), Some(error_text(error)))
@@ -52,24 +31,8 @@ fn forbidden(code: ErrorCode) -> Failure {
     (code, Some(refusal_text(code)))
 }
 
-/// Sends a request to the controller. `pick` extracts the expected variant from the reply.
-async fn execute<T>(
-    shard: &Shard,
-    access: &Access,
-    request: Control,
-    deadline: Monotonic,
-    pick: impl Fn(Controlled) -> Option<T>,
-) -> Result<T, Failure> {
-    match control_for(access, &shard.mesh, request, deadline).await {
-        Ok(reply) => pick(reply).ok_or((ErrorCode::UnknownServerError, None)),
-        Err(error) => Err((control_code(&error), Some(error_text(&error)))),
-    }
-}
-
-/// Returns the names that occur more than once.
-fn repeated<T: Ord + Copy>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
-    names.filter(|&name| !seen.insert(name)).collect()
+fn not_executed(error: &ControlError) -> Failure {
+    (control_code(error), Some(error_text(error)))
 }
 
 /// Fails if `name` appears more than once in the request.
@@ -93,11 +56,12 @@ fn protect_internal_topic(topic: Option<&str>, reason: &str) -> Result<(), Failu
 
 pub(crate) async fn create_topics(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: create_topics::Request = decode(request)?;
-    let response = create(shard, context, &body, deadline(request, body.timeout_ms)).await;
+    let deadline = deadline(request, body.timeout_ms);
+    let response = create(context.shard, controller, context, &body, deadline).await;
     let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
     respond(&response, request.version, codes)
 }
@@ -105,6 +69,7 @@ pub(crate) async fn create_topics(
 /// Creates topics through this node's controller.
 pub(super) async fn create(
     shard: &Shard,
+    controller: &ControllerClient,
     access: &Access,
     body: &create_topics::Request,
     deadline: Monotonic,
@@ -117,30 +82,20 @@ pub(super) async fn create(
         new_topic(name.map_err(forbidden)?, topic)
     };
     let parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
-    let topics: Vec<NewTopic> = parsed
-        .iter()
-        .filter_map(|topic| topic.as_ref().ok())
-        .cloned()
-        .collect();
-    let count = topics.len();
     let control = Control::CreateTopics {
-        topics,
+        topics: parsed.iter().flatten().cloned().collect(),
         mode: mode(body.validate_only),
     };
-    let pick = |reply| match reply {
-        Controlled::CreateTopics(results) => Some(results),
-        _ => None,
+    let executed = match controller.execute_for(access, control, deadline).await {
+        Ok(Controlled::CreateTopics(results)) => Ok(results),
+        Ok(_) => Err((ErrorCode::UnknownServerError, None)),
+        Err(error) => Err(not_executed(&error)),
     };
-    let batch_result = execute(shard, access, control, deadline, pick).await;
-    let mut results = per_item(batch_result, count, refused).into_iter();
-    let topics: Vec<create_topics::TopicResult> = body
-        .topics
-        .iter()
-        .zip(parsed)
-        .map(|(topic, parsed)| {
-            let result = parsed.and_then(|topic| {
-                let result = results.next().expect("one result per parsed topic");
-                result.map(|created| (created, topic.configs))
+    let results = body.topics.iter().zip(merge(parsed, executed));
+    let topics: Vec<create_topics::TopicResult> = results
+        .map(|(topic, result)| {
+            let result = result.and_then(|(topic, created)| {
+                Ok((created.map_err(|it| refused(&it))?, topic.configs))
             });
             let name = &topic.name;
             if let (Ok((created, configs)), false) = (&result, body.validate_only) {
@@ -241,9 +196,9 @@ fn created(
 
 pub(crate) async fn delete_topics(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
     let requested = to_delete(body);
@@ -254,31 +209,16 @@ pub(crate) async fn delete_topics(
         deletable(context, reference)
     };
     let parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
-    let references: Vec<TopicReference> = parsed
-        .iter()
-        .filter_map(|reference| reference.as_ref().ok())
-        .cloned()
-        .collect();
-    let count = references.len();
-    let pick = |reply| match reply {
-        Controlled::DeleteTopics(results) => Some(results),
-        _ => None,
+    let control = Control::DeleteTopics(parsed.iter().flatten().cloned().collect());
+    let executed = match controller.execute_for(context, control, deadline).await {
+        Ok(Controlled::DeleteTopics(results)) => Ok(results),
+        Ok(_) => Err((ErrorCode::UnknownServerError, None)),
+        Err(error) => Err(not_executed(&error)),
     };
-    let batch_result = execute(
-        shard,
-        context,
-        Control::DeleteTopics(references),
-        deadline,
-        pick,
-    )
-    .await;
-    let mut results = per_item(batch_result, count, refused).into_iter();
-    let responses: Vec<delete_topics::TopicResult> = requested
-        .into_iter()
-        .zip(parsed)
-        .map(|(requested, parsed)| {
-            let result = parsed.and_then(|_| results.next().expect("one result per reference"));
-            match result {
+    let results = requested.into_iter().zip(merge(parsed, executed));
+    let responses: Vec<delete_topics::TopicResult> = results
+        .map(|(requested, result)| {
+            match result.and_then(|(_, deleted)| deleted.map_err(|it| refused(&it))) {
                 Ok(deleted) => {
                     let name = deleted.name.as_str();
                     context.audit_either(
@@ -401,9 +341,9 @@ fn reference(access: &Access, topic: &delete_topics::Topic) -> Result<TopicRefer
 /// Handles CreatePartitions.
 pub(crate) async fn create_partitions(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: create_partitions::Request = decode(request)?;
     let duplicates = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_partitions::Topic| {
@@ -418,35 +358,20 @@ pub(crate) async fn create_partitions(
         new_partitions(name, topic)
     };
     let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
-    let topics: Vec<NewPartitions> = parsed
-        .iter()
-        .filter_map(|topic| topic.as_ref().ok())
-        .cloned()
-        .collect();
-    let count = topics.len();
-    let pick = |reply| match reply {
-        Controlled::CreatePartitions(results) => Some(results),
-        _ => None,
-    };
     let control = Control::CreatePartitions {
-        topics,
+        topics: parsed.iter().flatten().cloned().collect(),
         mode: mode(body.validate_only),
     };
-    let batch_result = execute(
-        shard,
-        context,
-        control,
-        deadline(request, body.timeout_ms),
-        pick,
-    )
-    .await;
-    let mut results = per_item(batch_result, count, refused).into_iter();
-    let results: Vec<create_partitions::TopicResult> = body
-        .topics
-        .iter()
-        .zip(parsed)
-        .map(|(topic, parsed)| {
-            let result = parsed.and_then(|_| results.next().expect("one result per parsed topic"));
+    let deadline = deadline(request, body.timeout_ms);
+    let executed = match controller.execute_for(context, control, deadline).await {
+        Ok(Controlled::CreatePartitions(results)) => Ok(results),
+        Ok(_) => Err((ErrorCode::UnknownServerError, None)),
+        Err(error) => Err(not_executed(&error)),
+    };
+    let results = body.topics.iter().zip(merge(parsed, executed));
+    let results: Vec<create_partitions::TopicResult> = results
+        .map(|(topic, result)| {
+            let result = result.and_then(|(_, added)| added.map_err(|it| refused(&it)));
             if result.is_ok() && !body.validate_only {
                 context.audit_change(
                     op::Alter,

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use controller::Image;
 use controller::image::Broker;
 use server::Session;
-use types::{ErrorCode, NodeId, PartitionIndex};
+use types::{ErrorCode, NodeId};
 use wire::messages::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use wire::messages::topic::TopicRef;
 
-use super::partitions::resolve;
+use super::partitions::{find_partition, resolve};
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
@@ -33,14 +33,11 @@ impl<'a> LeaderHints<'a> {
     /// has no leader or this node may not know it. librdkafka follows a hint instead of asking for
     /// metadata, so a stale one would keep it here.
     pub(crate) fn of(&mut self, topic: &TopicRef<'_>, partition: i32) -> LeaderIdAndEpoch {
-        if self.shard.vitals().turns_clients_away() && !is_on(Mutant::StaleLeaderHinted) {
+        if self.shard.health().turns_clients_away() && !is_on(Mutant::StaleLeaderHinted) {
             return LeaderIdAndEpoch::default();
         }
-        let entry = resolve(self.image, topic).ok().and_then(|topic| {
-            let index = PartitionIndex::new(partition)?;
-            topic.partition(index)
-        });
-        let Some((entry, leader)) = entry.and_then(|entry| Some((entry, entry.leader?))) else {
+        let entry = resolve(self.image, topic).and_then(|topic| find_partition(topic, partition));
+        let Some((entry, leader)) = entry.ok().and_then(|(_, it)| Some((it, it.leader?))) else {
             return LeaderIdAndEpoch::default();
         };
         self.leaders.insert(leader);

@@ -8,6 +8,7 @@ mod context;
 pub(crate) mod cost;
 mod endpoints;
 mod error;
+mod items;
 mod message;
 mod metrics;
 mod partitions;
@@ -21,12 +22,14 @@ pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repea
 pub(crate) use context::{HandlerResult, RequestContext};
 pub(crate) use endpoints::{Address, LeaderHints, address, is_stale_leader_error};
 pub(crate) use error::{error_text, partition_error_code};
+pub(crate) use items::{Failure, code_and_message, merge, repeated};
 pub(crate) use message::{decode, outcome, respond, respond_later};
 #[cfg(test)]
 pub(crate) use metrics::API_METRICS;
 pub(crate) use metrics::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 pub(crate) use partitions::{
-    ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, resolve,
+    ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, find_partition,
+    partition_id, resolve,
 };
 pub(crate) use quota::{Usage, throttle_ms};
 pub(crate) use read_only::is_read_only;

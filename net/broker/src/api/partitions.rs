@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use controller::Image;
 use controller::image::{Partition, Topic};
-use types::{ErrorCode, NodeId, ShardId, TopicPartition};
+use types::{ErrorCode, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::messages::topic::TopicRef;
 
 use super::error::partition_error_code;
@@ -74,6 +74,22 @@ pub(crate) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a 
             .ok_or(ErrorCode::UnknownTopicOrPartition),
         TopicRef::Id(id) => image.topic(*id).ok_or(ErrorCode::UnknownTopicId),
     }
+}
+
+/// Finds a partition of a topic by its index on the wire.
+pub(crate) fn find_partition(
+    topic: &Topic,
+    index: i32,
+) -> Result<(TopicPartition, &Partition), ErrorCode> {
+    let found =
+        partition_id(topic.id, index).and_then(|id| Some((id, topic.partition(id.partition)?)));
+    found.ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+/// Returns `None` for a negative index.
+pub(crate) fn partition_id(topic: TopicId, index: i32) -> Option<TopicPartition> {
+    let partition = PartitionIndex::new(index)?;
+    Some(TopicPartition { topic, partition })
 }
 
 /// Checks that this node leads a partition in the leader epoch that the client sent.

@@ -138,7 +138,7 @@ pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     rows.filter_map(describe).collect()
 }
 
-fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
+pub(super) fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
     let synonym = |layer: &Layer<'_>| ConfigSynonym {
         name: layer.name.into(),
         value: layer.value.to_owned(),

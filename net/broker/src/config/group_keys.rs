@@ -6,9 +6,9 @@ use controller::ConfigRefusal;
 use controller::image::Configs;
 use coordinator::{Assignor, ConsumerSettings, MigrationPolicy, Timing};
 
-use super::describe::{ConfigEntry, ConfigSynonym};
-use super::key::{ConfigType, Key};
-use super::layers::ConfigSource;
+use super::describe::{ConfigEntry, dynamic_entry};
+use super::key::Key;
+use super::layers::{ConfigSource, Layer};
 use super::node::{self, NodeConfig};
 
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
@@ -100,24 +100,14 @@ pub(crate) fn describe_group(node: &NodeConfig, configs: Option<&Configs>) -> Ve
             (key.name, node.given(key.name), ConfigSource::File),
             (key.name, key.default, ConfigSource::Default),
         ];
-        let synonyms = layers.into_iter().filter_map(|(name, value, source)| {
-            let value = value?.to_owned();
-            Some(ConfigSynonym {
-                name: name.into(),
-                value,
+        let layers = layers.into_iter().filter_map(|(name, value, source)| {
+            value.map(|value| Layer {
                 source,
+                name,
+                value,
             })
         });
-        let synonyms: Vec<_> = synonyms.collect();
-        Some(ConfigEntry {
-            name: name.into(),
-            value: Some(synonyms.first()?.value.clone()),
-            source: synonyms.first()?.source,
-            kind: ConfigType::Int,
-            read_only: false,
-            synonyms,
-            documentation: key.doc,
-        })
+        Some(dynamic_entry(name, key, &layers.collect::<Vec<_>>()))
     };
     NAMES.into_iter().filter_map(entry).collect()
 }

@@ -23,7 +23,7 @@ use wire::cluster::calls::{CallRejection, Introduction, NodeFault};
 
 use super::driver::ControllerDriver;
 use super::error::ControlError;
-use super::roster::{DesiredMembers, Roster};
+use super::membership::{DesiredMembers, MemberTracker};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
@@ -73,7 +73,7 @@ pub(crate) struct ActiveController {
     internal_factors: [(&'static str, usize); 2],
     /// The reported log ends of leaderless partitions.
     log_ends: RefCell<LogEnds>,
-    roster: RefCell<Roster>,
+    members: RefCell<MemberTracker>,
     introductions: Rc<Introductions>,
     /// Warnings about clock skew between this node and others.
     pub(super) clocks: PeerWarnings,
@@ -88,7 +88,7 @@ impl ActiveController {
     ) -> Rc<Self> {
         Rc::new(Self {
             controller,
-            roster: RefCell::default(),
+            members: RefCell::default(),
             introductions: Introductions::new(Rc::clone(&dialer)),
             dialer,
             lease: config.session_timeout,
@@ -124,7 +124,7 @@ impl ActiveController {
             *self.brokers.borrow_mut() = Some(brokers);
             *self.log_ends.borrow_mut() = LogEnds::default();
             self.checked_at.set(runtime::now());
-            *self.roster.borrow_mut() = Roster::default();
+            *self.members.borrow_mut() = MemberTracker::default();
             self.balanced_at.set(runtime::now());
             self.fence_exited_brokers();
             self.has_min_isr.set(self.min_isr.is_none());
@@ -501,7 +501,7 @@ impl ActiveController {
         let listed = self.dialer.settings().voter_ids();
         let desired = DesiredMembers::of(&self.controller.image(), &listed);
         let status = self.controller.status();
-        let changes = (self.roster.borrow_mut()).next_change(&status, &desired, runtime::now());
+        let changes = (self.members.borrow_mut()).next_change(&status, &desired, runtime::now());
         if !changes.is_empty() {
             self.change(&changes);
         }

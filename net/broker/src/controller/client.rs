@@ -1,45 +1,134 @@
 //! Access to the controller from any shard. The controller and the broker lifecycle run on shard 0.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use controller::request::Mode;
 use controller::{Reply, Request};
 use quorum::Status;
-use runtime::Queue;
-use types::{ErrorCode, Monotonic, ShardId};
+use runtime::{PeerGone, Queue};
+use types::{Monotonic, ShardId};
 
-use super::driver::{CONTROLLER_WAIT, ControllerDriver};
+use super::driver::ControllerDriver;
 use super::error::{ControlError, control_code};
 use super::lifecycle::BrokerLifecycle;
 use crate::api::Access;
-use crate::shard::{ShardMesh, run_on};
+use crate::rpc::PeerWarnings;
+use crate::shard::{Shard, Sharded};
 
-/// Like [`control_until`], with a timeout of [`CONTROLLER_WAIT`].
-pub(super) async fn control(mesh: &ShardMesh, request: Request) -> Result<Reply, ControlError> {
-    control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
+/// What shard 0 has once the broker has registered. It stays empty on other shards.
+#[derive(Default)]
+pub struct LocalController {
+    pub(crate) driver: OnceCell<Rc<ControllerDriver>>,
+    /// Unset on a standalone node.
+    pub(crate) lifecycle: OnceCell<Rc<BrokerLifecycle>>,
 }
 
-/// Like [`control_until`], for a client. A change waits for room in the audit log, and gets a line
-/// if its result is unknown. The caller audits the items that have succeeded.
-pub(crate) async fn control_for(
-    access: &Access,
-    mesh: &ShardMesh,
-    request: Request,
-    deadline: Monotonic,
-) -> Result<Reply, ControlError> {
-    if changes_nothing(&request) {
-        return control_until(mesh, request, deadline).await;
+impl LocalController {
+    pub fn driver(&self) -> Option<Rc<ControllerDriver>> {
+        self.driver.get().cloned()
     }
-    let change = access.begin_change(deadline, || format!("{request:?}"));
-    let change = change.await.or(Err(ControlError::Unaudited))?;
-    let result = control_until(mesh, request, deadline).await;
-    change.finish(
+
+    pub(crate) fn lifecycle(&self) -> Option<Rc<BrokerLifecycle>> {
+        self.lifecycle.get().cloned()
+    }
+}
+
+pub(crate) struct ControllerClient {
+    pub(crate) sharded: Sharded<LocalController>,
+    /// Logs why the metadata level cannot rise, because most responses have no room for a message.
+    pub(super) level_warnings: PeerWarnings,
+}
+
+impl ControllerClient {
+    pub(crate) fn new(sharded: Sharded<LocalController>) -> Self {
+        Self {
+            sharded,
+            level_warnings: PeerWarnings::new("a request needs a higher metadata level"),
+        }
+    }
+
+    /// Like [`Self::execute`], for a client. A change waits for room in the audit log, and gets a
+    /// line if its result is unknown. The caller audits the items that have succeeded.
+    pub(crate) async fn execute_for(
+        &self,
+        access: &Access,
+        request: Request,
+        deadline: Monotonic,
+    ) -> Result<Reply, ControlError> {
+        if changes_nothing(&request) {
+            return self.execute(request, deadline).await;
+        }
+        let change = access.begin_change(deadline, || format!("{request:?}"));
+        let change = change.await.or(Err(ControlError::Unaudited))?;
+        let result = self.execute(request, deadline).await;
+        change.finish(
+            result
+                .as_ref()
+                .err()
+                .map_or(0, |it| control_code(it).code()),
+        );
         result
-            .as_ref()
-            .map_or_else(control_code, |_| ErrorCode::None)
-            .code(),
-    );
-    result
+    }
+
+    /// Executes a request on this node's controller. A standalone node does not depend on other
+    /// nodes, so it ignores the deadline.
+    pub(crate) async fn execute(
+        &self,
+        request: Request,
+        deadline: Monotonic,
+    ) -> Result<Reply, ControlError> {
+        let executed = self.on_shard_zero(move |shard, local| async move {
+            shard.ready().await;
+            if let Some(lifecycle) = local.lifecycle() {
+                return lifecycle.execute(request, deadline).await;
+            }
+            let driver = local.driver().ok_or(ControlError::Stopping)?;
+            driver.execute(&request).await
+        });
+        executed.await.unwrap_or(Err(ControlError::Stopping))
+    }
+
+    /// Returns this node's view of the controller quorum, or `None` if the node is stopping.
+    pub(crate) async fn quorum_status(&self) -> Option<Status> {
+        let status = self.on_shard_zero(|shard, local| async move {
+            shard.ready().await;
+            Some(local.driver()?.status())
+        });
+        status.await.ok()?
+    }
+
+    /// Runs `work` with the broker's lifecycle. Returns `None` if the broker is not registered in a
+    /// cluster, or is stopping.
+    pub(crate) async fn with_lifecycle<F>(
+        &self,
+        work: impl FnOnce(Rc<BrokerLifecycle>) -> F + Send + 'static,
+    ) -> Option<F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let done = self.on_shard_zero(|_, it| async move { Some(work(it.lifecycle()?).await) });
+        done.await.ok()?
+    }
+
+    pub(crate) async fn on_shard_zero<F>(
+        &self,
+        work: impl FnOnce(Rc<Shard>, Rc<LocalController>) -> F + Send + 'static,
+    ) -> Result<F::Output, PeerGone>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let pending = self.sharded.run_on(ShardId(0), Queue::Latency, work);
+        pending.await.await
+    }
+}
+
+pub(crate) fn mode(validate_only: bool) -> Mode {
+    if validate_only {
+        Mode::ValidateOnly
+    } else {
+        Mode::Commit
+    }
 }
 
 /// Returns whether a request only validates, or has no item that its client may change.
@@ -53,49 +142,4 @@ fn changes_nothing(request: &Request) -> bool {
         _ => return false,
     };
     count == 0 || mode == Mode::ValidateOnly
-}
-
-/// Executes a request on this node's controller. A standalone node does not depend on other nodes,
-/// so it ignores the deadline.
-pub(crate) async fn control_until(
-    mesh: &ShardMesh,
-    request: Request,
-    deadline: Monotonic,
-) -> Result<Reply, ControlError> {
-    let pending = run_on(mesh, ShardId(0), Queue::Latency, move |shard| async move {
-        shard.ready().await;
-        if let Some(lifecycle) = shard.try_service::<BrokerLifecycle>() {
-            return lifecycle.execute(request, deadline).await;
-        }
-        let controller = shard.try_service::<ControllerDriver>();
-        controller
-            .ok_or(ControlError::Stopping)?
-            .execute(&request)
-            .await
-    });
-    pending.await.await.unwrap_or(Err(ControlError::Stopping))
-}
-
-/// Returns this node's view of the controller quorum, or `None` if the node is stopping.
-pub(crate) async fn quorum_status(mesh: &ShardMesh) -> Option<Status> {
-    let pending = run_on(mesh, ShardId(0), Queue::Latency, |shard| async move {
-        shard.ready().await;
-        Some(shard.try_service::<ControllerDriver>()?.status())
-    });
-    pending.await.await.ok()?
-}
-
-/// Runs `work` with the broker's lifecycle. Returns `None` if the broker is not registered in a
-/// cluster, or is stopping.
-pub(crate) async fn with_lifecycle<F>(
-    mesh: &ShardMesh,
-    work: impl FnOnce(Rc<BrokerLifecycle>) -> F + Send + 'static,
-) -> Option<F::Output>
-where
-    F: Future<Output: Send> + 'static,
-{
-    let pending = run_on(mesh, ShardId(0), Queue::Latency, |shard| async move {
-        Some(work(shard.try_service()?).await)
-    });
-    pending.await.await.ok()?
 }

@@ -6,6 +6,7 @@ use types::ErrorCode;
 
 use super::quorum::QuorumError;
 use crate::api::audit::Stalled;
+use crate::api::{Failure, error_text};
 
 /// The reason why the controller did not execute a request.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +29,19 @@ pub enum ControlError {
     Unaudited,
     #[error("the node is stopping")]
     Stopping,
+}
+
+/// The failure for a reply that belongs to another kind of request.
+pub(crate) const UNEXPECTED_REPLY: Failure = (ErrorCode::UnknownServerError, String::new());
+
+impl From<ControlError> for Failure {
+    fn from(error: ControlError) -> Self {
+        (control_code(&error), error_text(&error))
+    }
+}
+
+pub(crate) fn refused(error: &DecideError) -> Failure {
+    (decide_code(error), error_text(error))
 }
 
 /// Returns the error code for a request that the controller did not execute.

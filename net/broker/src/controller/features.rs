@@ -7,17 +7,17 @@
 use std::collections::BTreeMap;
 
 use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
-use controller::request::Mode;
 use server::Request;
 use types::{ErrorCode, Monotonic};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
 use wire::messages::update_features as update;
 
-use super::client::{control_until, quorum_status};
-use super::error::{ControlError, control_code};
+use super::client::{ControllerClient, mode};
+use super::error::ControlError;
 use super::forwarding::deadline;
 use crate::api::{
-    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+    Failure, HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text,
+    respond,
 };
 use crate::shard::Shard;
 
@@ -92,12 +92,14 @@ pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
 /// updates.
 pub(crate) async fn update_features(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
     let body: update::Request = decode(request)?;
+    let deadline = deadline(request, body.timeout_ms);
     let result = match context.authorize(op::Alter, on::Cluster) {
-        Ok(_) => update_for(context, &body, deadline(request, body.timeout_ms)).await,
+        Ok(_) => update_for(context, controller, &body, deadline).await,
         Err(code) => Err((code, refusal_text(code))),
     };
     if result.is_ok() && !body.validate_only {
@@ -123,10 +125,9 @@ pub(crate) async fn update_features(
     respond(&response, request.version, codes)
 }
 
-pub(super) type Failure = (ErrorCode, String);
-
 pub(super) async fn update_all(
     shard: &Shard,
+    controller: &ControllerClient,
     body: &update::Request,
     deadline: Monotonic,
 ) -> Result<(), Failure> {
@@ -141,39 +142,30 @@ pub(super) async fn update_all(
     let Some(update) = by_feature.get(LEVEL_FEATURE) else {
         return Ok(());
     };
-    check_voters(shard)
-        .await
-        .map_err(|reason| invalid(update, &reason))?;
+    let voters = check_voters(shard, controller).await;
+    voters.map_err(|reason| invalid(update, &reason))?;
     let raise = controller::Request::UpdateFeatures {
         level: update.max_version_level,
-        mode: if body.validate_only {
-            Mode::ValidateOnly
-        } else {
-            Mode::Commit
-        },
+        mode: mode(body.validate_only),
     };
-    match control_until(&shard.mesh, raise, deadline).await {
+    match controller.execute(raise, deadline).await {
         Ok(_) => Ok(()),
         Err(ControlError::Refused(refusal)) => Err(invalid(update, &error_text(&refusal))),
-        Err(error) => Err((control_code(&error), error_text(&error))),
+        Err(error) => Err(error.into()),
     }
 }
 
 /// Like [`update_all`], with an audit line if the result is unknown.
 async fn update_for(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     body: &update::Request,
     deadline: Monotonic,
 ) -> Result<(), Failure> {
     let change = context.begin_change(deadline, || format!("{body:?}")).await;
     let change = change.map_err(|stalled| (ErrorCode::RequestTimedOut, stalled.to_string()))?;
-    let result = update_all(context.shard, body, deadline).await;
-    change.finish(
-        result
-            .as_ref()
-            .map_or_else(|it| it.0, |()| ErrorCode::None)
-            .code(),
-    );
+    let result = update_all(context.shard, controller, body, deadline).await;
+    change.finish(result.as_ref().err().map_or(0, |it| it.0.code()));
     result
 }
 
@@ -188,8 +180,8 @@ fn invalid(update: &update::Update, reason: &str) -> Failure {
 
 /// Checks that every voter is registered, because a node's supported levels are known only from its
 /// registration.
-async fn check_voters(shard: &Shard) -> Result<(), String> {
-    let Some(status) = quorum_status(&shard.mesh).await else {
+async fn check_voters(shard: &Shard, controller: &ControllerClient) -> Result<(), String> {
+    let Some(status) = controller.quorum_status().await else {
         return Err(error_text(&ControlError::Stopping));
     };
     let image = shard.image();

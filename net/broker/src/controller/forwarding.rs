@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::image::LEVEL_SECURITY;
-use runtime::Queue;
 use server::{Reply, Request, Response};
-use types::{ErrorCode, Monotonic, ShardId};
+use types::{ErrorCode, Monotonic};
 use wire::api::ApiKey;
 use wire::cluster::calls::Forward;
 use wire::messages::{
@@ -19,9 +18,9 @@ use wire::messages::{
 };
 use wire::{Call, Message as _};
 
-use super::driver::{CONTROLLER_WAIT, ControllerDriver};
+use super::client::ControllerClient;
+use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
-use super::lifecycle::BrokerLifecycle;
 use crate::api::{Caller, HandlerResult, RequestContext, error_text, outcome, respond};
 use crate::config::NodeConfig;
 use crate::shard::Shard;
@@ -56,13 +55,14 @@ pub(crate) fn default_deadline(request: &Request) -> Monotonic {
 /// respond.
 pub(crate) async fn forward(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> Option<HandlerResult> {
     let shard = context.shard;
     if !is_controller_remote(shard) || awaits_upgrade(shard, request.key) {
         return None;
     }
-    if request.key == ApiKey::DescribeQuorum && has_lost_quorum(shard).await {
+    if request.key == ApiKey::DescribeQuorum && has_lost_quorum(controller).await {
         return None;
     }
     let (body, deadline) = prepare(&shard.config, request)?;
@@ -70,7 +70,7 @@ pub(crate) async fn forward(
     let forward = context
         .caller()
         .forward(request.key, request.version, client_id, body);
-    match send(shard, forward, deadline).await {
+    match send(controller, forward, deadline).await {
         Some(body) => Some(Ok(Reply::Now(Response::from(body)))),
         None => voter_timeout(request),
     }
@@ -80,6 +80,7 @@ pub(crate) async fn forward(
 /// does.
 pub(crate) async fn create_topics(
     shard: &Shard,
+    controller: &ControllerClient,
     caller: &Caller,
     mut body: create_topics::Request,
     deadline: Monotonic,
@@ -91,7 +92,7 @@ pub(crate) async fn create_topics(
     fill_defaults(&shard.config, &mut body);
     let body = body.encode(VERSION).ok()?.into_bytes();
     let forward = caller.forward(ApiKey::CreateTopics, VERSION, "", body);
-    let response = send(shard, forward, deadline).await?;
+    let response = send(controller, forward, deadline).await?;
     create_topics::Response::decode(&response, VERSION).ok()
 }
 
@@ -99,6 +100,7 @@ pub(crate) async fn create_topics(
 /// does.
 pub(super) async fn update_features(
     shard: &Shard,
+    controller: &ControllerClient,
     body: &update_features::Request,
     deadline: Monotonic,
 ) -> Option<update_features::Response> {
@@ -108,7 +110,7 @@ pub(super) async fn update_features(
     }
     let body = body.encode(VERSION).ok()?.into_bytes();
     let forward = Caller::NODE.forward(ApiKey::UpdateFeatures, VERSION, "", body);
-    let response = send(shard, forward, deadline).await?;
+    let response = send(controller, forward, deadline).await?;
     update_features::Response::decode(&response, VERSION).ok()
 }
 
@@ -125,21 +127,23 @@ fn is_controller_remote(shard: &Shard) -> bool {
 
 /// Returns whether the controller has been missing for longer than a request would wait for it.
 /// Operators then need this node's own view at once.
-async fn has_lost_quorum(shard: &Shard) -> bool {
-    let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {
-        let controller = shard.try_service::<ControllerDriver>();
-        controller.is_some_and(|it| it.quorum().staleness() > CONTROLLER_WAIT)
+async fn has_lost_quorum(controller: &ControllerClient) -> bool {
+    let is_lost = controller.on_shard_zero(|_, local| async move {
+        (local.driver()).is_some_and(|it| it.quorum().staleness() > CONTROLLER_WAIT)
     });
-    pending.await.await == Ok(true)
+    is_lost.await == Ok(true)
 }
 
-async fn send(shard: &Shard, forward: Forward, deadline: Monotonic) -> Option<Bytes> {
-    let pending = shard.run_on(ShardId(0), Queue::Latency, move |shard| async move {
+async fn send(
+    controller: &ControllerClient,
+    forward: Forward,
+    deadline: Monotonic,
+) -> Option<Bytes> {
+    let sent = controller.on_shard_zero(move |shard, local| async move {
         shard.ready().await;
-        let lifecycle = shard.try_service::<BrokerLifecycle>()?;
-        lifecycle.forward(forward, deadline).await
+        local.lifecycle()?.forward(forward, deadline).await
     });
-    pending.await.await.ok()?
+    sent.await.ok()?
 }
 
 /// Returns the body to forward and its deadline, or `None` if the request is malformed or does not

@@ -16,7 +16,7 @@ use wire::cluster::calls::{Heartbeat, HeartbeatResponse, NodeFault};
 use super::driver::ControllerDriver;
 use crate::config::NodeConfig;
 use crate::mutants::{Mutant, is_on};
-use crate::shard::{Cause, Standing, Vitals, hung_shard_reason};
+use crate::shard::{Cause, ControllerContact, NodeHealth, hung_shard_reason};
 
 /// The least time without Raft messages that counts as a fault. A lost connection of the quorum
 /// can take a second to come back.
@@ -28,7 +28,7 @@ const DEAF_STEP_MAX: Duration = Duration::from_millis(200);
 /// Runs on shard 0.
 pub(crate) struct BrokerHealth {
     config: Arc<NodeConfig>,
-    vitals: Arc<Vitals>,
+    health: Arc<NodeHealth>,
     controller: Rc<ControllerDriver>,
     metadata_log: RefCell<DiskMonitor>,
     /// The time for which the controller has responded to heartbeats but sent no Raft message.
@@ -43,12 +43,12 @@ pub(crate) struct BrokerHealth {
 impl BrokerHealth {
     pub(crate) fn new(
         config: Arc<NodeConfig>,
-        vitals: Arc<Vitals>,
+        health: Arc<NodeHealth>,
         controller: Rc<ControllerDriver>,
     ) -> Self {
         Self {
             config,
-            vitals,
+            health,
             controller,
             metadata_log: RefCell::new(DiskMonitor::new(runtime::now())),
             deaf_for: Cell::new(Duration::ZERO),
@@ -62,11 +62,11 @@ impl BrokerHealth {
         self.config.session_timeout
     }
 
-    /// Watches the metadata log and keeps the node's vitals current. Never returns.
+    /// Watches the metadata log and keeps the node's health current. Never returns.
     pub(super) async fn run(&self) {
         loop {
             runtime::sleep(DISK_CHECK_INTERVAL).await;
-            let (progress, written) = self.vitals.writes(0);
+            let (progress, written) = self.health.writes(0);
             let sample = DiskSample {
                 pending: self.controller.quorum().sync_age(),
                 syncs: self.controller.quorum().sync_count(),
@@ -125,7 +125,7 @@ impl BrokerHealth {
     }
 
     fn wants_fence(&self) -> bool {
-        (self.vitals.hung_shard().is_some() && !is_on(Mutant::HungShardKeepsLease))
+        (self.health.hung_shard().is_some() && !is_on(Mutant::HungShardKeepsLease))
             || (self.is_deaf() && !is_on(Mutant::DeafBrokerKeepsLease))
     }
 
@@ -134,7 +134,7 @@ impl BrokerHealth {
     }
 
     fn disk(&self, directory: usize) -> DiskCondition {
-        let journals = self.vitals.disk(directory);
+        let journals = self.health.disk(directory);
         if directory == 0 {
             journals.max(self.metadata_log.borrow().condition())
         } else {
@@ -145,7 +145,7 @@ impl BrokerHealth {
     /// Returns the most serious fault that the controller should know of.
     fn fault(&self) -> Option<NodeFault> {
         let node = self.config.node_id;
-        if let Some(shard) = self.vitals.hung_shard() {
+        if let Some(shard) = self.health.hung_shard() {
             return Some(Cause::HungShard.of(node, hung_shard_reason(shard)));
         }
         if self.is_deaf() {
@@ -171,14 +171,14 @@ impl BrokerHealth {
     fn publish(&self) {
         let (node, quorum) = (self.config.node_id, self.controller.quorum());
         let response = self.response.borrow();
-        self.vitals.set_standing(Standing {
+        self.health.set_contact(ControllerContact {
             staleness: quorum.staleness(),
             is_withdrawn: response.is_fenced && (self.wants_fence() || self.cannot_persist()),
         });
         // A controller waits for its own shards and its own disk in every decision. Two voters
         // cannot elect one of them without the other.
-        let is_outlier = self.vitals.is_outlier(0) || self.metadata_log.borrow().is_outlier();
-        let cannot_lead = self.vitals.hung_shard().is_some()
+        let is_outlier = self.health.is_outlier(0) || self.metadata_log.borrow().is_outlier();
+        let cannot_lead = self.health.hung_shard().is_some()
             || (is_outlier && self.controller.leader() == Some(node));
         quorum.abstain(cannot_lead && quorum.status().voters.len() > 2);
 
@@ -190,7 +190,7 @@ impl BrokerHealth {
         let own = own.or_else(|| is_cut_off.then(cut_off));
         let others = response.faults.iter();
         let others = others.filter(|it| has_controller && it.node_id != node.0);
-        self.vitals.set_faults(others.cloned().chain(own).collect());
+        self.health.set_faults(others.cloned().chain(own).collect());
     }
 
     fn log(&self, fault: Option<&NodeFault>) {

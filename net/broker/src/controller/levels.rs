@@ -2,15 +2,14 @@
 //!
 //! An upgraded cluster keeps its level until then, so that it can still be downgraded.
 
-use std::rc::Rc;
-
 use controller::image::LEVEL_FEATURE;
 use types::{ErrorCode, NodeId};
 use wire::messages::update_features as update;
 
+use super::client::ControllerClient;
 use super::driver::CONTROLLER_WAIT;
 use super::{features, forwarding};
-use crate::rpc::PeerWarnings;
+use crate::api::{Failure, error_text};
 use crate::shard::Shard;
 
 /// The reason why the metadata level is too low for a request. The client may retry.
@@ -26,33 +25,28 @@ pub(crate) enum LevelError {
     NotRaised { level: u16, reason: String },
 }
 
-impl LevelError {
-    /// The error code, which is retriable in every client.
-    pub(crate) const CODE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+impl From<LevelError> for Failure {
+    /// The error code is retriable in every client.
+    fn from(error: LevelError) -> Self {
+        (ErrorCode::CoordinatorNotAvailable, error_text(&error))
+    }
 }
 
-/// Logs why the level cannot rise, because most responses have no room for a message.
-struct Warnings(PeerWarnings);
-
 /// Makes sure that this shard's image has at least `level`, and raises the level if necessary.
-pub(crate) async fn require_level(shard: &Shard, level: u16) -> Result<(), LevelError> {
+pub(crate) async fn require_level(
+    shard: &Shard,
+    controller: &ControllerClient,
+    level: u16,
+) -> Result<(), LevelError> {
     if shard.image().level() >= level {
         return Ok(());
     }
-    let raised = Box::pin(raise(shard, level)).await;
-    raised.inspect_err(|error| {
-        if shard.try_service::<Warnings>().is_none() {
-            let warnings = PeerWarnings::new("a request needs a higher metadata level");
-            shard.register(Rc::new(Warnings(warnings)));
-        }
-        shard
-            .service::<Warnings>()
-            .0
-            .warn(&shard.node(), error.to_string());
-    })
+    let raised = Box::pin(raise(shard, controller, level)).await;
+    let warnings = &controller.level_warnings;
+    raised.inspect_err(|error| warnings.warn(&shard.node(), error.to_string()))
 }
 
-async fn raise(shard: &Shard, level: u16) -> Result<(), LevelError> {
+async fn raise(shard: &Shard, controller: &ControllerClient, level: u16) -> Result<(), LevelError> {
     if !shard.config.auto_finalizes {
         return Err(LevelError::Manual { level });
     }
@@ -71,9 +65,9 @@ async fn raise(shard: &Shard, level: u16) -> Result<(), LevelError> {
         ..Default::default()
     };
     let deadline = runtime::now().after(CONTROLLER_WAIT);
-    let reason = match forwarding::update_features(shard, &body, deadline).await {
+    let reason = match forwarding::update_features(shard, controller, &body, deadline).await {
         Some(response) => response.error_message,
-        None => features::update_all(shard, &body, deadline)
+        None => features::update_all(shard, controller, &body, deadline)
             .await
             .err()
             .map(|it| it.1),

@@ -11,8 +11,7 @@ use controller::{Reply, Request};
 use replica::LeadershipCheck;
 use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{
-    BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
-    TopicPartition,
+    BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, ProducerId, TimestampMs, TopicPartition,
 };
 use wire::cluster::calls::{
     AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, HeartbeatResponse,
@@ -26,6 +25,7 @@ use super::forwarder::Forwarder;
 use super::health::BrokerHealth;
 use super::rpc_handlers::clock_skew;
 use super::rpc_service::{NodeService, RpcHandler};
+use crate::api::partition_id;
 use crate::causes::with_causes;
 use crate::partition::PartitionOffset;
 use crate::rpc::{CallError, PeerWarnings, RpcClient};
@@ -516,9 +516,6 @@ pub(crate) fn offset_to_wire((partition, offset): PartitionOffset) -> RecordOffs
 
 /// Converts a partition offset from its wire form. Returns `None` if a value is out of range.
 pub(crate) fn offset_from_wire(message: &RecordOffset) -> Option<PartitionOffset> {
-    let partition = TopicPartition {
-        topic: message.topic_id,
-        partition: PartitionIndex::new(message.partition)?,
-    };
+    let partition = partition_id(message.topic_id, message.partition)?;
     Some((partition, Offset::new(message.offset)?))
 }

@@ -15,12 +15,13 @@ use types::{ErrorCode, Monotonic, NodeId, VoterId};
 use wire::messages::unregister_broker::{Request as Body, Response};
 use wire::messages::{add_raft_voter as add, remove_raft_voter as remove};
 
-use super::client::{control, control_for, quorum_status};
+use super::client::ControllerClient;
 use super::driver::CONTROLLER_WAIT;
-use super::error::{control_code, decide_code};
+use super::error::refused;
 use super::forwarding::default_deadline;
 use crate::api::{
-    HandlerResult, RequestContext, decode, error_text, on, op, outcome, refusal_text, respond,
+    Failure, HandlerResult, RequestContext, code_and_message, decode, on, op, outcome,
+    refusal_text, respond,
 };
 use crate::rpc::Dialer;
 use crate::shard::Shard;
@@ -39,19 +40,6 @@ const CHANGE_PENDING: &str =
 /// A directory ID that matches any directory of the node.
 const ANY_DIRECTORY: [u8; 16] = [0; 16];
 
-/// The reason why a voter was not added or removed.
-struct VoterError {
-    code: ErrorCode,
-    reason: String,
-}
-
-impl VoterError {
-    fn new(code: ErrorCode, reason: impl Into<String>) -> Self {
-        let reason = reason.into();
-        Self { code, reason }
-    }
-}
-
 /// A quorum member as identified in a request.
 struct VoterKey {
     cluster: Option<String>,
@@ -62,6 +50,7 @@ struct VoterKey {
 /// Promotes an observer to a voter.
 pub(crate) async fn add_raft_voter(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
@@ -73,8 +62,9 @@ pub(crate) async fn add_raft_voter(
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let added = add_voter(shard, &voter_key, deadline);
-    let (error_code, error_message) = change_voter(context, ("added", voter_key.node), added).await;
+    let added = add_voter(shard, controller, &voter_key, deadline);
+    let result = change_voter(context, ("added", voter_key.node), added).await;
+    let (error_code, error_message) = code_and_message(result);
     let response = add::Response {
         error_code,
         error_message,
@@ -86,6 +76,7 @@ pub(crate) async fn add_raft_voter(
 /// Removes a voter, whether or not it is running.
 pub(crate) async fn remove_raft_voter(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
@@ -95,9 +86,9 @@ pub(crate) async fn remove_raft_voter(
         node: NodeId(body.voter_id),
         directory: body.voter_directory_id,
     };
-    let removed = remove_voter(shard, &voter_key);
-    let (error_code, error_message) =
-        change_voter(context, ("removed", voter_key.node), removed).await;
+    let removed = remove_voter(shard, controller, &voter_key);
+    let result = change_voter(context, ("removed", voter_key.node), removed).await;
+    let (error_code, error_message) = code_and_message(result);
     let response = remove::Response {
         error_code,
         error_message,
@@ -106,48 +97,36 @@ pub(crate) async fn remove_raft_voter(
     respond(&response, request.version, outcome([error_code]))
 }
 
-/// Runs `change` if the client may alter the cluster, and returns the error code and message.
+/// Runs `change` if the client may alter the cluster.
 async fn change_voter(
     context: &RequestContext<'_>,
     (verb, node): (&str, NodeId),
-    change: impl Future<Output = Result<(), VoterError>>,
-) -> (i16, Option<String>) {
-    if let Err(code) = context.authorize(op::Alter, on::Cluster) {
-        return (code.code(), Some(refusal_text(code)));
-    }
+    change: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let allowed = context.authorize(op::Alter, on::Cluster);
+    allowed.map_err(|code| (code, refusal_text(code)))?;
     let deadline = runtime::now().after(CONTROLLER_WAIT);
     let pending = context.begin_change(deadline, || format!("{verb} voter {node}"));
-    let pending = match pending.await {
-        Ok(pending) => pending,
-        Err(stalled) => return (ErrorCode::RequestTimedOut.code(), Some(stalled.to_string())),
-    };
+    let pending = (pending.await).map_err(|it| (ErrorCode::RequestTimedOut, it.to_string()))?;
     let result = change.await;
-    pending.finish(
-        result
-            .as_ref()
-            .map_or_else(|it| it.code, |()| ErrorCode::None)
-            .code(),
-    );
-    match result {
-        Ok(()) => {
-            context.audit_change(op::Alter, on::Cluster, format_args!("{verb} voter {node}"));
-            (ErrorCode::None.code(), None)
-        }
-        Err(error) => (error.code.code(), Some(error.reason)),
-    }
+    pending.finish(result.as_ref().err().map_or(0, |it| it.0.code()));
+    result?;
+    context.audit_change(op::Alter, on::Cluster, format_args!("{verb} voter {node}"));
+    Ok(())
 }
 
 async fn add_voter(
     shard: &Rc<Shard>,
+    controller: &ControllerClient,
     voter_key: &VoterKey,
     deadline: Monotonic,
-) -> Result<(), VoterError> {
+) -> Result<(), Failure> {
     let dialer = check_cluster(shard, voter_key)?;
     let node = voter_key.node;
-    let status = status(shard).await?;
+    let status = status(controller).await?;
     if is_voter(&status, node) {
         let reason = format!("node {node} votes already");
-        return Err(VoterError::new(ErrorCode::DuplicateVoter, reason));
+        return Err((ErrorCode::DuplicateVoter, reason));
     }
     let is_match = |id: VoterId| {
         id.node() == node
@@ -163,21 +142,25 @@ async fn add_voter(
         if !is_up {
             let reason =
                 format!("node {node} does not follow the controller quorum: start it first");
-            return Err(VoterError::new(ErrorCode::VoterNotFound, reason));
+            return Err((ErrorCode::VoterNotFound, reason));
         }
         // The node has only just started, or was only just removed as a voter.
         let reason = format!("node {node} does not follow the controller quorum yet");
-        wait_for(shard, deadline, &reason, is_observer).await?;
+        wait_for(controller, deadline, &reason, is_observer).await?;
     }
-    record_vote(shard, dialer, node, true).await?;
+    record_vote(controller, dialer, node, true).await?;
     let is_done = |status: &Status| is_voter(status, node);
-    wait_for(shard, deadline, CHANGE_PENDING, is_done).await
+    wait_for(controller, deadline, CHANGE_PENDING, is_done).await
 }
 
-async fn remove_voter(shard: &Rc<Shard>, voter_key: &VoterKey) -> Result<(), VoterError> {
+async fn remove_voter(
+    shard: &Rc<Shard>,
+    controller: &ControllerClient,
+    voter_key: &VoterKey,
+) -> Result<(), Failure> {
     let dialer = check_cluster(shard, voter_key)?;
     let node = voter_key.node;
-    let status = status(shard).await?;
+    let status = status(controller).await?;
     let voter = status.voters.iter().find(|it| it.id.node() == node);
     let is_match = |id| {
         let known = directory_of(shard, id);
@@ -185,16 +168,16 @@ async fn remove_voter(shard: &Rc<Shard>, voter_key: &VoterKey) -> Result<(), Vot
     };
     if !voter.is_some_and(|voter| is_match(voter.id)) {
         let reason = format!("node {node} with this directory ID is not a voter");
-        return Err(VoterError::new(ErrorCode::VoterNotFound, reason));
+        return Err((ErrorCode::VoterNotFound, reason));
     }
     if status.voters.len() == 1 {
         let reason = format!("node {node} is the only voter");
-        return Err(VoterError::new(ErrorCode::InvalidRequest, reason));
+        return Err((ErrorCode::InvalidRequest, reason));
     }
-    record_vote(shard, dialer, node, false).await?;
+    record_vote(controller, dialer, node, false).await?;
     let is_done = |status: &Status| !is_voter(status, node);
     let deadline = runtime::now().after(REMOVE_TIMEOUT);
-    wait_for(shard, deadline, CHANGE_PENDING, is_done).await
+    wait_for(controller, deadline, CHANGE_PENDING, is_done).await
 }
 
 /// Returns a member's directory ID from its broker registration, or zeros if it is unknown.
@@ -206,26 +189,26 @@ pub(crate) fn directory_of(shard: &Shard, member: VoterId) -> [u8; 16] {
     own.map_or([0; 16], |it| it.0)
 }
 
-fn check_cluster<'a>(shard: &'a Shard, voter_key: &VoterKey) -> Result<&'a Dialer, VoterError> {
+fn check_cluster<'a>(shard: &'a Shard, voter_key: &VoterKey) -> Result<&'a Dialer, Failure> {
     let own = shard.cluster_id();
     if voter_key.cluster.as_deref().is_some_and(|it| it != own) {
         let reason = format!("this is cluster {own}");
-        return Err(VoterError::new(ErrorCode::InconsistentClusterId, reason));
+        return Err((ErrorCode::InconsistentClusterId, reason));
     }
     let dialer = shard.dialer().map(Rc::as_ref);
     dialer.ok_or_else(|| {
         let reason =
             "this node is a cluster of its own, which quorum.voters in its configuration changes";
-        VoterError::new(ErrorCode::InvalidRequest, reason)
+        (ErrorCode::InvalidRequest, reason.to_owned())
     })
 }
 
-async fn status(shard: &Shard) -> Result<Status, VoterError> {
-    match quorum_status(&shard.mesh).await {
+async fn status(controller: &ControllerClient) -> Result<Status, Failure> {
+    match controller.quorum_status().await {
         Some(status) if status.leader.is_some() => Ok(status),
         _ => {
             let reason = "the controller quorum currently has no leader";
-            Err(VoterError::new(ErrorCode::NotController, reason))
+            Err((ErrorCode::NotController, reason.to_owned()))
         }
     }
 }
@@ -237,11 +220,11 @@ fn is_voter(status: &Status, node: NodeId) -> bool {
 /// Records whether a node should vote. The setting is stored only if it differs from
 /// `quorum.voters`, so that later changes to that key still apply.
 async fn record_vote(
-    shard: &Shard,
+    controller: &ControllerClient,
     dialer: &Dialer,
     node: NodeId,
     should_vote: bool,
-) -> Result<(), VoterError> {
+) -> Result<(), Failure> {
     let is_listed = dialer.settings().voter_ids().contains(&node);
     let operation = if is_listed == should_vote {
         ConfigOperation::Delete
@@ -256,33 +239,30 @@ async fn record_vote(
         resources: vec![alteration],
         mode: Mode::Commit,
     };
-    let refused = match control(&shard.mesh, alter).await {
-        Ok(controller::Reply::AlterConfigs(results)) => results.into_iter().find_map(Result::err),
-        Ok(_) => None,
-        Err(error) => {
-            let code = control_code(&error);
-            return Err(VoterError::new(code, error_text(&error)));
-        }
+    let deadline = runtime::now().after(CONTROLLER_WAIT);
+    let controller::Reply::AlterConfigs(results) = controller.execute(alter, deadline).await?
+    else {
+        return Ok(());
     };
-    refused.map_or(Ok(()), |error| {
-        let code = decide_code(&error);
-        Err(VoterError::new(code, error_text(&error)))
-    })
+    (results.into_iter()).try_for_each(|result| result.map_err(|error| refused(&error)))
 }
 
 async fn wait_for(
-    shard: &Shard,
+    controller: &ControllerClient,
     deadline: Monotonic,
     timeout_message: &str,
     is_done: impl Fn(&Status) -> bool,
-) -> Result<(), VoterError> {
+) -> Result<(), Failure> {
     loop {
         // The quorum may briefly have no leader, for example after the leader itself was removed.
-        if status(shard).await.is_ok_and(|status| is_done(&status)) {
+        if status(controller)
+            .await
+            .is_ok_and(|status| is_done(&status))
+        {
             return Ok(());
         }
         if runtime::now() >= deadline {
-            return Err(VoterError::new(ErrorCode::RequestTimedOut, timeout_message));
+            return Err((ErrorCode::RequestTimedOut, timeout_message.to_owned()));
         }
         runtime::sleep(POLL_INTERVAL).await;
     }
@@ -291,49 +271,34 @@ async fn wait_for(
 /// Unregisters a broker that is permanently gone. A running broker is not removed.
 pub(crate) async fn unregister_broker(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
     let body: Body = decode(request)?;
     let id = body.broker_id;
-    let allowed = context.authorize(op::Alter, on::Cluster);
-    if allowed.is_ok() && shard.is_clustered() {
-        let result = control_for(
-            context,
-            &shard.mesh,
-            controller::Request::UnregisterBroker(NodeId(id)),
-            default_deadline(request),
-        )
-        .await;
-        let refused = result.err();
-        if refused.is_none() {
-            context.audit_change(
-                op::Alter,
-                on::Cluster,
-                format_args!("unregistered broker {id}"),
-            );
-        }
-        let code = refused.as_ref().map_or(ErrorCode::None, control_code);
-        let response = Response {
-            error_code: code.code(),
-            error_message: refused.map(|error| error_text(&error)),
-            ..Default::default()
-        };
-        return respond(&response, request.version, outcome([response.error_code]));
-    }
-    let (code, reason) = if let Err(code) = allowed {
-        (code, refusal_text(code))
+    let result = if let Err(code) = context.authorize(op::Alter, on::Cluster) {
+        Err((code, refusal_text(code)))
+    } else if shard.is_clustered() {
+        let unregister = controller::Request::UnregisterBroker(NodeId(id));
+        let executed = controller.execute_for(context, unregister, default_deadline(request));
+        executed.await.map_err(Failure::from)
     } else if shard.image().broker(NodeId(id)).is_none() {
         let reason = format!("Broker ID {id} is not currently registered");
-        (ErrorCode::BrokerIdNotRegistered, reason)
+        Err((ErrorCode::BrokerIdNotRegistered, reason))
     } else {
         // Kafka would unregister it, leaving its clients without any broker.
-        (ErrorCode::InvalidRequest, format!("broker {id} is running"))
+        Err((ErrorCode::InvalidRequest, format!("broker {id} is running")))
     };
+    if result.is_ok() {
+        let change = format_args!("unregistered broker {id}");
+        context.audit_change(op::Alter, on::Cluster, change);
+    }
+    let (error_code, error_message) = code_and_message(result);
     let response = Response {
-        error_code: code.code(),
-        error_message: Some(reason),
+        error_code,
+        error_message,
         ..Default::default()
     };
-    respond(&response, request.version, outcome([response.error_code]))
+    respond(&response, request.version, outcome([error_code]))
 }

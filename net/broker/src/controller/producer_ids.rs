@@ -2,19 +2,20 @@
 //! used, so no ID is ever issued twice.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use controller::request::ProducerIdBlock;
 use controller::{Reply as Controlled, Request as Control};
 use runtime::Semaphore;
 use types::{NodeId, ProducerId};
 
-use super::client::control_until;
+use super::client::ControllerClient;
 use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
-use crate::shard::ShardMesh;
 
 /// The unused part of this shard's block of producer IDs.
 pub(crate) struct ProducerIds {
+    controller: Rc<ControllerClient>,
     next: Cell<i64>,
     end: Cell<i64>,
     /// Limits the shard to one block request at a time.
@@ -22,8 +23,9 @@ pub(crate) struct ProducerIds {
 }
 
 impl ProducerIds {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(controller: Rc<ControllerClient>) -> Self {
         Self {
+            controller,
             next: Cell::new(0),
             end: Cell::new(0),
             refill: Semaphore::new(1),
@@ -31,17 +33,14 @@ impl ProducerIds {
     }
 
     /// Returns a producer ID that has never been issued.
-    pub(crate) async fn take(
-        &self,
-        mesh: &ShardMesh,
-        node: NodeId,
-    ) -> Result<ProducerId, ControlError> {
+    pub(crate) async fn take(&self, node: NodeId) -> Result<ProducerId, ControlError> {
         // Compute the deadline before waiting for the permit, so that the timeouts of queued
         // producers do not add up.
         let deadline = runtime::now().after(CONTROLLER_WAIT);
         let _permit = self.refill.acquire(1).await;
         if self.next.get() == self.end.get() {
-            let reply = control_until(mesh, Control::AllocateProducerIds(node), deadline).await?;
+            let request = Control::AllocateProducerIds(node);
+            let reply = self.controller.execute(request, deadline).await?;
             let Controlled::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {
                 return Err(ControlError::Stopping);
             };

@@ -8,17 +8,14 @@ use controller::request::{
     IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, ReportedLogs, Resignation,
 };
 use controller::{Heartbeat, LogEnd, Reply, Request};
-use types::{
-    BrokerEpoch, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TopicId,
-    TopicPartition,
-};
+use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use wire::api::ApiKey;
-use wire::cluster::calls::{self, CallRejection, Forward, Forwarded};
+use wire::cluster::calls::{self, CallRejection, Forward};
 
 use super::active::ActiveController;
 use super::error::ControlError;
-use super::rpc_service::{NodeService, RpcHandler};
-use crate::api::is_read_only;
+use super::rpc_service::{NodeService, RpcHandler, Served};
+use crate::api::{is_read_only, partition_id};
 use crate::causes::with_causes;
 
 fn applied(active: &ActiveController) -> calls::Applied {
@@ -26,6 +23,16 @@ fn applied(active: &ActiveController) -> calls::Applied {
     calls::Applied {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
     }
+}
+
+async fn execute(
+    service: &NodeService,
+    request: &Request,
+) -> Result<calls::Applied, CallRejection> {
+    let active = service.active()?;
+    let result = active.controller().execute(request).await;
+    result.map_err(|error| rejection(&error))?;
+    Ok(applied(active))
 }
 
 /// Converts a controller error to its RPC form.
@@ -41,11 +48,7 @@ fn rejection(error: &ControlError) -> CallRejection {
 }
 
 impl RpcHandler for calls::RegisterBroker {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::Registered, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let active = service.active()?;
         let controller = active.controller();
         if controller.image().level() == LEVEL_CLUSTER - 1 {
@@ -125,11 +128,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
 }
 
 impl RpcHandler for calls::Heartbeat {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::HeartbeatResponse, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let session_timeout = u64::try_from(self.session_timeout_ms).ok();
         let heartbeat = Heartbeat {
             node: from,
@@ -159,7 +158,7 @@ impl RpcHandler for calls::Heartbeat {
 }
 
 impl RpcHandler for calls::NodeStatus {
-    async fn serve(self, _service: &NodeService, _from: NodeId) -> Result<Self, CallRejection> {
+    async fn serve(self, _service: &NodeService, _from: NodeId) -> Served<Self> {
         Ok(own_status())
     }
 }
@@ -190,11 +189,7 @@ pub fn clock_skew(theirs: i64) -> Option<String> {
 }
 
 impl RpcHandler for calls::AlterPartitions {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::Applied, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let proposals = self.proposals.into_iter().filter_map(proposal).collect();
         let request = Request::AlterPartitions {
             node: from,
@@ -202,19 +197,12 @@ impl RpcHandler for calls::AlterPartitions {
             proposals,
         };
         // The partition leader learns the outcome of each proposal from committed metadata.
-        let active = service.active()?;
-        let result = active.controller().execute(&request).await;
-        result.map_err(|error| rejection(&error))?;
-        Ok(applied(active))
+        execute(service, &request).await
     }
 }
 
 impl RpcHandler for calls::Resign {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::Applied, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let resigned = |it: calls::ResignedPartition| {
             let resignation = if it.is_follower {
                 Resignation::Eligibility
@@ -230,19 +218,12 @@ impl RpcHandler for calls::Resign {
             epoch: BrokerEpoch(self.broker_epoch),
             partitions: partitions.collect(),
         };
-        let active = service.active()?;
-        let result = active.controller().execute(&request).await;
-        result.map_err(|error| rejection(&error))?;
-        Ok(applied(active))
+        execute(service, &request).await
     }
 }
 
 impl RpcHandler for calls::ReportLogEnds {
-    async fn serve(
-        self,
-        service: &NodeService,
-        _from: NodeId,
-    ) -> Result<calls::Applied, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let broker_epoch = BrokerEpoch(self.broker_epoch);
         let end = |it: calls::LogEnd| {
             let log = LogEnd {
@@ -263,33 +244,21 @@ impl RpcHandler for calls::ReportLogEnds {
 }
 
 impl RpcHandler for calls::ReadBatches {
-    async fn serve(
-        self,
-        service: &NodeService,
-        _from: NodeId,
-    ) -> Result<calls::FoundBatches, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let read = service.backend()?.read_batches(self).await;
         read.ok_or_else(|| CallRejection::Refused("this node does not have the records".to_owned()))
     }
 }
 
 impl RpcHandler for calls::ReadTimestamps {
-    async fn serve(
-        self,
-        service: &NodeService,
-        _from: NodeId,
-    ) -> Result<calls::FoundTimestamps, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let read = service.backend()?.read_timestamps(self).await;
         read.ok_or_else(|| CallRejection::Refused("the node is stopping".to_owned()))
     }
 }
 
 impl RpcHandler for calls::QueryLeader {
-    async fn serve(
-        self,
-        service: &NodeService,
-        _from: NodeId,
-    ) -> Result<calls::KnownLeader, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let backend = service.backend()?;
         let partition = partition_id(self.topic_id, self.partition);
         let known = partition.and_then(|partition| backend.leader_epoch(partition));
@@ -297,11 +266,6 @@ impl RpcHandler for calls::QueryLeader {
             leader_epoch: known.map_or(-1, LeaderEpoch::get),
         })
     }
-}
-
-fn partition_id(topic: TopicId, index: i32) -> Option<TopicPartition> {
-    let partition = PartitionIndex::new(index)?;
-    Some(TopicPartition { topic, partition })
 }
 
 /// Converts a proposal from its wire form. Returns `None` if a value is out of range.
@@ -316,11 +280,7 @@ fn proposal(message: calls::Proposal) -> Option<IsrProposal> {
 }
 
 impl RpcHandler for calls::TakeOffline {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::Applied, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let logs = self.logs.into_iter();
         let logs: BTreeSet<Incarnation> = logs
             .filter_map(|log| u64::try_from(log).ok().map(Incarnation))
@@ -330,19 +290,12 @@ impl RpcHandler for calls::TakeOffline {
             epoch: BrokerEpoch(self.broker_epoch),
             logs,
         };
-        let active = service.active()?;
-        let result = active.controller().execute(&request).await;
-        result.map_err(|error| rejection(&error))?;
-        Ok(applied(active))
+        execute(service, &request).await
     }
 }
 
 impl RpcHandler for calls::AllocateProducerIds {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::ProducerIds, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let request = Request::AllocateProducerIds(from);
         match service.active()?.controller().execute(&request).await {
             Ok(Reply::AllocateProducerIds(ProducerIdBlock { first, count })) => {
@@ -358,23 +311,22 @@ impl RpcHandler for calls::AllocateProducerIds {
 }
 
 impl RpcHandler for Forward {
-    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<Forwarded, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         if !service.active()?.controller().leads() {
             return Err(CallRejection::NotController);
         }
-        let response = service.backend()?.execute(self).await;
-        response.ok_or_else(|| {
-            CallRejection::Refused("the forwarded request produced no response".to_owned())
-        })
+        execute_forwarded(service, self).await
     }
 }
 
+async fn execute_forwarded(service: &NodeService, request: Forward) -> Served<Forward> {
+    let response = service.backend()?.execute(request).await;
+    let reason = "the forwarded request produced no response";
+    response.ok_or_else(|| CallRejection::Refused(reason.to_owned()))
+}
+
 impl RpcHandler for calls::ForwardToLeader {
-    async fn serve(
-        self,
-        service: &NodeService,
-        _from: NodeId,
-    ) -> Result<calls::ForwardedToLeader, CallRejection> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         // The console reads from every node on behalf of its user.
         let key = ApiKey::from_wire(self.request.api_key);
         if !key.is_some_and(|key| key == ApiKey::Produce || is_read_only(key)) {
@@ -382,12 +334,7 @@ impl RpcHandler for calls::ForwardToLeader {
                 "this API cannot be forwarded to a partition leader".to_owned(),
             ));
         }
-        let response = service.backend()?.execute(self.request).await;
-        let response = response.ok_or_else(|| {
-            CallRejection::Refused("the forwarded request produced no response".to_owned())
-        })?;
-        Ok(calls::ForwardedToLeader {
-            body: response.body,
-        })
+        let body = execute_forwarded(service, self.request).await?.body;
+        Ok(calls::ForwardedToLeader { body })
     }
 }

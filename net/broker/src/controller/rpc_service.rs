@@ -121,75 +121,38 @@ impl NodeService {
         request: &Bytes,
     ) -> Result<Bytes, Malformed> {
         let (kind, body) = kind_of(request)?;
-        match kind {
-            calls::Introduction::KIND => {
-                self.serve_call::<calls::Introduction>(node, version, &body)
-                    .await
-            }
-            calls::RegisterBroker::KIND => {
-                self.serve_call::<calls::RegisterBroker>(node, version, &body)
-                    .await
-            }
-            calls::Heartbeat::KIND => {
-                self.serve_call::<calls::Heartbeat>(node, version, &body)
-                    .await
-            }
-            calls::AlterPartitions::KIND => {
-                self.serve_call::<calls::AlterPartitions>(node, version, &body)
-                    .await
-            }
-            calls::TakeOffline::KIND => {
-                self.serve_call::<calls::TakeOffline>(node, version, &body)
-                    .await
-            }
-            calls::AllocateProducerIds::KIND => {
-                self.serve_call::<calls::AllocateProducerIds>(node, version, &body)
-                    .await
-            }
-            Forward::KIND => self.serve_call::<Forward>(node, version, &body).await,
-            calls::ReadBatches::KIND => {
-                self.serve_call::<calls::ReadBatches>(node, version, &body)
-                    .await
-            }
-            calls::ReadTimestamps::KIND => {
-                self.serve_call::<calls::ReadTimestamps>(node, version, &body)
-                    .await
-            }
-            calls::QueryLeader::KIND => {
-                self.serve_call::<calls::QueryLeader>(node, version, &body)
-                    .await
-            }
-            calls::ReportLogEnds::KIND => {
-                self.serve_call::<calls::ReportLogEnds>(node, version, &body)
-                    .await
-            }
-            calls::Resign::KIND => self.serve_call::<calls::Resign>(node, version, &body).await,
-            calls::ForwardToLeader::KIND => {
-                self.serve_call::<calls::ForwardToLeader>(node, version, &body)
-                    .await
-            }
-            calls::NodeStatus::KIND => {
-                self.serve_call::<calls::NodeStatus>(node, version, &body)
-                    .await
-            }
-            _ => Ok(encode::<calls::Applied>(
-                &Err(CallRejection::Refused(
-                    "this node's release does not support the request".to_owned(),
-                )),
-                version,
-            )),
+        macro_rules! serve {
+            ($($call:ident),+) => {
+                match kind {
+                    $(calls::$call::KIND => {
+                        let (call, _) = decode::<calls::$call>(&body, version)?;
+                        encode(&call.serve(self, node).await, version)
+                    })+
+                    _ => refuse("this node's release does not support the request", version),
+                }
+            };
         }
+        Ok(serve!(
+            Introduction,
+            RegisterBroker,
+            Heartbeat,
+            AlterPartitions,
+            TakeOffline,
+            AllocateProducerIds,
+            Forward,
+            ReadBatches,
+            ReadTimestamps,
+            QueryLeader,
+            ReportLogEnds,
+            Resign,
+            ForwardToLeader,
+            NodeStatus
+        ))
     }
+}
 
-    async fn serve_call<C: RpcHandler>(
-        &self,
-        node: NodeId,
-        version: i16,
-        body: &Bytes,
-    ) -> Result<Bytes, Malformed> {
-        let (call, _) = decode::<C>(body, version)?;
-        Ok(encode(&call.serve(self, node).await, version))
-    }
+fn refuse(reason: &str, version: i16) -> Bytes {
+    encode::<calls::Applied>(&Err(CallRejection::Refused(reason.to_owned())), version)
 }
 
 fn encode<M: wire::schema::Structure>(response: &Result<M, CallRejection>, version: i16) -> Bytes {
@@ -210,30 +173,20 @@ impl peer::Service for NodeService {
             return vec![Chunk::Memory(encode(&refused, version))];
         }
         let result = self.dispatch(from.node, version, &request).await;
-        let response = result.unwrap_or_else(|malformed| {
-            let refused: Result<calls::Applied, _> =
-                Err(CallRejection::Refused(malformed.to_string()));
-            encode(&refused, version)
-        });
+        let response = result.unwrap_or_else(|malformed| refuse(&malformed.to_string(), version));
         vec![Chunk::Memory(response)]
     }
 }
 
+pub(super) type Served<C> = Result<<C as NodeCall>::Response, CallRejection>;
+
 /// An RPC request that this node can serve.
 pub(super) trait RpcHandler: NodeCall {
-    fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> impl Future<Output = Result<Self::Response, CallRejection>>;
+    fn serve(self, service: &NodeService, from: NodeId) -> impl Future<Output = Served<Self>>;
 }
 
 impl RpcHandler for calls::Introduction {
-    async fn serve(
-        self,
-        service: &NodeService,
-        from: NodeId,
-    ) -> Result<calls::Welcome, CallRejection> {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
         let member = VoterId::from_number(self.member.cast_unsigned());
         let member =
             member.ok_or_else(|| CallRejection::Refused("invalid quorum member ID".to_owned()))?;

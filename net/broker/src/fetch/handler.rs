@@ -37,7 +37,7 @@ use crate::api::{
 };
 use crate::config::Pool;
 use crate::partition::{Isolation, PartitionData};
-use crate::shard::Shard;
+use crate::shard::{Shard, Sharded};
 
 /// The first version whose response includes the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
@@ -68,35 +68,33 @@ pub(crate) struct FetchManager {
     pub(crate) sessions: RefCell<Sessions>,
     /// Fetches from other shards that are waiting for data on this shard.
     pub(crate) waits: Rc<Waits>,
+    sharded: Sharded<Self>,
 }
 
 impl FetchManager {
-    pub(crate) fn new(shard: &Shard) -> Self {
+    pub(crate) fn new(shard: &Shard, sharded: Sharded<Self>) -> Self {
         let shards = shard.mesh.shards();
         let count_max = shard.config.fetch_sessions_max / usize::from(shards);
         let size_max = shard.config.pool_size(Pool::FetchSessions, shards);
         Self {
             sessions: RefCell::new(Sessions::new(count_max, size_max)),
             waits: Rc::default(),
+            sharded,
         }
     }
 
     /// Sends a connection's fetch sessions ahead to the shard that it moves to.
-    pub(crate) async fn hand_over(&self, shard: &Shard, peer: SocketAddr, to: ShardId) {
+    pub(crate) async fn hand_over(&self, peer: SocketAddr, to: ShardId) {
         let sessions = self.sessions.borrow_mut().take_for(peer);
         if sessions.is_empty() {
             return;
         }
-        let adopt = |shard: Rc<Shard>| {
-            let manager = shard.service::<Self>();
-            manager
-                .sessions
-                .borrow_mut()
-                .adopt(sessions, runtime::now());
+        let adopt = |_, it: Rc<Self>| {
+            it.sessions.borrow_mut().adopt(sessions, runtime::now());
             async {}
         };
         // A shard that has stopped does not take the connection either.
-        let _result = shard.run_on(to, Queue::Latency, adopt).await.await;
+        let _result = self.sharded.run_on(to, Queue::Latency, adopt).await.await;
     }
 }
 

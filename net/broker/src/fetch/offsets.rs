@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use controller::image::Topic;
 use server::Request;
-use types::{
-    ErrorCode, LeaderEpoch, Monotonic, Offset, PartitionIndex, TimestampMs, TopicPartition,
-};
+use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, TimestampMs, TopicPartition};
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::api::{
-    Budget, HandlerResult, Op, PlannedOp, RequestContext, check_leader, decode, execute_all, on,
-    op, outcome, respond,
+    Budget, HandlerResult, Op, PlannedOp, RequestContext, check_leader, decode, execute_all,
+    find_partition, on, op, outcome, partition_id, respond,
 };
 use crate::config::is_internal;
 use crate::partition::{Isolation, PartitionOp, PartitionOpResult};
@@ -46,15 +44,9 @@ fn led_partition(
     partition: i32,
     claimed_epoch: i32,
 ) -> Result<TopicPartition, ErrorCode> {
-    let index = PartitionIndex::new(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let entry = topic
-        .partition(index)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let (id, entry) = find_partition(topic, partition)?;
     check_leader(entry, context.shard.node(), claimed_epoch)?;
-    Ok(TopicPartition {
-        topic: topic.id,
-        partition: index,
-    })
+    Ok(id)
 }
 
 /// Rejects duplicate partitions beyond a small budget, because each entry may cost a read or a
@@ -367,9 +359,9 @@ fn plan_deletion(
         // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
         let topic = context.topic_named(op::Delete, &image, topic)?.id;
-        let partition = PartitionIndex::new(requested.partition_index);
+        let partition = partition_id(topic, requested.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        return Ok((TopicPartition { topic, partition }, PartitionOp::AcceptLoss));
+        return Ok((partition, PartitionOp::AcceptLoss));
     }
     let partition = locate(context, op::Delete, topic, requested.partition_index, -1)?;
     if is_internal(topic) {

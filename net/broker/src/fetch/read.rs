@@ -13,14 +13,12 @@ use controller::Image;
 use runtime::{Either, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
-use types::{
-    ByteCount, ErrorCode, Monotonic, NodeId, Offset, PartitionIndex, ShardId, TopicPartition,
-};
+use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 
 use super::session::{FetchParams, PartitionRef};
 use crate::api::{
-    ByOwner, Group, RequestContext, check_epoch, check_leader, on, op, partition_error_code,
-    resolve,
+    ByOwner, Group, RequestContext, check_epoch, check_leader, find_partition, on, op,
+    partition_error_code, resolve,
 };
 use crate::mutants::{self, Mutant};
 use crate::partition::{Isolation, Partition, PartitionData, PartitionError};
@@ -337,10 +335,7 @@ fn check(
             .topic(op::Read, image, &key.topic.on_wire())?
             .into_inner()
     };
-    let partition = PartitionIndex::new(key.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let entry = topic
-        .partition(partition)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let (id, entry) = find_partition(topic, key.partition)?;
     // Fetch treats any negative epoch as absent.
     let claimed = params.current_leader_epoch.max(-1);
     if source == ReadSource::Leader || entry.replica(node).is_none() {
@@ -349,13 +344,7 @@ fn check(
         check_epoch(entry.leader_epoch, claimed)?;
     }
     let from = Offset::new(params.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?;
-    Ok((
-        TopicPartition {
-            topic: topic.id,
-            partition,
-        },
-        from,
-    ))
+    Ok((id, from))
 }
 
 /// The limit on concurrent disk reads for one request. Reads that are in flight delay the write of

@@ -145,15 +145,18 @@ fn describe_error(group_id: String, error_code: i16) -> describe_groups::Group {
 }
 
 /// Handles ListGroups.
-pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
-    let shard = context.shard;
+pub(crate) async fn list_groups(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
     let body: list_groups::Request = decode(request)?;
     let filters = List {
         states: body.states_filter,
         types: body.types_filter,
     };
     let mut response = list_groups::Response::default();
-    match list(shard, filters).await {
+    match list(coordinators, filters).await {
         Ok(mut listed) => {
             if !context.permits(op::Describe, on::Cluster) {
                 listed.retain(|it| context.permits(op::Describe, on::Group(it.group.as_str())));

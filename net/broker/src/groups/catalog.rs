@@ -13,7 +13,7 @@ use crate::api::{Caller, on, op};
 use crate::config::{NodeConfig, group_timing};
 
 #[derive(Clone)]
-pub(super) struct ImageCatalog<I = Rc<RefCell<Image>>> {
+pub(crate) struct ImageCatalog<I = Rc<RefCell<Image>>> {
     pub(super) image: I,
     pub(super) config: Arc<NodeConfig>,
 }
@@ -29,7 +29,7 @@ impl ImageCatalog {
 }
 
 /// The shard's current image, or a copy.
-pub(super) trait ImageSource {
+pub(crate) trait ImageSource {
     fn get(&self) -> impl Deref<Target = Image>;
 }
 

@@ -7,7 +7,7 @@ use coordinator::{
     Response as GroupResponse, Subscriber,
 };
 use server::{Reply, Request};
-use types::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use types::{ErrorCode, TopicId, TopicPartition};
 use wire::messages::consumer_group_heartbeat::{
     Assignment, Request as Body, Response, TopicPartitions,
 };
@@ -16,8 +16,8 @@ use super::coordinators::Coordinators;
 use super::error::{code, parse, parse_optional};
 use super::routing::{allowed_group, submit};
 use crate::api::{
-    Allowed, Caller, HandlerResult, RequestContext, Requester, affinity, decode, error_text,
-    is_librdkafka, on, op, outcome, refusal_text, respond, respond_later,
+    Allowed, Caller, Failure, HandlerResult, RequestContext, Requester, affinity, decode,
+    error_text, is_librdkafka, on, op, outcome, partition_id, refusal_text, respond, respond_later,
 };
 use crate::controller::require_level;
 
@@ -26,9 +26,6 @@ const OWN_ID_VERSION: i16 = 1;
 
 const JOIN_EPOCH: i32 = 0;
 const STATIC_LEAVE_EPOCH: i32 = -2;
-
-/// An error code and its message.
-type Rejection = (ErrorCode, String);
 
 /// Handles ConsumerGroupHeartbeat.
 pub(crate) async fn consumer_group_heartbeat(
@@ -73,7 +70,7 @@ async fn admit(
     coordinators: &Coordinators,
     request: &Request,
     body: &Body,
-) -> Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Rejection> {
+) -> Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Failure> {
     let explain = |code| match code {
         ErrorCode::InvalidRequest => (code, "a string is too long".to_owned()),
         _ => (code, refusal_text(code)),
@@ -89,7 +86,7 @@ async fn admit(
     }
     let beat = Box::new(heartbeat(context, request, body).map_err(explain)?);
     let refuse = |code, text: String| {
-        coordinators.shared.reasons.warn(&body.group_id, &text);
+        coordinators.shared.logger.warn(&body.group_id, &text);
         (code, text)
     };
     if let Some(pattern) = &beat.pattern {
@@ -97,7 +94,8 @@ async fn admit(
         checked.map_err(|error| refuse(ErrorCode::InvalidRegularExpression, error.to_string()))?;
     }
     if beat.epoch == JOIN_EPOCH {
-        let raised = require_level(context.shard, LEVEL_TRANSACTIONS).await;
+        let raised =
+            require_level(context.shard, &coordinators.controller, LEVEL_TRANSACTIONS).await;
         raised.map_err(|error| refuse(ErrorCode::CoordinatorNotAvailable, error_text(&error)))?;
     }
     Ok((group, beat))
@@ -178,15 +176,8 @@ fn subscriber(context: &RequestContext<'_>) -> Subscriber {
 
 fn owned(topics: &[TopicPartitions]) -> Partitions {
     let partitions = topics.iter().flat_map(|it| {
-        let indexes = it
-            .partitions
-            .iter()
-            .copied()
-            .filter_map(PartitionIndex::new);
-        indexes.map(|partition| TopicPartition {
-            topic: it.topic_id,
-            partition,
-        })
+        let indexes = it.partitions.iter();
+        indexes.filter_map(|&index| partition_id(it.topic_id, index))
     });
     partitions.collect()
 }

@@ -1,4 +1,4 @@
-//! Drives one group coordinator: its log, its timers and its pending requests.
+//! The group coordinator's part of its driver: requests, responses, appends and assignment jobs.
 //!
 //! ```text
 //! submit ─► coordinator ─► Append ─► (appending) ─► log tail ─► (syncing) ─► committed ─► Reply
@@ -13,35 +13,40 @@
 //! 3. It gets the transaction markers that others append to its log once they are committed, in log
 //!    order with those results.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Job, Now, Producer,
-    RecordBytes, Request, Response, Settings, TopicDeleted, TopicsDeleted,
+    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Job, Lease, Now, Producer,
+    RecordBytes, Request, RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
 };
 use record::Invalid;
-use runtime::{Queue, Receiver, TaskGroup, Watch};
-use storage::{AppendError, CompactionPause, FirstSequence};
+use runtime::{LocalQueue, Queue, Receiver, Sender, Watch, oneshot};
+use storage::{AppendError, FirstSequence};
 use transaction::Protocol;
-use types::{Latencies, Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
+use types::{Marker, Monotonic, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
+use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::load::{batch, load};
-use super::responses::Responses;
-use super::shared::Shared;
-use crate::alarm::Alarm;
+use super::logger::GroupLogger;
+
 use crate::causes::with_causes;
 use crate::config::OFFSETS_TOPIC;
-use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition, Role};
+use crate::coordinators::{Driver, Feature, State};
+use crate::partition::{Acks, AppendRejection, AppendedBatch};
+use crate::replication::{Replicas, still_leads};
 
-/// The delay before retrying a failed load, if other replicas can repair the log.
-const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A leadership check is repeated after this time, since a silent replica may have left the ISR.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The delay before a failed leadership check is repeated.
+const CHECK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 type Coordinator = coordinator::Coordinator<ImageCatalog>;
 
@@ -55,167 +60,214 @@ enum InFlight {
     Marker(Marker, AppendedBatch),
 }
 
-pub(super) struct CoordinatorDriver {
-    partition: Rc<Partition>,
-    /// The partition's role when this driver started.
-    role: Role,
-    catalog: ImageCatalog,
-    /// `None` until the log is loaded, and after resigning.
-    coordinator: RefCell<Option<Coordinator>>,
-    state: Cell<State>,
+/// The state that the coordinators of one shard share with their handlers.
+pub(super) struct Shared {
+    pub(super) catalog: ImageCatalog,
+    pub(super) settings: Settings,
+    pub(super) replicas: Rc<Replicas>,
+    pub(super) jobs: JobRunner,
+    pub(super) logger: GroupLogger,
+}
+
+/// The queues need no limit, because the coordinator bounds its outstanding appends, and a
+/// transaction's marker is committed before the next one is sent.
+pub(crate) struct Groups {
     shared: Rc<Shared>,
-    responses: Responses,
-    appending: AsyncQueue<(AppendId, Vec<RecordBytes>, Option<Producer>)>,
-    syncing: AsyncQueue<InFlight>,
+    /// Holds responses back until it is certain that no other node has replaced this one.
+    lease: RefCell<Lease>,
+    response_held: Watch<()>,
+    appending: LocalQueue<(AppendId, Vec<RecordBytes>, Option<Producer>)>,
+    syncing: LocalQueue<InFlight>,
     /// Whether the most recently completed append succeeded.
     last_append_ok: Watch<bool>,
-    timer: Alarm,
-    /// Keeps compaction paused on a log that failed to load.
-    compaction_pause: RefCell<Option<CompactionPause>>,
-    tasks: TaskGroup,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Loading,
-    Serving,
-    /// The log cannot be loaded. The error is logged once, and requests fail with
-    /// `NOT_COORDINATOR`.
-    Failed,
-    Resigned,
-}
-
-/// A queue with an async reader. It needs no limit, because the coordinator bounds its outstanding
-/// appends, and a transaction's marker is committed before the next one is sent.
-struct AsyncQueue<T> {
-    items: RefCell<VecDeque<T>>,
-    pushed: Watch<()>,
-}
-
-impl<T> AsyncQueue<T> {
-    fn new() -> Self {
+impl Groups {
+    pub(super) fn new(shared: &Rc<Shared>) -> Self {
         Self {
-            items: RefCell::default(),
-            pushed: Watch::new(()),
-        }
-    }
-
-    fn push(&self, item: T) {
-        self.items.borrow_mut().push_back(item);
-        self.pushed.set(());
-    }
-
-    async fn pop(&self) -> T {
-        loop {
-            let pushed = self.pushed.changed();
-            if let Some(item) = self.items.borrow_mut().pop_front() {
-                return item;
-            }
-            pushed.await;
+            shared: Rc::clone(shared),
+            lease: RefCell::default(),
+            response_held: Watch::new(()),
+            appending: LocalQueue::new(usize::MAX),
+            syncing: LocalQueue::new(usize::MAX),
+            last_append_ok: Watch::new(true),
         }
     }
 }
 
-impl CoordinatorDriver {
-    /// Starts loading the log. Requests are served once it is loaded.
-    pub(super) fn start(
-        partition: Rc<Partition>,
-        catalog: ImageCatalog,
-        shared: Rc<Shared>,
-        settings: Settings,
-    ) -> Rc<Self> {
-        let driver = Rc::new(Self {
-            role: partition.role(),
-            responses: Responses::new(Rc::clone(&partition), Rc::clone(&shared)),
-            shared,
-            partition,
-            catalog,
-            coordinator: RefCell::new(None),
-            state: Cell::new(State::Loading),
-            appending: AsyncQueue::new(),
-            syncing: AsyncQueue::new(),
-            last_append_ok: Watch::new(true),
-            timer: Alarm::new(),
-            compaction_pause: RefCell::new(None),
-            tasks: TaskGroup::new(),
-        });
+fn push<T>(queue: &LocalQueue<T>, item: T) {
+    let pushed = queue.try_push(item);
+    assert!(pushed.is_ok(), "the queue is never full or closed");
+}
+
+impl Feature for Groups {
+    const TOPIC: &str = OFFSETS_TOPIC;
+    const CONTENTS: &str = "consumer groups";
+
+    type Machine = Coordinator;
+    type Now = Now;
+    type Action = Action;
+    /// A response's error is logged under the group.
+    type Waiter = (Sender<Response>, Option<GroupId>);
+
+    fn now(monotonic: Monotonic, wall: TimestampMs) -> Now {
+        Now { monotonic, wall }
+    }
+
+    fn deadline(coordinator: &Coordinator) -> Option<Monotonic> {
+        coordinator.deadline()
+    }
+
+    fn expire(coordinator: &mut Coordinator, now: Now) -> Vec<Action> {
+        coordinator.expire(now)
+    }
+
+    fn start(driver: &Rc<Driver<Self>>) {
         // A marker that the load also replays is applied twice. That has no effect, because its
         // producer cannot commit offsets in between.
-        let listening = Rc::downgrade(&driver);
-        driver
-            .partition
-            .listen_for_markers(move |marker, appended| {
-                if let Some(driver) = listening.upgrade()
-                    && matches!(driver.state.get(), State::Loading | State::Serving)
-                {
-                    driver.syncing.push(InFlight::Marker(*marker, appended));
-                }
-            });
-        let (serving, checking) = (Rc::clone(&driver), Rc::clone(&driver));
-        driver.tasks.spawn(Queue::Latency, async move {
-            checking.responses.check_leadership().await;
-        });
-        driver.tasks.spawn(Queue::Throughput, async move {
-            serving.load(settings).await;
-        });
-        driver
-    }
-
-    /// Returns whether this driver was started for `partition` in `role`, which includes the leader
-    /// epoch.
-    pub(super) fn leads(&self, partition: &Rc<Partition>, role: Role) -> bool {
-        self.is_of(partition) && self.role == role
-    }
-
-    pub(super) fn is_of(&self, partition: &Rc<Partition>) -> bool {
-        Rc::ptr_eq(&self.partition, partition)
-    }
-
-    /// Stops the coordinator. Pending requests fail with `NOT_COORDINATOR`.
-    pub(super) fn resign(&self) {
-        self.state.set(State::Resigned);
-        let coordinator = self.coordinator.borrow_mut().take();
-        if let Some(mut coordinator) = coordinator {
-            for action in coordinator.resign() {
-                match action {
-                    Action::Reply {
-                        request_id,
-                        response,
-                    } => self.responses.reply(request_id, response),
-                    Action::Append { .. } => {
-                        unreachable!("a resigning coordinator does not append")
-                    }
-                }
+        let (weak, partition) = (Rc::downgrade(driver), &driver.partition);
+        partition.listen_for_markers(move |marker, appended| {
+            if let Some(driver) = weak.upgrade().filter(|it| it.state() != State::Stopped) {
+                push(&driver.feature.syncing, InFlight::Marker(*marker, appended));
             }
-            // Freeing a million offsets would stall the shard.
-            let coordinator = coordinator.with_catalog(());
-            let free = runtime::offload(move || drop(coordinator));
-            runtime::spawn(Queue::Background, free).detach();
-        }
-        self.responses.resign();
-        self.tasks.cancel_all();
+        });
+        let tasks = &driver.tasks;
+        tasks.spawn(Queue::Latency, Rc::clone(driver).check_leadership());
+        tasks.spawn(Queue::Throughput, Rc::clone(driver).open());
     }
 
+    fn execute(driver: &Rc<Driver<Self>>, actions: Vec<Action>) {
+        let output = (driver.machine_mut()).map(|mut it| (it.take_events(), it.take_jobs()));
+        let (events, jobs) = output.unwrap_or_default();
+        for event in events {
+            driver.feature.shared.logger.event(&event);
+        }
+        for action in actions {
+            match action {
+                Action::Append {
+                    append_id,
+                    records,
+                    producer,
+                } => push(&driver.feature.appending, (append_id, records, producer)),
+                Action::Reply {
+                    request_id,
+                    response,
+                } => driver.reply(request_id, response),
+            }
+        }
+        for job in jobs {
+            (driver.tasks).spawn(Queue::Latency, Rc::clone(driver).run_job(job));
+        }
+    }
+
+    fn stop(driver: &Driver<Self>, mut coordinator: Option<Coordinator>) -> Option<Box<dyn Send>> {
+        for action in coordinator.iter_mut().flat_map(Coordinator::resign) {
+            match action {
+                Action::Reply {
+                    request_id,
+                    response,
+                } => driver.reply(request_id, response),
+                Action::Append { .. } => unreachable!("a resigning coordinator does not append"),
+            }
+        }
+        driver.send(driver.feature.lease.borrow_mut().resign());
+        Some(Box::new(coordinator?.with_catalog(())))
+    }
+}
+
+impl Driver<Groups> {
     /// Submits a request to the coordinator, and returns the receiver of its response.
     pub(super) fn submit(
         self: &Rc<Self>,
         request: Request,
     ) -> Result<Receiver<Response>, GroupError> {
-        let is_loading = match self.state.get() {
+        let is_loading = match self.state() {
             State::Loading if matches!(request, Request::Heartbeat(_)) => true,
             State::Loading => return Err(GroupError::Loading),
-            State::Failed | State::Resigned => return Err(GroupError::NotCoordinator),
+            State::Stopped => return Err(GroupError::NotCoordinator),
             State::Serving => false,
         };
-        let (request_id, receiver) = self.responses.expect(request.group().cloned());
+        let (sender, receiver) = oneshot();
+        let request_id = RequestId(self.add_request(Some((sender, request.group().cloned()))));
         if is_loading {
             // As in Kafka, classic heartbeats succeed while the coordinator is loading.
-            self.responses
-                .reply(request_id, Response::Heartbeat(Ok(())));
+            self.reply(request_id, Response::Heartbeat(Ok(())));
         } else {
             self.step(|coordinator, now| coordinator.request(now, request_id, request));
         }
         Ok(receiver)
+    }
+
+    fn reply(&self, request_id: RequestId, response: Response) {
+        let now = runtime::now();
+        if !self.partition.is_replicated() {
+            self.confirm(now);
+        }
+        let lease = &self.feature.lease;
+        let admitted = lease.borrow_mut().admit(now, request_id, response);
+        match admitted {
+            Some(response) => self.send([(request_id, response)]),
+            None => self.feature.response_held.set(()),
+        }
+    }
+
+    /// Reports that this node still led the partition at `time`.
+    fn confirm(&self, time: Monotonic) {
+        self.send(self.feature.lease.borrow_mut().confirm(time));
+    }
+
+    /// Asks the other replicas for their epochs while responses are held. One check serves all of
+    /// them, and writes nothing.
+    async fn check_leadership(self: Rc<Self>) {
+        let (Groups { shared, lease, .. }, id) = (&self.feature, self.partition.id());
+        loop {
+            let held = self.feature.response_held.changed();
+            if !lease.borrow().is_awaited() {
+                held.await;
+                continue;
+            }
+            let began = runtime::now();
+            let check = still_leads(&self.shard, &shared.replicas, id);
+            if runtime::timeout(CHECK_TIMEOUT, check)
+                .await
+                .unwrap_or(false)
+            {
+                self.confirm(began);
+                continue;
+            }
+            let failed = lease.borrow_mut().doubt(runtime::now());
+            if !failed.is_empty() {
+                let index = id.partition.get();
+                let reason = format!(
+                    "the other replicas of partition {index} do not confirm that this node leads it"
+                );
+                shared.logger.unavailable(OFFSETS_TOPIC, &reason);
+            }
+            self.send(failed);
+            runtime::sleep(CHECK_RETRY_INTERVAL).await;
+        }
+    }
+
+    fn send(&self, responses: impl IntoIterator<Item = (RequestId, Response)>) {
+        let logger = &self.feature.shared.logger;
+        for (request_id, response) in responses {
+            let Some((sender, group)) = self.take_waiter(request_id.0) else {
+                continue;
+            };
+            match (group, response.error()) {
+                (_, Some(error @ GroupError::TimedOut)) => self.report_unwritable(&error),
+                (Some(group), Some(error)) => logger.error(group.as_str(), error),
+                _ => {}
+            }
+            // The client may have disconnected.
+            let _result = sender.send(response).err();
+        }
+    }
+
+    fn report_unwritable(&self, error: &dyn std::fmt::Display) {
+        let index = self.partition.id().partition.get();
+        let reason = format!("partition {index} cannot be written: {error}");
+        (self.feature.shared.logger).unavailable(OFFSETS_TOPIC, &reason);
     }
 
     /// Appends the committed offsets of all groups to `all`. Adds nothing until the log is loaded.
@@ -238,7 +290,7 @@ impl CoordinatorDriver {
     /// Calls `visit` for each topic of each group, and yields periodically.
     async fn visit_offsets(&self, mut visit: impl FnMut(&GroupId, &TopicName, &Partitions)) {
         let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
-        let groups: Option<Vec<GroupId>> = self.coordinator.borrow().as_ref().map(names);
+        let groups: Option<Vec<GroupId>> = self.machine().as_deref().map(names);
         for group in groups.unwrap_or_default() {
             let mut after = Bound::Unbounded;
             while let Some(topic) = self.visit_topic(&group, after, &mut visit) {
@@ -256,8 +308,8 @@ impl CoordinatorDriver {
         after: Bound<TopicName>,
         visit: &mut impl FnMut(&GroupId, &TopicName, &Partitions),
     ) -> Option<TopicName> {
-        let coordinator = self.coordinator.borrow();
-        let persistent = coordinator.as_ref()?.persistent().group(group)?;
+        let coordinator = self.machine()?;
+        let persistent = coordinator.persistent().group(group)?;
         let mut topics = persistent.offsets.range((after, Bound::Unbounded));
         let (topic, partitions) = topics.next()?;
         visit(group, topic, partitions);
@@ -267,7 +319,10 @@ impl CoordinatorDriver {
     /// Deletes the committed offsets of deleted topics.
     pub(super) fn forget_topics(self: &Rc<Self>, deleted: TopicsDeleted) {
         // A coordinator that is still loading checks for deleted topics once it has loaded.
-        let (request_id, request) = (self.responses.request_id(), Request::TopicsDeleted(deleted));
+        let (request_id, request) = (
+            RequestId(self.add_request(None)),
+            Request::TopicsDeleted(deleted),
+        );
         self.step(|coordinator, now| coordinator.request(now, request_id, request));
     }
 
@@ -278,63 +333,22 @@ impl CoordinatorDriver {
         });
     }
 
-    pub(super) fn add_handovers(&self, all: &mut Latencies) {
-        if let Some(coordinator) = self.coordinator.borrow().as_ref() {
-            all.merge(coordinator.handovers());
-        }
-    }
-
-    async fn load(self: Rc<Self>, settings: Settings) {
-        let mut is_logged = false;
-        let coordinator = loop {
-            let pause = self.partition.log().pause_compaction().await;
-            let error = match load(&self.partition, settings.clone()).await {
-                Ok(coordinator) => break coordinator.with_catalog(self.catalog.clone()),
-                Err(error) => error,
-            };
-            // An offline data directory is logged once, not for each of its partitions.
-            if !is_logged && self.partition.is_online() {
-                let (partition, reason) = (self.partition.id(), with_causes(&error));
-                tracing::error!(%partition, reason, "the consumer groups of this partition are unavailable");
-            }
-            is_logged = true;
-            if !self.partition.is_replicated() {
-                self.state.set(State::Failed);
-                *self.compaction_pause.borrow_mut() = Some(pause);
-                return;
-            }
-            // Repair from another replica cannot run while compaction is paused.
-            drop(pause);
-            runtime::sleep(LOAD_RETRY_INTERVAL).await;
+    async fn open(self: Rc<Self>) {
+        let Shared {
+            settings, catalog, ..
+        } = &*self.feature.shared;
+        let replay = async || {
+            let loaded = load(&self.partition, settings.clone()).await;
+            loaded.map(|it| it.with_catalog(catalog.clone()))
         };
-        *self.coordinator.borrow_mut() = Some(coordinator);
-        let (appending, syncing, timing) = (Rc::clone(&self), Rc::clone(&self), Rc::clone(&self));
-        self.tasks.spawn(
-            Queue::Latency,
-            async move { appending.append_in_order().await },
-        );
-        self.tasks.spawn(
-            Queue::Latency,
-            async move { syncing.commit_in_order().await },
-        );
-        self.tasks
-            .spawn(Queue::Latency, async move { timing.run_timer().await });
-        while self.load_next() {
-            runtime::yield_if_due().await;
-        }
+        self.load(replay).await;
+        let tasks = &self.tasks;
+        tasks.spawn(Queue::Latency, Rc::clone(&self).append_in_order());
+        tasks.spawn(Queue::Latency, Rc::clone(&self).commit_in_order());
+        self.start_timer();
+        self.activate(Coordinator::load_next).await;
         self.delete_stale_offsets().await;
-        self.state.set(State::Serving);
-    }
-
-    /// Activates the next group that was loaded from the log. Returns `false` if none is left.
-    fn load_next(self: &Rc<Self>) -> bool {
-        let mut is_done = true;
-        self.step(|coordinator, now| {
-            let actions = coordinator.load_next(now);
-            is_done = actions.is_none();
-            actions.unwrap_or_default()
-        });
-        !is_done
+        self.serve();
     }
 
     /// Deletes the offsets of topics that were deleted while no coordinator was running here.
@@ -345,18 +359,15 @@ impl CoordinatorDriver {
     async fn delete_stale_offsets(self: &Rc<Self>) {
         self.check_for_deleted_topics().await;
         loop {
-            let last_append_ok = self.last_append_ok.changed();
+            let last_append_ok = self.feature.last_append_ok.changed();
             // If the log is not writable, serve requests anyway.
-            if !self.last_append_ok.get() || !self.is_writing() {
+            if !self.feature.last_append_ok.get()
+                || !self.machine().is_some_and(|it| it.is_writing())
+            {
                 return;
             }
             last_append_ok.await;
         }
-    }
-
-    fn is_writing(&self) -> bool {
-        let coordinator = self.coordinator.borrow();
-        coordinator.as_ref().is_some_and(Coordinator::is_writing)
     }
 
     async fn check_for_deleted_topics(self: &Rc<Self>) {
@@ -374,7 +385,7 @@ impl CoordinatorDriver {
 
     /// Returns the topics in `committed` that no longer exist.
     fn deleted(&self, committed: BTreeSet<(TopicName, TopicId)>) -> TopicsDeleted {
-        let image = self.catalog.image.borrow();
+        let image = self.shard.image();
         let deleted = committed.into_iter().filter_map(|(topic, topic_id)| {
             let known = image.topic_named(topic.as_str()).map(|topic| topic.id);
             let is_deleted = known.is_none_or(|known| !topic_id.is_zero() && topic_id != known);
@@ -387,69 +398,22 @@ impl CoordinatorDriver {
         deleted.collect()
     }
 
-    /// Runs `step` on the coordinator and executes the resulting actions.
-    fn step(self: &Rc<Self>, step: impl FnOnce(&mut Coordinator, Now) -> Vec<Action>) {
-        let now = Now {
-            monotonic: runtime::now(),
-            wall: runtime::wall_clock(),
-        };
-        let (actions, jobs, deadline) = {
-            let mut coordinator = self.coordinator.borrow_mut();
-            let Some(coordinator) = coordinator.as_mut() else {
-                return;
-            };
-            let actions = step(coordinator, now);
-            for event in coordinator.take_events() {
-                self.shared.reasons.event(&event);
-            }
-            (actions, coordinator.take_jobs(), coordinator.deadline())
-        };
-        for action in actions {
-            match action {
-                Action::Append {
-                    append_id,
-                    records,
-                    producer,
-                } => self.appending.push((append_id, records, producer)),
-                Action::Reply {
-                    request_id,
-                    response,
-                } => self.responses.reply(request_id, response),
-            }
-        }
-        for job in jobs {
-            self.spawn_job(job);
-        }
-        self.timer.fire_by(deadline);
-    }
-
-    fn spawn_job(self: &Rc<Self>, job: Job) {
-        let driver = Rc::clone(self);
-        self.tasks.spawn(Queue::Latency, async move {
-            if let Some(plan) = driver.shared.jobs.run(job, &driver.catalog).await {
-                driver.step(|coordinator, now| coordinator.planned(now, plan));
-            }
-        });
-    }
-
-    /// Wakes the coordinator at its deadlines.
-    async fn run_timer(self: Rc<Self>) {
-        loop {
-            self.timer.due().await;
-            let _turn = self.shared.timer_turn.acquire(1).await;
-            self.step(Coordinator::expire);
-            runtime::yield_if_due().await;
+    async fn run_job(self: Rc<Self>, job: Job) {
+        let shared = &self.feature.shared;
+        if let Some(plan) = shared.jobs.run(job, &shared.catalog).await {
+            self.step(|coordinator, now| coordinator.planned(now, plan));
         }
     }
 
     /// Appends the coordinator's batches to the log (invariant 1).
     async fn append_in_order(self: Rc<Self>) {
-        loop {
-            let (append_id, records, producer) = self.appending.pop().await;
+        while let Some((append_id, records, producer)) = self.feature.appending.pop().await {
             let began = runtime::now();
             let appended = self.append(&records, producer).await;
-            self.syncing
-                .push(InFlight::Append(append_id, began, appended));
+            push(
+                &self.feature.syncing,
+                InFlight::Append(append_id, began, appended),
+            );
             runtime::yield_if_due().await;
         }
     }
@@ -487,12 +451,7 @@ impl CoordinatorDriver {
             AppendFailure::Unavailable | AppendFailure::TooLarge
         ) && !is_of_one_client
         {
-            let index = self.partition.id().partition.get();
-            let reason = format!(
-                "partition {index} cannot be written: {}",
-                with_causes(error)
-            );
-            self.shared.reasons.unavailable(OFFSETS_TOPIC, &reason);
+            self.report_unwritable(&with_causes(error));
         }
         failure
     }
@@ -501,14 +460,13 @@ impl CoordinatorDriver {
     async fn outcome(&self, batch: AppendedBatch) -> Result<(), AppendFailure> {
         let acknowledged = self.partition.acknowledged(batch, Acks::InSync).await;
         let outcome = acknowledged.map(drop).map_err(|error| failure(&error));
-        let needs_certainty =
-            (self.coordinator.borrow().as_ref()).is_some_and(Coordinator::needs_certain_outcome);
+        let needs_certainty = self.machine().is_some_and(|it| it.needs_certain_outcome());
         if outcome != Err(AppendFailure::Unavailable) || !needs_certainty {
             return outcome;
         }
         // The ISR has become too small, but the batch is in the log, and a successor will apply it.
         match self.partition.log().committed_to(batch.end).await {
-            Ok(()) if self.partition.role() == self.role => Ok(()),
+            Ok(()) if self.leads() => Ok(()),
             _ => Err(AppendFailure::NotOwner),
         }
     }
@@ -517,9 +475,10 @@ impl CoordinatorDriver {
     async fn commit_in_order(self: Rc<Self>) {
         loop {
             runtime::yield_if_due().await;
-            let (append_id, began, appended) = match self.syncing.pop().await {
-                InFlight::Append(append_id, began, appended) => (append_id, began, appended),
-                InFlight::Marker(marker, appended) => {
+            let (append_id, began, appended) = match self.feature.syncing.pop().await {
+                None => return,
+                Some(InFlight::Append(append_id, began, appended)) => (append_id, began, appended),
+                Some(InFlight::Marker(marker, appended)) => {
                     // This fails only if the leadership or the log is lost, and so do later appends.
                     if self.partition.marker_committed(appended).await.is_ok() {
                         self.step(|it, _| it.end_transaction(marker.producer, marker.result));
@@ -533,17 +492,17 @@ impl CoordinatorDriver {
             };
             match committed {
                 Ok(()) => {
-                    self.responses.confirm(began);
+                    self.confirm(began);
                     self.step(|coordinator, now| coordinator.committed(now, append_id));
-                    if !self.last_append_ok.get() {
+                    if !self.feature.last_append_ok.get() {
                         // A topic may have been deleted while the log was not writable.
                         self.check_for_deleted_topics().await;
                     }
-                    self.last_append_ok.set(true);
+                    self.feature.last_append_ok.set(true);
                 }
                 Err(failure) => {
                     self.step(|coordinator, now| coordinator.failed(now, append_id, failure));
-                    self.last_append_ok.set(false);
+                    self.feature.last_append_ok.set(false);
                 }
             }
         }

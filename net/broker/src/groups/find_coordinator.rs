@@ -1,7 +1,5 @@
 //! FindCoordinator (10): locates the coordinator of a group or a transactional ID.
 
-use std::rc::Rc;
-
 use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
 use server::{Request, Session};
@@ -29,6 +27,7 @@ const SHARE_VERSION: i16 = 6;
 /// Handles FindCoordinator.
 pub(crate) async fn find_coordinator(
     context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
@@ -52,7 +51,7 @@ pub(crate) async fn find_coordinator(
     let refusals: Vec<Option<ErrorCode>> = keys.iter().map(refusal).collect();
     // A client that may not use any of its keys must not cause a topic to be created.
     let prepared = if refusals.contains(&None) {
-        prepare(shard, body.key_type).await
+        prepare(shard, coordinators, body.key_type).await
     } else {
         Ok(())
     };
@@ -71,7 +70,7 @@ pub(crate) async fn find_coordinator(
                     let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
                     (OFFSETS_TOPIC, partition_of(&shard.image(), &group))
                 };
-                leader(shard, session, topic, partition)
+                leader(shard, coordinators, session, topic, partition)
             });
             coordinator(key, found)
         })
@@ -93,16 +92,16 @@ pub(crate) async fn find_coordinator(
 type Failure = (ErrorCode, Option<String>);
 
 /// Checks the key type, and creates its coordinators' topic if necessary.
-async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
+async fn prepare(shard: &Shard, coordinators: &Coordinators, key_type: i8) -> Result<(), Failure> {
+    let controller = &coordinators.controller;
     let unavailable = |topic, reason| {
-        let coordinators = shard.service::<Coordinators>();
-        coordinators.shared.reasons.unavailable(topic, &reason);
+        coordinators.shared.logger.unavailable(topic, &reason);
         (ErrorCode::CoordinatorNotAvailable, Some(reason))
     };
     let topic = match key_type {
         KEY_GROUP => OFFSETS_TOPIC,
         KEY_TRANSACTION => {
-            let raised = require_level(shard, LEVEL_TRANSACTIONS).await;
+            let raised = require_level(shard, controller, LEVEL_TRANSACTIONS).await;
             raised.map_err(|error| unavailable(TRANSACTIONS_TOPIC, error.to_string()))?;
             TRANSACTIONS_TOPIC
         }
@@ -111,7 +110,10 @@ async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
     if shard.image().topic_named(topic).is_some() {
         return Ok(());
     }
-    match auto_create::create(shard, &[topic]).await.pop_first() {
+    match auto_create::create(shard, controller, &[topic])
+        .await
+        .pop_first()
+    {
         None => Ok(()),
         Some((_, (_, reason))) => {
             let reason = reason.unwrap_or_default();
@@ -126,6 +128,7 @@ async fn prepare(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
 /// Finds the leader of a coordinator's partition.
 fn leader(
     shard: &Shard,
+    coordinators: &Coordinators,
     session: &Session,
     topic: &str,
     partition: Option<TopicPartition>,
@@ -137,8 +140,7 @@ fn leader(
     let Some((node, broker)) = broker else {
         if let Some(id) = partition {
             let reason = format!("partition {} has no leader", id.partition.get());
-            let coordinators = shard.service::<Coordinators>();
-            coordinators.shared.reasons.unavailable(topic, &reason);
+            coordinators.shared.logger.unavailable(topic, &reason);
         }
         return Err((ErrorCode::CoordinatorNotAvailable, None));
     };

@@ -9,13 +9,13 @@ use super::catalog::ImageCatalog;
 
 /// A job lets others run once it has had this much time and this many slices. It must then compile
 /// its pattern again, which the minimum of slices makes up for.
-const TURN_TIME: Duration = Duration::from_millis(50);
-const TURN_SLICES_MIN: usize = 8;
+const QUANTUM_TIME: Duration = Duration::from_millis(50);
+const QUANTUM_SLICES_MIN: usize = 8;
 
-/// Runs the jobs of all coordinators of a shard in turns, so that no group holds up the others and
-/// only one compiled pattern is in memory.
+/// Runs the jobs of all coordinators of a shard round-robin, so that no group holds up the others
+/// and only one compiled pattern is in memory.
 pub(super) struct JobRunner {
-    turn: Semaphore,
+    running: Semaphore,
     /// Separate from the shard's own queue, in which produced batches wait.
     work: BlockingWork,
 }
@@ -23,14 +23,14 @@ pub(super) struct JobRunner {
 impl JobRunner {
     pub(super) fn new() -> Self {
         Self {
-            turn: Semaphore::new(1),
+            running: Semaphore::new(1),
             work: BlockingWork::new(),
         }
     }
 
     /// Returns the job's result, or `None` if its group has abandoned it.
     pub(super) async fn run(&self, mut job: Job, catalog: &ImageCatalog) -> Option<Plan> {
-        let mut turn = self.turn.acquire(1).await;
+        let mut permit = self.running.acquire(1).await;
         let mut catalog = catalog.snapshot();
         let (mut began, mut slices) = (runtime::now(), 0);
         while !job.is_abandoned() {
@@ -43,13 +43,13 @@ impl JobRunner {
                 Err(unfinished) => *unfinished,
             };
             slices += 1;
-            if slices >= TURN_SLICES_MIN && runtime::now().since(began) >= TURN_TIME {
-                drop(turn);
-                turn = if let Some(next) = self.turn.try_acquire(1) {
+            if slices >= QUANTUM_SLICES_MIN && runtime::now().since(began) >= QUANTUM_TIME {
+                drop(permit);
+                permit = if let Some(next) = self.running.try_acquire(1) {
                     next
                 } else {
                     job.pause();
-                    self.turn.acquire(1).await
+                    self.running.acquire(1).await
                 };
                 (began, slices) = (runtime::now(), 0);
             }

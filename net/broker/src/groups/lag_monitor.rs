@@ -17,6 +17,7 @@ use wire::Message as _;
 use wire::api::ApiKey;
 use wire::messages::list_offsets::{self, EARLIEST, LATEST};
 
+use super::coordinators::Coordinators;
 use super::lag::{Committed, GroupLag, RemoteLog, lags};
 use super::routing::committed;
 use crate::api::Caller;
@@ -39,10 +40,17 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct LagMonitor(Timestamps);
 
 impl LagMonitor {
-    /// Returns the lag of every group that this node coordinates.
-    pub(crate) async fn measure(&self, shard: &Shard, reports: &[ShardReport]) -> Vec<GroupLag> {
-        let committed = committed(shard).await;
-        let logs = Box::pin(remote_logs(shard, &committed, reports)).await;
+    /// Returns the lag of every group that this node coordinates. `broker` is `None` outside a
+    /// cluster.
+    pub(crate) async fn measure(
+        &self,
+        shard: &Shard,
+        coordinators: &Coordinators,
+        broker: Option<&BrokerLifecycle>,
+        reports: &[ShardReport],
+    ) -> Vec<GroupLag> {
+        let committed = committed(coordinators).await;
+        let logs = Box::pin(remote_logs(shard, broker, &committed, reports)).await;
         let remote_ids: BTreeSet<_> = logs.iter().map(|log| log.partition).collect();
         let mut lags = lags(committed, reports, &logs).await;
         let mut unread = BTreeSet::new();
@@ -61,7 +69,7 @@ impl LagMonitor {
                 .iter()
                 .partition(|position| remote_ids.contains(&position.0));
             let mut found = timestamps_of_all(shard, &local).await;
-            found.extend(Box::pin(remote_timestamps(shard, &remote, deadline)).await);
+            found.extend(Box::pin(remote_timestamps(shard, broker, &remote, deadline)).await);
             self.0.record(positions, found);
         }
         let now = runtime::wall_clock();
@@ -152,23 +160,21 @@ type PartitionsByTopic = BTreeMap<String, Vec<i32>>;
 /// whose leader does not respond.
 async fn remote_logs(
     shard: &Shard,
+    broker: Option<&BrokerLifecycle>,
     committed: &[Committed],
     reports: &[ShardReport],
 ) -> Vec<RemoteLog> {
-    if shard.try_service::<BrokerLifecycle>().is_none() {
+    let Some(broker) = broker else {
         return Vec::new();
-    }
+    };
     let local = reports.iter().flat_map(|report| &report.partitions);
     let local: BTreeSet<_> = local.map(|it| (it.topic.as_str(), it.partition)).collect();
     let read = committed.iter().map(|it| (it.topic.as_str(), it.partition));
     let missing: BTreeSet<_> = read.filter(|position| !local.contains(position)).collect();
     let mut logs = Vec::new();
     for (leader, requested) in by_leader(shard, &missing) {
-        let starts = offsets(shard, leader, &requested, EARLIEST);
-        let (starts, ends) = (
-            starts.await,
-            offsets(shard, leader, &requested, LATEST).await,
-        );
+        let starts = offsets(broker, leader, &requested, EARLIEST).await;
+        let ends = offsets(broker, leader, &requested, LATEST).await;
         for ((topic, partition), end) in ends {
             let start = starts.get(&(topic.clone(), partition));
             let id = shard.image().topic_named(&topic).map(|topic| topic.id);
@@ -192,12 +198,13 @@ async fn remote_logs(
 /// positions whose leader does not respond by the deadline.
 async fn remote_timestamps(
     shard: &Shard,
+    broker: Option<&BrokerLifecycle>,
     positions: &[PartitionOffset],
     deadline: Monotonic,
 ) -> Vec<(PartitionOffset, TimestampMs)> {
     let mut all = Vec::with_capacity(positions.len());
     for (leader, positions) in positions_by_leader(shard, positions) {
-        let Some(broker) = shard.try_service::<BrokerLifecycle>() else {
+        let Some(broker) = broker else {
             break;
         };
         let left = deadline.since(runtime::now());
@@ -249,7 +256,7 @@ fn by_leader(
 
 /// Requests the earliest or the latest offset of each partition from a leader.
 async fn offsets(
-    shard: &Shard,
+    broker: &BrokerLifecycle,
     leader: NodeId,
     requested: &PartitionsByTopic,
     end: i64,
@@ -275,9 +282,6 @@ async fn offsets(
     };
     let (key, body) = (ApiKey::ListOffsets, body.into_bytes());
     let request = Caller::NODE.forward(key, LIST_OFFSETS_VERSION, "metrics", body);
-    let broker = shard
-        .try_service::<BrokerLifecycle>()
-        .expect("checked by the caller");
     let result = broker.forward_to_leader(leader, request).await.ok();
     let response =
         result.and_then(|body| list_offsets::Response::decode(&body, LIST_OFFSETS_VERSION).ok());

@@ -17,15 +17,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::record::DecodeError;
 use coordinator::{Coordinator, PersistentState, Record, RecordBytes, Settings, SnapshotError};
-use record::{BatchBuilder, BuildError, Compression, NewRecord};
-use runtime::{Chunk, LogRateLimiter};
-use storage::{AppendError, FirstBatch, FirstSequence, Log, ReadError, ReadLimits};
-use types::limits::INTERNAL_BATCH_SIZE_MAX;
-use types::{ByteCount, Offset, Sequence, TimestampMs};
+use record::BuildError;
+use runtime::LogRateLimiter;
+use storage::{AppendError, FirstSequence, Log};
+use types::{Offset, Sequence, TimestampMs};
 
 use crate::causes::with_causes;
+use crate::coordinators::{self, Entry, ReplayError};
 use crate::partition::{AppendRejection, Partition};
 
 /// The approximate size of the batches in which a snapshot's state is appended.
@@ -156,117 +155,28 @@ async fn wait(partition: &Partition, limiter: &LogRateLimiter, reason: &dyn std:
     runtime::sleep(RETRY_INTERVAL).await;
 }
 
-/// The size of each read. It is small because all coordinators of a shard load concurrently.
-const READ_SIZE: ByteCount = ByteCount::kib(256);
-
-/// A failure to replay a log.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ReplayError {
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error("the log cannot be read")]
-    Io(#[from] std::io::Error),
-    /// A batch is corrupt.
-    #[error("the batch at {offset} is damaged")]
-    Batch {
-        /// The end offset of the previous batch, or the offset at which the read started.
-        offset: Offset,
-    },
-    /// A record cannot be decoded as a coordinator record.
-    #[error("the record at {offset} cannot be read")]
-    Record {
-        offset: Offset,
-        #[source]
-        source: DecodeError,
-    },
-}
-
-/// Applies all records from `from` to the current log end offset.
-///
-/// First waits until they are committed, because uncommitted records of a previous leader could
-/// still be lost with this node. Yields periodically.
+/// Applies all records from `from` to the log end offset.
 async fn replay(log: &Log, coordinator: &mut Coordinator, from: Offset) -> Result<(), ReplayError> {
-    let until = log.positions().end;
-    log.committed_to(until).await.map_err(ReadError::from)?;
-    let mut next = from;
-    while next < until {
-        let limits = ReadLimits {
-            size_max: READ_SIZE,
-            until,
-            first_batch: FirstBatch::Whole,
-        };
-        let read = log.read(next, limits).await?;
-        for chunk in read.chunks {
-            apply(coordinator, &bytes_of(chunk).await?, next).await?;
-        }
-        // A truncated log may have no batch between `next` and its end.
-        next = read.end.unwrap_or(until);
-    }
-    Ok(())
-}
-
-async fn bytes_of(chunk: Chunk) -> std::io::Result<Bytes> {
-    match chunk {
-        Chunk::Memory(bytes) => Ok(bytes),
-        Chunk::File {
-            reader,
-            position,
-            length,
-        } => {
-            let length = ByteCount(length).as_usize();
-            reader.read_at(position, length).await
-        }
-    }
-}
-
-/// Applies the records at or after `from`. The first batch may start before that offset.
-async fn apply(
-    coordinator: &mut Coordinator,
-    batches: &[u8],
-    from: Offset,
-) -> Result<(), ReplayError> {
-    let mut end = from;
-    for batch in &mut record::Batches::new(batches) {
-        let damaged = ReplayError::Batch { offset: end };
-        let Ok(batch) = batch else {
-            return Err(damaged);
-        };
-        let Ok(batch) = record::check_stored(batch) else {
-            return Err(damaged);
-        };
-        let attributes = batch.header().attributes();
-        if attributes.is_control() {
-            if let Some(marker) = record::read_marker(&batch.batch()) {
-                coordinator.end_transaction(marker.producer, marker.result);
+    let apply = |entry: Entry<'_>| {
+        match entry {
+            Entry::Control(_, Some(it)) => {
+                coordinator.end_transaction(it.producer, it.result);
             }
-            end = batch.end_offset();
-            continue;
-        }
-        let producer = batch.header().producer_id();
-        let producer = producer.filter(|_| attributes.is_transactional());
-        let Ok(body) = record::decompress(&batch.batch(), INTERNAL_BATCH_SIZE_MAX) else {
-            return Err(damaged);
-        };
-        for found in record::Records::new(batch.header(), &body) {
-            let Ok(found) = found else {
-                return Err(damaged);
-            };
-            let offset = found.offset;
-            if offset < from {
-                continue;
+            Entry::Control(_, None) => {}
+            Entry::Record(header, found) => {
+                let decoded = Record::decode(found.key, found.value);
+                let decoded = decoded.map_err(|it| ReplayError::Record(found.offset, it.into()))?;
+                let is_transactional = header.attributes().is_transactional();
+                match (decoded, header.producer_id().filter(|_| is_transactional)) {
+                    (Some(record), Some(producer)) => coordinator.apply_pending(producer, record),
+                    (Some(record), None) => coordinator.apply(record),
+                    (None, _) => {}
+                }
             }
-            let decoded = Record::decode(found.key, found.value);
-            let decoded = decoded.map_err(|source| ReplayError::Record { offset, source })?;
-            match (decoded, producer) {
-                (Some(record), Some(producer)) => coordinator.apply_pending(producer, record),
-                (Some(record), None) => coordinator.apply(record),
-                (None, _) => {}
-            }
-            runtime::yield_if_due().await;
         }
-        end = batch.end_offset();
-    }
-    Ok(())
+        Ok(())
+    };
+    coordinators::replay(log, from, apply).await
 }
 
 /// Encodes records as one batch, which belongs to the transaction of `producer` if there is one.
@@ -275,24 +185,13 @@ pub(super) fn batch(
     producer: Option<coordinator::Producer>,
     now: TimestampMs,
 ) -> Result<Bytes, BuildError> {
-    let mut builder = BatchBuilder::new(Compression::None);
-    if let Some(coordinator::Producer { id, epoch }) = producer {
-        let producer = record::Producer {
-            id,
-            epoch,
-            base_sequence: Sequence::ZERO,
-        };
-        builder = builder.with_producer(producer).transactional();
-    }
-    for record in records {
-        builder.push(&NewRecord {
-            timestamp: now,
-            key: Some(&record.key),
-            value: record.value.as_deref(),
-            headers: &[],
-        })?;
-    }
-    builder.build()
+    let producer = producer.map(|it| record::Producer {
+        id: it.id,
+        epoch: it.epoch,
+        base_sequence: Sequence::ZERO,
+    });
+    let records = records.iter().map(|it| (&it.key[..], it.value.as_deref()));
+    coordinators::batch(records, producer, now)
 }
 
 #[cfg(test)]
@@ -308,7 +207,8 @@ mod tests {
     use runtime::{BlockingWork, Mesh};
     use storage::{DataDir, KnownLogs, LogId, OpenLog, ShardStore, StoreOptions, replay_journals};
     use types::{
-        Incarnation, LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition,
+        ByteCount, Incarnation, LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId,
+        TopicPartition,
     };
 
     use super::*;

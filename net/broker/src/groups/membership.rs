@@ -157,7 +157,11 @@ fn text(text: &Text) -> String {
 }
 
 /// Parses the identity and generation that a member claims.
-fn claim(member: &str, instance: Option<&str>, generation: i32) -> Result<Claim, ErrorCode> {
+pub(super) fn claim(
+    member: &str,
+    instance: Option<&str>,
+    generation: i32,
+) -> Result<Claim, ErrorCode> {
     Ok(Claim {
         member: parse(member)?,
         instance: parse_optional(instance)?,

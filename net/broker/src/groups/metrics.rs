@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use coordinator::{GroupState, GroupType};
 use types::Latencies;
 
-use super::lag::{Committed, GroupLag};
-use crate::metrics::{Exposition, ROWS_PER_YIELD, Samples, families};
+use super::lag::GroupLag;
+use crate::metrics::{Exposition, Family, ROWS_PER_YIELD, families};
 
 families! {
     GROUP_METRICS;
@@ -25,43 +25,47 @@ families! {
 
 /// A summary of the groups of a shard or a node.
 #[derive(Debug, Default)]
-pub(crate) struct Census {
+pub(crate) struct GroupReport {
     pub(super) counts: BTreeMap<(GroupType, GroupState), usize>,
     pub(super) handovers: Latencies,
 }
 
-pub(crate) fn write_census_metrics(page: &mut Exposition, census: &Census) {
+pub(crate) fn write_coordinator_metrics(page: &mut Exposition, report: &GroupReport) {
     let mut samples = page.family(&GROUPS);
-    for ((group_type, state), count) in &census.counts {
+    for ((group_type, state), count) in &report.counts {
         samples.add(&[group_type.name(), state.name()], count);
     }
     let mut samples = page.family(&HANDOVER_TIME);
-    if census.handovers.count() > 0 {
-        samples.add_histogram(&[], &census.handovers);
+    if report.handovers.count() > 0 {
+        samples.add_histogram(&[], &report.handovers);
     }
 }
 
 /// Writes both lag families, with one sample per group, topic and partition.
 pub(crate) async fn write_group_metrics(page: &mut Exposition, lags: &[GroupLag]) {
-    let mut samples = page.family(&GROUP_LAG_RECORDS);
-    for rows in lags.chunks(ROWS_PER_YIELD) {
-        for lag in rows {
-            add(&mut samples, &lag.committed, lag.records);
-        }
-        runtime::yield_if_due().await;
-    }
-    let mut samples = page.family(&GROUP_LAG_TIME);
-    for rows in lags.chunks(ROWS_PER_YIELD) {
-        for lag in rows {
-            if let Some(age) = lag.age {
-                add(&mut samples, &lag.committed, age.as_secs_f64());
-            }
-        }
-        runtime::yield_if_due().await;
-    }
+    by_group(page, &GROUP_LAG_RECORDS, lags, |it| Some(it.records)).await;
+    by_group(page, &GROUP_LAG_TIME, lags, |it| {
+        Some(it.age?.as_secs_f64())
+    })
+    .await;
 }
 
-fn add(samples: &mut Samples<'_>, of: &Committed, value: impl std::fmt::Display) {
-    let partition = of.partition.to_string();
-    samples.add(&[of.group.as_str(), of.topic.as_str(), &partition], value);
+/// Writes one sample for each lag that has a value, and yields periodically.
+pub(crate) async fn by_group<V: std::fmt::Display>(
+    page: &mut Exposition,
+    family: &Family,
+    lags: &[GroupLag],
+    value: impl Fn(&GroupLag) -> Option<V>,
+) {
+    let mut samples = page.family(family);
+    for rows in lags.chunks(ROWS_PER_YIELD) {
+        for (of, value) in rows
+            .iter()
+            .filter_map(|it| Some((&it.committed, value(it)?)))
+        {
+            let partition = of.partition.to_string();
+            samples.add(&[of.group.as_str(), of.topic.as_str(), &partition], value);
+        }
+        runtime::yield_if_due().await;
+    }
 }

@@ -19,14 +19,12 @@ mod jobs;
 mod lag;
 mod lag_monitor;
 mod load;
+mod logger;
 mod membership;
 mod metrics;
 mod offset_commit;
 mod offset_fetch;
-mod reasons;
-mod responses;
 mod routing;
-mod shared;
 mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
@@ -39,8 +37,8 @@ pub(crate) use lag_monitor::LagMonitor;
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
 #[cfg(test)]
 pub(crate) use metrics::GROUP_METRICS;
-pub(crate) use metrics::{Census, write_census_metrics, write_group_metrics};
+pub(crate) use metrics::{GroupReport, by_group, write_coordinator_metrics, write_group_metrics};
 pub(crate) use offset_commit::{offset_commit, offset_delete};
 pub(crate) use offset_fetch::offset_fetch;
-pub(crate) use routing::{census, serve_request};
+pub(crate) use routing::{report, serve_request};
 pub(crate) use txn_offset_commit::txn_offset_commit;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use controller::Image;
 use coordinator::{
-    Claim, GroupError, GroupId, MissingGroup, NewOffset, OffsetCommit, OffsetDelete,
+    GroupError, GroupId, MissingGroup, NewOffset, OffsetCommit, OffsetDelete,
     Request as GroupRequest, Response as GroupResponse,
 };
 use server::{Reply, Request};
@@ -13,11 +13,12 @@ use wire::messages::topic::TopicRef;
 use wire::messages::{offset_commit, offset_delete};
 
 use super::coordinators::Coordinators;
-use super::error::{code, code_of, parse, parse_optional};
+use super::error::{code, code_of, parse};
+use super::membership::claim;
 use super::routing::{allowed_group, submit};
 use crate::api::{
-    Access, HandlerResult, RequestContext, Requester, affinity, decode, on, op, outcome, respond,
-    respond_later,
+    Access, HandlerResult, RequestContext, Requester, affinity, decode, find_partition, on, op,
+    outcome, respond, respond_later,
 };
 use crate::controller::default_deadline;
 
@@ -37,34 +38,24 @@ pub(crate) async fn offset_commit(
     let shard = context.shard;
     let body: offset_commit::Request = decode(request)?;
     let version = request.version;
+    let respond_now = |topics, validations| {
+        let response = commit_response(topics, validations, Ok(Vec::new()));
+        respond(&response, version, codes_of(&response))
+    };
+    let count = body.topics.iter().map(|it| it.partitions.len()).sum();
     let group = match allowed_group(context, op::Read, &body.group_id) {
         Ok(group) => group,
-        Err(code) => {
-            let count = body.topics.iter().map(|it| it.partitions.len()).sum();
-            let response = commit_response(body.topics, vec![Err(code); count], Ok(Vec::new()));
-            return respond(&response, version, codes_of(&response));
-        }
+        Err(code) => return respond_now(body.topics, vec![Err(code); count]),
     };
     let (validations, offsets) = validate_commit(context, &shard.image(), &body, version);
     if offsets.is_empty() {
-        let response = commit_response(body.topics, validations, Ok(Vec::new()));
-        return respond(&response, version, codes_of(&response));
+        return respond_now(body.topics, validations);
     }
     let commit = match commit(&body, offsets, version) {
-        Ok(commit) => commit,
-        Err(code) => {
-            let errors = vec![Err(code); validations.len()];
-            let response = commit_response(body.topics, errors, Ok(Vec::new()));
-            return respond(&response, version, codes_of(&response));
-        }
+        Ok(commit) => GroupRequest::OffsetCommit(commit),
+        Err(code) => return respond_now(body.topics, vec![Err(code); count]),
     };
-    let pending = submit(
-        shard,
-        coordinators,
-        &group,
-        GroupRequest::OffsetCommit(commit),
-    )
-    .await;
+    let pending = submit(shard, coordinators, &group, commit).await;
     affinity::record_group_request(context, request, requester(&body), pending.owner(shard));
     Ok(Reply::later(async move {
         let result = match pending.committed().await {
@@ -91,13 +82,14 @@ pub(super) fn commit(
     offsets: Vec<NewOffset>,
     version: i16,
 ) -> Result<OffsetCommit, ErrorCode> {
+    let instance = body.group_instance_id.as_deref();
     Ok(OffsetCommit {
         group: parse(&body.group_id)?,
-        claim: Claim {
-            member: parse(&body.member_id)?,
-            instance: parse_optional(body.group_instance_id.as_deref())?,
-            generation: body.generation_id_or_member_epoch,
-        },
+        claim: claim(
+            &body.member_id,
+            instance,
+            body.generation_id_or_member_epoch,
+        )?,
         producer: None,
         missing_group: if version >= MISSING_GROUP_VERSION {
             MissingGroup::NotFound
@@ -129,7 +121,9 @@ pub(super) fn validate_commit(
         let known = access.topic(op::Read, image, &named);
         for partition in &topic.partitions {
             let offset = known.and_then(|known| {
-                let index = existing(&known, partition.partition_index)?;
+                let index = find_partition(&known, partition.partition_index)?
+                    .0
+                    .partition;
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
                 Ok(NewOffset {
                     topic: known.name.clone(),
@@ -144,12 +138,6 @@ pub(super) fn validate_commit(
         }
     }
     (validations, offsets)
-}
-
-fn existing(topic: &controller::image::Topic, partition: i32) -> Result<PartitionIndex, ErrorCode> {
-    PartitionIndex::new(partition)
-        .filter(|&index| topic.partition(index).is_some())
-        .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Builds the response by merging the coordinator's results with the validation errors.
@@ -280,7 +268,9 @@ fn validate_deletion(
         let known = access.topic_named(op::Read, image, &topic.name);
         for partition in &topic.partitions {
             let found = known.and_then(|known| {
-                let index = existing(&known, partition.partition_index)?;
+                let index = find_partition(&known, partition.partition_index)?
+                    .0
+                    .partition;
                 Ok((known.name.clone(), index))
             });
             validations.push(found.map(|found| partitions.push(found)));

@@ -44,12 +44,14 @@ enum Submission {
 }
 
 impl Submission {
-    async fn response(self, shard: &Shard) -> Result<GroupResponse, GroupError> {
+    async fn response(
+        self,
+        shard: &Shard,
+        coordinators: &Coordinators,
+    ) -> Result<GroupResponse, GroupError> {
         let pending = match self {
             Self::Submitted(pending) => pending,
-            Self::Deferred(group, request) => {
-                submit(shard, &shard.service::<Coordinators>(), &group, *request).await
-            }
+            Self::Deferred(group, request) => submit(shard, coordinators, &group, *request).await,
         };
         pending.response().await
     }
@@ -58,7 +60,7 @@ impl Submission {
 /// Handles OffsetFetch.
 pub(crate) async fn offset_fetch(
     context: &RequestContext<'_>,
-    coordinators: &Coordinators,
+    coordinators: &Rc<Coordinators>,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
@@ -85,11 +87,12 @@ pub(crate) async fn offset_fetch(
         submitted.push((group, submission));
     }
     let (shard, access) = (Rc::clone(shard), context.access.clone());
+    let coordinators = Rc::clone(coordinators);
     Ok(Reply::later(async move {
         let mut fetched = Vec::with_capacity(submitted.len());
         for (group, submission) in submitted {
             let offsets = match submission {
-                Ok(submission) => match submission.response(&shard).await {
+                Ok(submission) => match submission.response(&shard, &coordinators).await {
                     Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
                     Ok(_) => Err(code(GroupError::NotAvailable)),
                     Err(error) => Err(code(error)),
@@ -100,7 +103,7 @@ pub(crate) async fn offset_fetch(
         }
         let found = fetched.iter().filter(|(_, offsets)| offsets.is_ok());
         let found = found.filter_map(|(group, _)| parse(&group.group_id).ok());
-        if !still_coordinates(&shard, found).await {
+        if !still_coordinates(&shard, &coordinators, found).await {
             let forbidden = ErrorCode::GroupAuthorizationFailed.code();
             for (_, offsets) in fetched
                 .iter_mut()

@@ -11,7 +11,7 @@ use types::{ErrorCode, PartitionIndex, ShardId, TopicPartition};
 
 use super::coordinators::Coordinators;
 use super::lag::Committed;
-use super::metrics::Census;
+use super::metrics::GroupReport;
 use crate::api::{Access, Allowed, Op, on};
 use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
@@ -121,6 +121,7 @@ pub(crate) fn serve_request(
 /// Call this after reading the offsets and before responding.
 pub(super) async fn still_coordinates(
     shard: &Shard,
+    coordinators: &Coordinators,
     groups: impl Iterator<Item = GroupId>,
 ) -> bool {
     let partitions: BTreeSet<TopicPartition> = {
@@ -135,8 +136,15 @@ pub(super) async fn still_coordinates(
     let mut replies = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let owner = shard.router.owner(partition);
-        let confirm = move |shard: Rc<Shard>| async move { still_leads(&shard, partition).await };
-        replies.push(shard.run_on(owner, Queue::Latency, confirm).await);
+        let confirm = move |shard: Rc<Shard>, it: Rc<Coordinators>| async move {
+            still_leads(&shard, &it.shared.replicas, partition).await
+        };
+        replies.push(
+            coordinators
+                .sharded
+                .run_on(owner, Queue::Latency, confirm)
+                .await,
+        );
     }
     for reply in replies {
         if !matches!(reply.await, Ok(true)) {
@@ -147,39 +155,44 @@ pub(super) async fn still_coordinates(
 }
 
 /// Lists the groups of all shards.
-pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
-    let replies = shard.run_on_all(Queue::Latency, |shard| async move {
-        shard.service::<Coordinators>().list(&list).await
-    });
+pub(super) async fn list(
+    coordinators: &Coordinators,
+    list: List,
+) -> Result<Vec<Listed>, GroupError> {
+    let work = |_, it: Rc<Coordinators>| async move { it.list(&list).await };
     let mut all = Vec::new();
-    for reply in replies.await {
+    for reply in coordinators.sharded.run_on_all(Queue::Latency, work).await {
         all.extend(reply.await.map_err(|_| GroupError::NotAvailable)??);
     }
     Ok(all)
 }
 
 /// Returns the committed offsets of all groups on this node. Skips shards that have stopped.
-pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
-    let replies = shard.run_on_all(Queue::Background, |shard| async move {
-        shard.service::<Coordinators>().committed().await
-    });
+pub(super) async fn committed(coordinators: &Coordinators) -> Vec<Committed> {
+    let work = |_, it: Rc<Coordinators>| async move { it.committed().await };
     let mut all = Vec::new();
-    for reply in replies.await {
+    for reply in coordinators
+        .sharded
+        .run_on_all(Queue::Background, work)
+        .await
+    {
         all.extend(reply.await.unwrap_or_default());
     }
     all
 }
 
 /// Counts the groups on this node. Skips shards that have stopped.
-pub(crate) async fn census(shard: &Shard) -> Census {
-    let replies = shard.run_on_all(Queue::Background, |shard| async move {
-        shard.service::<Coordinators>().census().await
-    });
-    let mut all = Census::default();
-    for reply in replies.await {
-        let census = reply.await.unwrap_or_default();
-        all.handovers.merge(&census.handovers);
-        for (key, count) in census.counts {
+pub(crate) async fn report(coordinators: &Coordinators) -> GroupReport {
+    let work = |_, it: Rc<Coordinators>| async move { it.report().await };
+    let mut all = GroupReport::default();
+    for reply in coordinators
+        .sharded
+        .run_on_all(Queue::Background, work)
+        .await
+    {
+        let report = reply.await.unwrap_or_default();
+        all.handovers.merge(&report.handovers);
+        for (key, count) in report.counts {
             *all.counts.entry(key).or_default() += count;
         }
     }
@@ -188,11 +201,5 @@ pub(crate) async fn census(shard: &Shard) -> Census {
 
 /// Returns a group's `__consumer_offsets` partition, or `None` if the topic does not exist yet.
 pub(super) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
-    let topic = image.topic_named(OFFSETS_TOPIC)?;
-    let count = i32::try_from(topic.partitions.len()).ok()?;
-    let partition = group.partition(count);
-    Some(TopicPartition {
-        topic: topic.id,
-        partition,
-    })
+    crate::coordinators::partition_of(image, OFFSETS_TOPIC, |count| group.partition(count))
 }

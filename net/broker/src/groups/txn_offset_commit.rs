@@ -28,10 +28,11 @@ type Committed = Result<Vec<Result<(), GroupError>>, GroupError>;
 
 pub(crate) async fn txn_offset_commit(
     context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
     let body: message::Request = decode(request)?;
-    let codes = match execute(context, &body, request.version).await {
+    let codes = match execute(context, coordinators, &body, request.version).await {
         Ok(codes) => codes,
         Err(code) => vec![code.code(); body.topics.iter().map(|it| it.partitions.len()).sum()],
     };
@@ -54,6 +55,7 @@ pub(crate) async fn txn_offset_commit(
 /// Returns the error code of each partition, or one code for all of them.
 async fn execute(
     context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     body: &message::Request,
     version: i16,
 ) -> Result<Vec<i16>, ErrorCode> {
@@ -84,10 +86,13 @@ async fn execute(
     let partition = partition_of(&shard.image(), &group);
     let committed = async {
         let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
-        let work = move |shard| commit_here(shard, partition, claim, commit);
+        let work = move |shard, it| commit_here(shard, it, partition, claim, commit);
         let owner = shard.router.owner(partition);
-        let pending = shard.run_on(owner, Queue::Latency, work).await;
-        pending.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+        let pending = coordinators.sharded.run_on(owner, Queue::Latency, work);
+        pending
+            .await
+            .await
+            .unwrap_or(Err(ErrorCode::NotCoordinator))
     };
     Ok(match committed.await {
         Ok(committed) => codes(validations, committed),
@@ -125,6 +130,7 @@ fn as_plain(body: &message::Request) -> plain::Request {
 /// commit. Runs on the shard that owns the partition.
 async fn commit_here(
     shard: Rc<Shard>,
+    coordinators: Rc<Coordinators>,
     id: TopicPartition,
     claim: Claim,
     commit: OffsetCommit,
@@ -135,7 +141,10 @@ async fn commit_here(
         epoch: claim.epoch,
     };
     if !partition.is_confirmed(producer, claim.protocol) {
-        match confirm(&shard, &claim, &[partition]).await.pop() {
+        match confirm(&coordinators.transactions, &claim, &[partition])
+            .await
+            .pop()
+        {
             Some(Ok(())) => {}
             Some(Err(AppendRejection::Transaction(error))) => {
                 return Err(unconfirmed_code(error, ErrorCode::CoordinatorNotAvailable));
@@ -144,17 +153,13 @@ async fn commit_here(
         }
     }
     let request = GroupRequest::OffsetCommit(commit);
-    Ok(
-        match shard
-            .service::<Coordinators>()
-            .submit(id.partition, request)
-        {
-            Ok(response) => match PendingResponse::Local(response).committed().await {
-                Ok(GroupResponse::OffsetCommit(committed)) => committed,
-                Ok(_) => Err(GroupError::NotCoordinator),
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(error),
-        },
-    )
+    let response = match coordinators.submit(id.partition, request) {
+        Ok(response) => PendingResponse::Local(response).committed().await,
+        Err(error) => Err(error),
+    };
+    Ok(match response {
+        Ok(GroupResponse::OffsetCommit(committed)) => committed,
+        Ok(_) => Err(GroupError::NotCoordinator),
+        Err(error) => Err(error),
+    })
 }

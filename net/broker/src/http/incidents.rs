@@ -13,7 +13,7 @@ use runtime::Queue;
 use serde_json::{Value, json};
 use types::{Monotonic, NodeId};
 
-use crate::controller::ControllerDriver;
+use crate::controller::LocalController;
 use crate::shard::Shard;
 
 /// The interval between observations, which is the precision of the start of a problem.
@@ -77,11 +77,9 @@ impl Incidents {
     }
 
     /// Builds the `cluster` member of `/api/live`. It has counts, but no names of topics.
-    pub(super) fn document(&self, shard: &Shard) -> Value {
+    pub(super) fn document(&self, shard: &Shard, local: &LocalController) -> Value {
         let image = shard.image();
-        let controller = shard
-            .try_service::<ControllerDriver>()
-            .filter(|_| shard.is_clustered());
+        let controller = local.driver().filter(|_| shard.is_clustered());
         let staleness = controller.as_ref().map(|it| it.quorum().staleness());
         let staleness = staleness.filter(|it| *it > shard.config.session_timeout);
         let voters = controller.iter().flat_map(|it| it.status().voters);

@@ -4,11 +4,10 @@
 //! Each partition is reported only by its leader, so that sums over all nodes are correct.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
-use crate::groups::GroupLag;
+use crate::groups::{GroupLag, by_group};
 use crate::metrics::{
-    Exposition, Family, Kind, NodeReport, PartitionReport, ROWS_PER_YIELD, ShardReport, traffic,
+    Exposition, Family, Kind, NodeReport, PartitionReport, ShardReport, by_partition, traffic,
 };
 
 macro_rules! aliases {
@@ -115,8 +114,19 @@ pub(super) async fn render_as_kafka(
     for (topic, count) in &counts {
         samples.add(&[topic], count);
     }
-    by_partition(&mut page, &led).await;
-    by_group(&mut page, lags).await;
+    for (family, value) in PARTITION_FAMILIES {
+        by_partition(&mut page, family, led.iter().copied(), |it| Some(value(it))).await;
+    }
+    by_group(&mut page, &GROUP_OFFSET, lags, |it| {
+        Some(it.committed.offset.get())
+    })
+    .await;
+    by_group(&mut page, &GROUP_LAG, lags, |it| Some(it.records)).await;
+    by_group(&mut page, &LAG_RECORDS, lags, |it| Some(it.records)).await;
+    by_group(&mut page, &LAG_SECONDS, lags, |it| {
+        Some(it.age?.as_secs_f64())
+    })
+    .await;
     page.finish()
 }
 
@@ -141,45 +151,4 @@ const PARTITION_FAMILIES: &[PartitionFamily] = &[
 
 fn number(count: usize) -> i64 {
     i64::try_from(count).expect("a replica count fits in an i64")
-}
-
-async fn by_partition(page: &mut Exposition, led: &[&PartitionReport]) {
-    for (family, value) in PARTITION_FAMILIES {
-        let mut samples = page.family(family);
-        for rows in led.chunks(ROWS_PER_YIELD) {
-            for partition in rows {
-                let index = partition.partition.to_string();
-                samples.add(&[&partition.topic, &index], value(partition));
-            }
-            runtime::yield_if_due().await;
-        }
-    }
-}
-
-/// A metric family, and the function that gets its value from a group's lag, if the value is known.
-type LagFamily = (&'static Family, fn(&GroupLag) -> Option<Box<dyn Display>>);
-
-const LAG_FAMILIES: &[LagFamily] = &[
-    (&GROUP_OFFSET, |it| {
-        Some(Box::new(it.committed.offset.get()))
-    }),
-    (&GROUP_LAG, |it| Some(Box::new(it.records))),
-    (&LAG_RECORDS, |it| Some(Box::new(it.records))),
-    (&LAG_SECONDS, |it| Some(Box::new(it.age?.as_secs_f64()))),
-];
-
-async fn by_group(page: &mut Exposition, lags: &[GroupLag]) {
-    for (family, value) in LAG_FAMILIES {
-        let mut samples = page.family(family);
-        for rows in lags.chunks(ROWS_PER_YIELD) {
-            for lag in rows {
-                if let Some(value) = value(lag) {
-                    let of = &lag.committed;
-                    let partition = of.partition.to_string();
-                    samples.add(&[of.group.as_str(), of.topic.as_str(), &partition], value);
-                }
-            }
-            runtime::yield_if_due().await;
-        }
-    }
 }

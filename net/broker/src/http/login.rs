@@ -75,6 +75,7 @@ impl RecentLogins {
 /// Returns the client of a request, or the response that refuses it.
 pub(super) async fn identify(
     shard: &Shard,
+    logins: &Logins,
     recent: &RecentLogins,
     request: &HttpRequest,
     peer: &Peer,
@@ -99,7 +100,7 @@ pub(super) async fn identify(
     }
     let rules = AdminLogin {
         shard,
-        logins: &shard.service::<Logins>(),
+        logins,
         has_certificate: peer.certificate.is_some(),
     };
     let login = match (&request.authorization, &peer.certificate) {

@@ -5,7 +5,7 @@ use server::AcceptorMetrics;
 use crate::api::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 use crate::controller::write_controller_metrics;
 use crate::fetch::write_fetch_metrics;
-use crate::groups::{Census, GroupLag, write_census_metrics, write_group_metrics};
+use crate::groups::{GroupLag, GroupReport, write_coordinator_metrics, write_group_metrics};
 use crate::metrics::{
     Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
 };
@@ -23,7 +23,7 @@ pub(super) async fn render(
     node: &NodeReport,
     reports: &[ShardReport],
     lags: &[GroupLag],
-    groups: &Census,
+    groups: &GroupReport,
     transactions: &TransactionReport,
     acceptor: AcceptorMetrics,
 ) -> String {
@@ -42,7 +42,7 @@ pub(super) async fn render(
     write_replication_metrics(&mut page, reports);
     write_log_metrics(&mut page, reports).await;
     write_transaction_metrics(&mut page, transactions);
-    write_census_metrics(&mut page, groups);
+    write_coordinator_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
     page.finish()
 }

@@ -100,7 +100,7 @@ fn empty_page() -> String {
         &node,
         &[],
         &[],
-        &crate::groups::Census::default(),
+        &crate::groups::GroupReport::default(),
         &TransactionReport::default(),
         AcceptorMetrics::default(),
     ))

@@ -16,5 +16,5 @@ mod relay;
 pub use console::{ConsoleQuery, ConsoleRequest, RecordSearch};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
 pub use pages::unknown_logs_notice;
-pub(crate) use pages::{Console, Pages};
+pub(crate) use pages::{Console, Pages, Sources};
 pub use relay::{Relay, Reply};

@@ -25,11 +25,12 @@ use super::protocol::{HttpRequest, Response};
 use super::relay::{Query, Written};
 use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
-use crate::controller::{ControllerDriver, PeerBackend};
-use crate::groups::LagMonitor;
+use crate::controller::{LocalController, PeerBackend};
+use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::security::Logins;
 use crate::shard::{Cause, Shard, hung_shard_reason};
+use crate::transactions::{TransactionReport, Transactions};
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable";
@@ -64,9 +65,18 @@ pub(crate) struct Console {
     pub(crate) backend: Box<dyn PeerBackend>,
 }
 
+/// The services that the pages report on.
+pub(crate) struct Sources {
+    pub(crate) controller: Rc<LocalController>,
+    pub(crate) groups: Rc<Coordinators>,
+    pub(crate) transactions: Rc<Transactions>,
+    pub(crate) logins: Rc<Logins>,
+}
+
 /// The state needed to build the admin port's pages.
 pub(crate) struct Pages {
     shard: Rc<Shard>,
+    sources: Sources,
     acceptor: Rc<Acceptor>,
     console: Console,
     log_lines_lost: Arc<AtomicU64>,
@@ -79,6 +89,7 @@ pub(crate) struct Pages {
 impl Pages {
     pub(crate) fn new(
         shard: Rc<Shard>,
+        sources: Sources,
         acceptor: Rc<Acceptor>,
         console: Console,
         log_lines_lost: Arc<AtomicU64>,
@@ -87,6 +98,7 @@ impl Pages {
         Self {
             incidents: Incidents::watch(&shard),
             shard,
+            sources,
             acceptor,
             console,
             log_lines_lost,
@@ -115,7 +127,7 @@ impl Pages {
         if is_metrics && shard.config.has_public_metrics {
             return Ok(Visit::default());
         }
-        let visitor = identify(shard, &self.logins, request, peer).await;
+        let visitor = identify(shard, &self.sources.logins, &self.logins, request, peer).await;
         if !is_console && !is_metrics {
             // Probes need no login, but only a user who may describe the cluster sees the details.
             let describes =
@@ -145,7 +157,9 @@ impl Pages {
         if path == "/api/live" {
             let reports = self.reports().await;
             let mut document = live_document(&self.report().await, &reports, &self.shard);
-            document["cluster"] = self.incidents.document(&self.shard);
+            document["cluster"] = self
+                .incidents
+                .document(&self.shard, &self.sources.controller);
             return Page::Ready(Response::json("200 OK", &document));
         }
         let is_detailed = visit.visitor.is_some();
@@ -230,7 +244,7 @@ impl Pages {
     /// matter most at that time.
     async fn unless_hung<T: Default>(&self, collect: impl Future<Output = T>) -> T {
         let hung = async {
-            while self.shard.vitals().hung_shard().is_none() {
+            while self.shard.health().hung_shard().is_none() {
                 runtime::sleep(HANG_CHECK_INTERVAL).await;
             }
         };
@@ -244,13 +258,18 @@ impl Pages {
         self.unless_hung(self.shard.reports()).await
     }
 
+    async fn lags(&self, reports: &[ShardReport]) -> Vec<GroupLag> {
+        let (groups, broker) = (&self.sources.groups, self.sources.controller.lifecycle());
+        let lags = (self.lags).measure(&self.shard, groups, broker.as_deref(), reports);
+        self.unless_hung(lags).await
+    }
+
     async fn metrics(&self) -> String {
-        let shard = &self.shard;
         let reports = self.reports().await;
-        let lags = self.unless_hung(self.lags.measure(shard, &reports)).await;
+        let lags = self.lags(&reports).await;
         let node = self.report().await;
-        let groups = self.unless_hung(crate::groups::census(shard)).await;
-        let transactions = crate::transactions::TransactionReport::collect(shard);
+        let groups = self.unless_hung(groups::report(&self.sources.groups)).await;
+        let transactions = TransactionReport::collect(&self.sources.transactions);
         let transactions = self.unless_hung(transactions).await;
         render(
             &node,
@@ -265,9 +284,8 @@ impl Pages {
 
     /// Renders the metrics under the names that Kafka dashboards expect.
     async fn kafka_metrics(&self) -> String {
-        let shard = &self.shard;
         let reports = self.reports().await;
-        let lags = self.unless_hung(self.lags.measure(shard, &reports)).await;
+        let lags = self.lags(&reports).await;
         render_as_kafka(&self.report().await, &reports, &lags).await
     }
 
@@ -300,8 +318,10 @@ impl Pages {
         let brokers_down = brokers().filter(|(_, it)| it.is_fenced).count();
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
         ClusterReport {
-            is_active_controller: shard
-                .try_service::<ControllerDriver>()
+            is_active_controller: self
+                .sources
+                .controller
+                .driver()
                 .is_some_and(|it| it.leads()),
             brokers_up: brokers().count() - brokers_down,
             brokers_down,
@@ -312,7 +332,7 @@ impl Pages {
     /// Builds `/livez`, which fails only if a restart would help. It waits for no disk and no other
     /// shard. If this shard is the hung one, the supervisor responds instead.
     fn liveness(&self) -> Response {
-        match self.shard.vitals().hung_shard() {
+        match self.shard.health().hung_shard() {
             None => Response::text("200 OK", "alive\n"),
             Some(shard) => Response::text(UNAVAILABLE, hung_shard_reason(shard) + "\n"),
         }
@@ -358,7 +378,7 @@ impl Pages {
     async fn readiness(&self, is_detailed: bool) -> Response {
         let shard = &self.shard;
         let reports = self.reports().await;
-        let hung_shard = shard.vitals().hung_shard();
+        let hung_shard = shard.health().hung_shard();
         let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
         let details = problems(if is_detailed { &reports } else { &[] });
         if self.is_stopping.get() {
@@ -367,7 +387,7 @@ impl Pages {
             Response::text(UNAVAILABLE, hung_shard_reason(shard) + "\n")
         } else if !is_ready {
             Response::text(UNAVAILABLE, "starting\n")
-        } else if !shard.service::<Logins>().can_check_tokens() {
+        } else if !self.sources.logins.can_check_tokens() {
             Response::text(UNAVAILABLE, "no OAuth key to check tokens with\n")
         } else if let Some(obstacle) = self.obstacle_in_cluster() {
             Response::text(UNAVAILABLE, format!("{obstacle}\n{details}"))
@@ -378,10 +398,12 @@ impl Pages {
 
     fn obstacle_in_cluster(&self) -> Option<String> {
         let shard = &self.shard;
-        let controller = shard
-            .try_service::<ControllerDriver>()
+        let controller = self
+            .sources
+            .controller
+            .driver()
             .filter(|_| shard.is_clustered())?;
-        if shard.vitals().standing().is_withdrawn {
+        if shard.health().contact().is_withdrawn {
             return Some(FENCED.to_owned());
         }
         let (staleness, timeout) = (

@@ -11,7 +11,7 @@ use crate::api::{
     Access, Address, HandlerResult, RequestContext, address, decode, on, op, outcome, refusal_text,
     respond,
 };
-use crate::controller::{features, members, quorum_status};
+use crate::controller::{ControllerClient, features, members};
 use crate::shard::Shard;
 
 /// The first version of ApiVersions that has the client's software name and version.
@@ -97,7 +97,7 @@ pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
         shard.config.session_timeout,
     );
     let is_dead_end = (known == NO_NODE || known == own.0)
-        && shard.vitals().standing().is_doubtful(timeout)
+        && shard.health().contact().is_doubtful(timeout)
         && runtime::now().since(session.opened()) >= timeout;
     if !is_dead_end {
         return known;
@@ -187,6 +187,7 @@ fn nodes(shard: &Shard, session: &Session) -> impl Iterator<Item = KnownBroker> 
 /// Handles DescribeQuorum.
 pub(crate) async fn describe_quorum(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
@@ -205,7 +206,7 @@ pub(crate) async fn describe_quorum(
     };
     let known = names_metadata_partition(&body);
     if known {
-        result = match quorum_status(&shard.mesh).await {
+        result = match controller.quorum_status().await {
             Some(status) => quorum(shard, &status, request.version),
             None => describe_quorum::PartitionResult {
                 error_code: ErrorCode::NotController.code(),

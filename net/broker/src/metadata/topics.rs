@@ -13,17 +13,23 @@ use wire::messages::metadata::{
 use wire::messages::topic::TopicRef;
 
 use super::cluster::{admin_target, brokers, cluster_operations};
-use super::departures::Departures;
+use super::fenced_brokers::FencedBrokers;
 use crate::admin::auto_create;
 use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
 use crate::config::is_internal;
+use crate::controller::ControllerClient;
 use crate::shard::Shard;
 
 /// The first version in which an unknown topic ID gets a null name instead of an empty one.
 const NULL_NAME_VERSION: i16 = 12;
 
 /// Handles Metadata.
-pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn metadata(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    fenced: &FencedBrokers,
+    request: &Request,
+) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let body: Body = decode(request)?;
     let version = request.version;
@@ -32,7 +38,7 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
         None => all_topics(context, include),
         Some(requested) => {
             let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
-                create_missing(context, requested).await
+                create_missing(context, controller, requested).await
             } else {
                 BTreeMap::new()
             };
@@ -57,14 +63,9 @@ pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) ->
         })
         .collect();
     let codes = outcome(topics.iter().map(|topic| topic.error_code));
-    let is_departing = |node| {
-        shard
-            .service::<Departures>()
-            .is_listed(shard, session, node)
-    };
     let response = Response {
         brokers: brokers(shard, session)
-            .filter(|broker| !broker.is_fenced || is_departing(broker.node))
+            .filter(|broker| !broker.is_fenced || fenced.is_listed(shard, session, broker.node))
             .map(|broker| Broker {
                 node_id: broker.node.0,
                 host: broker.address.host,
@@ -108,6 +109,7 @@ fn all_topics(context: &RequestContext<'_>, include_operations: bool) -> Vec<Top
 /// if it is still missing from the image.
 async fn create_missing<'a>(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     requested: &'a [RequestTopic],
 ) -> BTreeMap<&'a str, ErrorCode> {
     let shard = context.shard;
@@ -126,7 +128,7 @@ async fn create_missing<'a>(
             Err(code) => drop(codes.insert(name, code)),
         }
     }
-    let failures = auto_create::create_for(context, &allowed).await;
+    let failures = auto_create::create_for(context, controller, &allowed).await;
     for name in allowed {
         let failure = failures.get(name).map(|it| it.0);
         if failure.is_none() {
@@ -251,7 +253,7 @@ impl PartitionState {
             partition: PartitionIndex::new(index).expect("partitions are counted from zero"),
         };
         let is_log_offline = shard.is_partition_offline(partition);
-        let serves = || !is_log_offline && !shard.vitals().refuses(partition);
+        let serves = || !is_log_offline && !shard.health().refuses(partition);
         let (code, leader) = match entry.leader {
             Some(leader) if leader != shard.node() || serves() => (ErrorCode::None, leader),
             _ => (ErrorCode::LeaderNotAvailable, NO_LEADER),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use super::exposition::{Exposition, Family};
-use super::report::ShardReport;
+use super::report::{PartitionReport, ShardReport};
 use crate::partition::Traffic;
 
 /// Declares a constant for each row, and `$all`, which lists them. A row's doc comment is its help
@@ -80,3 +80,21 @@ pub(crate) fn traffic(
 /// The number of group or partition rows to process before yielding to other tasks. There may be a
 /// million rows.
 pub(crate) const ROWS_PER_YIELD: usize = 1_000;
+
+/// Writes one sample for each partition that has a value, and yields periodically.
+pub(crate) async fn by_partition<'a, V: Display>(
+    page: &mut Exposition,
+    family: &Family,
+    partitions: impl Iterator<Item = &'a PartitionReport>,
+    value: impl Fn(&PartitionReport) -> Option<V>,
+) {
+    let mut samples = page.family(family);
+    for (row, partition) in partitions.enumerate() {
+        if row % ROWS_PER_YIELD == 0 {
+            runtime::yield_if_due().await;
+        }
+        if let Some(value) = value(partition) {
+            samples.add(&[&partition.topic, &partition.partition.to_string()], value);
+        }
+    }
+}

@@ -7,8 +7,8 @@ mod parse;
 mod process;
 mod report;
 
-pub(crate) use exposition::{Exposition, Family, Kind, Samples};
-pub(crate) use families::{ROWS_PER_YIELD, by_shard, families, traffic};
+pub(crate) use exposition::{Exposition, Family, Kind};
+pub(crate) use families::{ROWS_PER_YIELD, by_partition, by_shard, families, traffic};
 pub use parse::{Sample, samples};
 #[cfg(test)]
 pub(crate) use process::PROCESS_METRICS;

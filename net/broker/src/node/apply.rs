@@ -1,7 +1,6 @@
 //! Applies committed metadata to a shard. It visits only the topics and partitions that the records
 //! change.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,33 +12,23 @@ use runtime::Queue;
 use storage::LogId;
 use types::{NodeId, TopicId, TopicPartition};
 
+use super::services::Services;
 use crate::config::{OFFSETS_TOPIC, TopicConfig};
-use crate::groups::Coordinators;
-use crate::metadata::Departures;
 use crate::partition::Partition;
-use crate::replication::{Replicas, announce_offline};
+use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
-use crate::transactions::{Transactions, start_sweeping};
+use crate::transactions::start_sweeping;
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and
 /// coordinators.
 pub(super) struct Applier<'a> {
     shard: &'a Shard,
-    image: Rc<RefCell<Image>>,
-    replicas: Rc<Replicas>,
-    coordinators: Rc<Coordinators>,
-    transactions: Rc<Transactions>,
+    services: &'a Services,
 }
 
 impl<'a> Applier<'a> {
-    pub(super) fn new(shard: &'a Shard) -> Self {
-        Self {
-            shard,
-            image: shard.shared_image(),
-            replicas: shard.service(),
-            coordinators: shard.service(),
-            transactions: shard.service(),
-        }
+    pub(super) fn new(shard: &'a Shard, services: &'a Services) -> Self {
+        Self { shard, services }
     }
 
     /// Opens the logs of the shard and creates its partitions.
@@ -59,7 +48,7 @@ impl<'a> Applier<'a> {
 
     /// Replaces the image with that of a snapshot.
     fn restore(&self, image: Image) {
-        let before = self.image.replace(image);
+        let before = self.shard.shared_image().replace(image);
         let mut deleted = Vec::new();
         let mut touched = Touched {
             defaults: true,
@@ -77,9 +66,9 @@ impl<'a> Applier<'a> {
             }
         }
         self.reconcile(touched, deleted);
-        start_sweeping(&self.transactions);
-        self.coordinators
-            .catalog_changed(&CatalogChange::Everything);
+        start_sweeping(&self.services.transactions);
+        let coordinators = &self.services.coordinators;
+        coordinators.catalog_changed(&CatalogChange::Everything);
     }
 
     fn apply(&self, records: &[Record]) {
@@ -96,19 +85,18 @@ impl<'a> Applier<'a> {
                 }));
             }
             reshaped.extend(reshaped_topic(&self.shard.image(), record));
-            let applied = self.image.borrow_mut().apply(record);
+            let applied = self.shard.shared_image().borrow_mut().apply(record);
             applied.expect("the controller applied the same record to the same image");
         }
         self.reconcile(touched, deleted);
-        start_sweeping(&self.transactions);
+        start_sweeping(&self.services.transactions);
         // ACLs decide which topics a group's pattern matches.
         let is_acl = |it: &Record| matches!(it, Record::AclsCreated(_) | Record::AclsDeleted(_));
+        let coordinators = &self.services.coordinators;
         if records.iter().any(is_acl) {
-            self.coordinators
-                .catalog_changed(&CatalogChange::Everything);
+            coordinators.catalog_changed(&CatalogChange::Everything);
         } else if !reshaped.is_empty() {
-            self.coordinators
-                .catalog_changed(&CatalogChange::Topics(Arc::new(reshaped)));
+            coordinators.catalog_changed(&CatalogChange::Topics(Arc::new(reshaped)));
         }
     }
 
@@ -123,7 +111,7 @@ impl<'a> Applier<'a> {
             self.delete_offsets_of(deleted);
         }
         if touched.brokers {
-            self.shard.service::<Departures>().update(self.shard);
+            self.services.fenced_brokers.update(self.shard);
         }
         let Some(stores) = self.shard.stores() else {
             return;
@@ -147,22 +135,24 @@ impl<'a> Applier<'a> {
         drop(image);
         // Partitions that are offline at startup are announced once the shard is ready.
         if is_offline && self.shard.is_ready() {
-            let announcement = announce_offline(self.shard);
+            let announcement = announce_offline(self.shard, &self.services.controller);
             self.shard.tasks.spawn(Queue::Background, announcement);
         }
         if touched.brokers {
             // Touched partitions have already seen the new image.
-            self.replicas.brokers_changed(|id| !touched.contains(id));
+            self.services
+                .replicas
+                .brokers_changed(|id| !touched.contains(id));
         }
     }
 
     /// Deletes the committed offsets of deleted topics from this shard's groups.
     fn delete_offsets_of(&self, deleted: Vec<TopicDeleted>) {
+        let coordinators = &self.services.coordinators;
         if deleted.iter().any(|it| it.topic.as_str() == OFFSETS_TOPIC) {
-            self.coordinators.resign();
+            coordinators.drivers.resign_all();
         } else {
-            self.coordinators
-                .forget_topics(&deleted.into_iter().collect());
+            coordinators.forget_topics(&deleted.into_iter().collect());
         }
     }
 
@@ -227,15 +217,13 @@ impl<'a> Applier<'a> {
     /// Gives a partition the role that the metadata assigns to this node. A replicated partition
     /// changes its role asynchronously.
     fn assign_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
-        if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
-            self.replicas.follow(partition);
+        if state.replicas.len() > 1 || self.services.replicas.is_busy(partition) {
+            self.services.replicas.follow(partition);
         } else {
-            self.replicas.forget(partition.id());
+            self.services.replicas.forget(partition.id());
             partition.follow(state, self.shard.node());
         }
-        self.coordinators
-            .follow(partition, &self.image, &self.shard.config);
-        self.transactions.follow(partition);
+        self.services.follow(partition);
     }
 
     /// Removes a partition from this shard, if it is here, and deletes its log in the background.
@@ -244,9 +232,9 @@ impl<'a> Applier<'a> {
             return;
         };
         partition.log().mark_removed();
-        self.replicas.forget(id);
-        self.coordinators.forget(&partition);
-        self.transactions.forget(&partition);
+        self.services.replicas.forget(id);
+        self.services.coordinators.drivers.forget(&partition);
+        self.services.transactions.drivers.forget(&partition);
         self.shard.delete_log(stores, partition.log().id());
     }
 }
@@ -326,12 +314,12 @@ mod tests {
 
     use super::*;
     use crate::config::{NodeConfig, Schema};
-    use crate::node::services::Services;
     use crate::shard::{Directories, Directory, ShardMesh};
 
     /// The only shard of node 1, and the controller of a cluster of three.
     struct Fixture {
         shard: Rc<Shard>,
+        services: Rc<Services>,
         controller: Controller,
     }
 
@@ -339,8 +327,10 @@ mod tests {
         async fn new(mesh: ShardMesh) -> Self {
             let config = Arc::new(NodeConfig::default());
             let schema = Box::new(Schema::new(Arc::clone(&config)));
+            let shard = Rc::new(Shard::new(mesh, config));
             let mut fixture = Self {
-                shard: Rc::new(Shard::new(mesh, config)),
+                services: Services::new(&shard, Rc::default()),
+                shard,
                 controller: Controller::new(Settings::default(), schema, Image::empty()),
             };
             // Logs in an offline directory need no disk.
@@ -359,8 +349,8 @@ mod tests {
                 directory_id: [0; 16],
                 cluster: None,
             };
-            Services::register(&fixture.shard);
-            Applier::new(&fixture.shard).open(params).await.unwrap();
+            let applier = Applier::new(&fixture.shard, &fixture.services);
+            applier.open(params).await.unwrap();
             for node in 1..=3 {
                 let registration = Registration::new(NodeId(node), Run::default());
                 fixture.visits_of(&Request::RegisterBroker(registration));
@@ -374,7 +364,7 @@ mod tests {
             for record in &decision.records {
                 self.controller.apply(record).unwrap();
             }
-            Applier::new(&self.shard).apply(&decision.records);
+            Applier::new(&self.shard, &self.services).apply(&decision.records);
             self.shard.table.visits.take()
         }
     }

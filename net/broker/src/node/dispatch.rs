@@ -53,7 +53,7 @@ impl Handlers {
     pub(super) fn new(shard: Rc<Shard>, services: Rc<Services>) -> Self {
         let authenticator = security::SaslAuthenticator {
             shard: Rc::clone(&shard),
-            logins: shard.service(),
+            logins: Rc::clone(&services.logins),
         };
         Self {
             shard,
@@ -71,9 +71,15 @@ impl Handlers {
             }
             ApiKey::Produce => {
                 let produced = Box::pin(async {
-                    match produce::forward_to_new_leader(context, &request).await {
+                    match produce::forward_to_new_leader(
+                        context,
+                        &self.services.controller,
+                        &request,
+                    )
+                    .await
+                    {
                         Some(reply) => reply,
-                        None => produce::produce(context, request)
+                        None => produce::produce(context, &self.services.transactions, request)
                             .await
                             .unwrap_or_else(Reply::Close),
                     }
@@ -88,10 +94,11 @@ impl Handlers {
     async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         turn_away_if_cut_off(context, request.key);
         let _memory = cost::reserve(context.shard, &request).await;
-        if let Some(result) = security::reload_stores(context, &request).await {
+        let certificates = &self.services.sharded_certificates;
+        if let Some(result) = security::reload_stores(context, certificates, &request).await {
             return result.unwrap_or_else(Reply::Close);
         }
-        let result = match controller::forward(context, &request).await {
+        let result = match controller::forward(context, &self.services.controller, &request).await {
             Some(result) => result,
             None => execute(context, &self.services, &request).await,
         };
@@ -108,8 +115,9 @@ impl Handlers {
     ) -> Reply {
         let access = Access::of_caller(&self.shard, caller, request.key);
         let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
+        let transactions = &self.services.transactions;
         let result = match request.key {
-            ApiKey::Produce => Box::pin(produce::produce(&context, request)).await,
+            ApiKey::Produce => Box::pin(produce::produce(&context, transactions, request)).await,
             ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, request),
             _ => Box::pin(execute(&context, &self.services, &request)).await,
         };
@@ -121,7 +129,7 @@ impl Handlers {
 /// know. Clients prefer a connection that they have, and would keep asking on it.
 fn turn_away_if_cut_off(context: &RequestContext<'_>, key: ApiKey) {
     if matches!(key, ApiKey::Metadata | ApiKey::FindCoordinator)
-        && context.shard.vitals().turns_clients_away()
+        && context.shard.health().turns_clients_away()
         && runtime::now().since(context.session.opened()) >= YOUNG_CONNECTION
         && !mutants::is_on(Mutant::StaleMetadataKeepsClients)
     {
@@ -136,58 +144,74 @@ async fn execute(
     services: &Services,
     request: &Request,
 ) -> HandlerResult {
-    let coordinators = &*services.coordinators;
-    let producer_ids = &services.producer_ids;
+    let (coordinators, transactions) = (&services.coordinators, &services.transactions);
+    let (controller, fenced) = (&*services.controller, &services.fenced_brokers);
     match request.key {
         ApiKey::ApiVersions => metadata::api_versions(context, request),
-        ApiKey::Metadata => metadata::metadata(context, request).await,
+        ApiKey::Metadata => metadata::metadata(context, controller, fenced, request).await,
         ApiKey::DescribeCluster => metadata::describe_cluster(context, request),
         ApiKey::DescribeTopicPartitions => metadata::describe_topic_partitions(context, request),
-        ApiKey::DescribeQuorum => metadata::describe_quorum(context, request).await,
+        ApiKey::DescribeQuorum => metadata::describe_quorum(context, controller, request).await,
         ApiKey::ListOffsets => fetch::list_offsets(context, request).await,
         ApiKey::OffsetForLeaderEpoch => fetch::offset_for_leader_epoch(context, request).await,
         ApiKey::DeleteRecords => fetch::delete_records(context, request).await,
-        ApiKey::InitProducerId => produce::init_producer_id(context, producer_ids, request).await,
+        ApiKey::InitProducerId => produce::init_producer_id(context, transactions, request).await,
         ApiKey::DescribeProducers => produce::describe_producers(context, request).await,
-        ApiKey::CreateTopics => admin::create_topics(context, request).await,
-        ApiKey::DeleteTopics => admin::delete_topics(context, request).await,
-        ApiKey::CreatePartitions => admin::create_partitions(context, request).await,
+        ApiKey::CreateTopics => admin::create_topics(context, controller, request).await,
+        ApiKey::DeleteTopics => admin::delete_topics(context, controller, request).await,
+        ApiKey::CreatePartitions => admin::create_partitions(context, controller, request).await,
         ApiKey::DescribeConfigs => admin::describe_configs(context, request),
-        ApiKey::AlterConfigs => admin::alter_configs(context, request).await,
-        ApiKey::IncrementalAlterConfigs => admin::incremental_alter_configs(context, request).await,
+        ApiKey::AlterConfigs => admin::alter_configs(context, controller, request).await,
+        ApiKey::IncrementalAlterConfigs => {
+            admin::incremental_alter_configs(context, controller, request).await
+        }
         ApiKey::ListConfigResources => admin::list_config_resources(context, request),
         ApiKey::DescribeClientQuotas => admin::describe_client_quotas(context, request),
-        ApiKey::AlterClientQuotas => admin::alter_client_quotas(context, request).await,
+        ApiKey::AlterClientQuotas => admin::alter_client_quotas(context, controller, request).await,
         ApiKey::DescribeLogDirs => admin::describe_log_dirs(context, request).await,
         ApiKey::AlterReplicaLogDirs => admin::alter_replica_log_dirs(context, request).await,
-        ApiKey::ElectLeaders => admin::elect_leaders(context, request).await,
+        ApiKey::ElectLeaders => admin::elect_leaders(context, controller, request).await,
         ApiKey::AlterPartitionReassignments => {
-            admin::alter_partition_reassignments(context, request).await
+            admin::alter_partition_reassignments(context, controller, request).await
         }
         ApiKey::ListPartitionReassignments => admin::list_partition_reassignments(context, request),
-        ApiKey::UpdateFeatures => controller::update_features(context, request).await,
-        ApiKey::UnregisterBroker => controller::unregister_broker(context, request).await,
-        ApiKey::AddRaftVoter => controller::add_raft_voter(context, request).await,
-        ApiKey::RemoveRaftVoter => controller::remove_raft_voter(context, request).await,
+        ApiKey::UpdateFeatures => controller::update_features(context, controller, request).await,
+        ApiKey::UnregisterBroker => {
+            controller::unregister_broker(context, controller, request).await
+        }
+        ApiKey::AddRaftVoter => controller::add_raft_voter(context, controller, request).await,
+        ApiKey::RemoveRaftVoter => {
+            controller::remove_raft_voter(context, controller, request).await
+        }
         ApiKey::DescribeAcls => security::describe_acls(context, request),
-        ApiKey::CreateAcls => security::create_acls(context, request).await,
-        ApiKey::DeleteAcls => security::delete_acls(context, request).await,
+        ApiKey::CreateAcls => security::create_acls(context, controller, request).await,
+        ApiKey::DeleteAcls => security::delete_acls(context, controller, request).await,
         ApiKey::DescribeUserScramCredentials => {
             security::describe_user_scram_credentials(context, request)
         }
         ApiKey::AlterUserScramCredentials => {
-            security::alter_user_scram_credentials(context, request).await
+            security::alter_user_scram_credentials(context, controller, request).await
         }
-        ApiKey::AddPartitionsToTxn => transactions::add_partitions_to_txn(context, request).await,
-        ApiKey::AddOffsetsToTxn => transactions::add_offsets_to_txn(context, request).await,
-        ApiKey::EndTxn => transactions::end_txn(context, request).await,
-        ApiKey::WriteTxnMarkers => transactions::write_txn_markers(context, request).await,
-        ApiKey::DescribeTransactions => transactions::describe_transactions(context, request).await,
-        ApiKey::ListTransactions => transactions::list_transactions(context, request).await,
+        ApiKey::AddPartitionsToTxn => {
+            transactions::add_partitions_to_txn(context, transactions, request).await
+        }
+        ApiKey::AddOffsetsToTxn => {
+            transactions::add_offsets_to_txn(context, transactions, request).await
+        }
+        ApiKey::EndTxn => transactions::end_txn(context, transactions, request).await,
+        ApiKey::WriteTxnMarkers => {
+            transactions::write_txn_markers(context, transactions, request).await
+        }
+        ApiKey::DescribeTransactions => {
+            transactions::describe_transactions(context, transactions, request).await
+        }
+        ApiKey::ListTransactions => {
+            transactions::list_transactions(context, transactions, request).await
+        }
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
             types::ErrorCode::UnsupportedVersion,
         )),
-        ApiKey::FindCoordinator => groups::find_coordinator(context, request).await,
+        ApiKey::FindCoordinator => groups::find_coordinator(context, coordinators, request).await,
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,
         ApiKey::Heartbeat => groups::heartbeat(context, coordinators, request).await,
@@ -199,11 +223,11 @@ async fn execute(
         }
         ApiKey::LeaveGroup => groups::leave_group(context, coordinators, request).await,
         ApiKey::OffsetCommit => groups::offset_commit(context, coordinators, request).await,
-        ApiKey::TxnOffsetCommit => groups::txn_offset_commit(context, request).await,
+        ApiKey::TxnOffsetCommit => groups::txn_offset_commit(context, coordinators, request).await,
         ApiKey::OffsetFetch => groups::offset_fetch(context, coordinators, request).await,
         ApiKey::OffsetDelete => groups::offset_delete(context, coordinators, request).await,
         ApiKey::DescribeGroups => groups::describe_groups(context, coordinators, request).await,
-        ApiKey::ListGroups => groups::list_groups(context, request).await,
+        ApiKey::ListGroups => groups::list_groups(context, coordinators, request).await,
         ApiKey::DeleteGroups => groups::delete_groups(context, coordinators, request).await,
         ApiKey::Produce | ApiKey::Fetch => unreachable!("served by the data plane"),
     }

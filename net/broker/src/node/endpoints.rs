@@ -4,16 +4,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use runtime::Queue;
-use server::{Endpoint, Unauthenticated};
+use server::Endpoint;
 
 use super::plan::StartError;
+use super::services::Services;
 use crate::config::ListenerAddress;
-use crate::security::{Certificates, Logins};
-use crate::shard::Shard;
+use crate::security::Certificates;
+use crate::shard::{Shard, Sharded};
 
 /// Loads the certificates, keeps them current, prepares logins, and returns an endpoint for each
 /// listener. Called on shard 0.
-pub(super) async fn open(shard: &Rc<Shard>) -> Result<Vec<Arc<Endpoint>>, StartError> {
+pub(super) async fn open(
+    shard: &Rc<Shard>,
+    services: &Services,
+) -> Result<Vec<Arc<Endpoint>>, StartError> {
     let security = &shard.config.security;
     let mut certificates = Certificates::default();
     if security.has_tls_listener() || security.has_admin_tls() {
@@ -45,24 +49,24 @@ pub(super) async fn open(shard: &Rc<Shard>) -> Result<Vec<Arc<Endpoint>>, StartE
         .enumerate()
         .map(endpoint)
         .collect();
-    let logins = shard.service::<Logins>();
-    logins.start(shard).await.map_err(StartError::Security)?;
-    shard.register(Rc::new(certificates));
+    let started = services.logins.start(shard, &services.controller);
+    started.await.map_err(StartError::Security)?;
+    services.certificates.get_or_init(|| Rc::new(certificates));
     Ok(endpoints)
 }
 
 /// Closes the node's oldest connection that has not authenticated. Returns false if there is none.
-pub(super) async fn evict_oldest(shard: &Shard) -> bool {
-    let oldest = |shard: Rc<Shard>| async move {
-        Some((shard.service::<Unauthenticated>().oldest()?, shard.id()))
+pub(super) async fn evict_oldest(all: &Sharded<Services>) -> bool {
+    let oldest = |shard: Rc<Shard>, it: Rc<Services>| async move {
+        Some((it.unauthenticated.get()?.oldest()?, shard.id()))
     };
     let mut found = Vec::new();
-    for reply in shard.run_on_all(Queue::Latency, oldest).await {
+    for reply in all.run_on_all(Queue::Latency, oldest).await {
         found.extend(reply.await.ok().flatten());
     }
     let Some((_, owner)) = found.into_iter().min() else {
         return false;
     };
-    let evict = |shard: Rc<Shard>| async move { shard.service::<Unauthenticated>().evict_oldest() };
-    shard.run_on(owner, Queue::Latency, evict).await.await == Ok(true)
+    let evict = |_, it: Rc<Services>| async move { Some(it.unauthenticated.get()?.evict_oldest()) };
+    all.run_on(owner, Queue::Latency, evict).await.await == Ok(Some(true))
 }

@@ -19,7 +19,7 @@ use wire::cluster::calls::{self, RegisterBroker};
 
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
-use super::supervisor::ClusterAddress;
+use super::services::Services;
 use super::worker::Worker;
 use crate::controller::{
     ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, LevelError, MessageQueue,
@@ -27,12 +27,12 @@ use crate::controller::{
     discover_cluster, initial_metadata, introduce, stored_level, wanted_voters,
     warn_about_settings,
 };
-use crate::replication::{Conditions, Replicas, restored};
+use crate::replication::{Conditions, restored};
 use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, registered_address};
-use crate::shard::{Shard, ShardMesh, run_on};
+use crate::shard::Shard;
 
 /// The capacity of the Raft inbox and outbox. Further messages are dropped.
-const MESSAGES_MAX: usize = 1_024;
+pub(super) const MESSAGES_MAX: usize = 1_024;
 
 /// The interval between log lines while the node waits for other nodes.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,6 +47,8 @@ const EXITED_MAX: usize = 64;
 /// A node that has joined the quorum.
 pub(super) struct Joined {
     pub(super) controller: Rc<ControllerDriver>,
+    /// The bound address for other nodes.
+    pub(super) address: SocketAddr,
     settings: Arc<ClusterSettings>,
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
@@ -78,24 +80,21 @@ pub(super) struct BrokerStart<'a> {
 }
 
 /// Hands each connection for replication or transactions to the shard that it requested.
-struct ShardSink(ShardMesh);
+struct ShardSink(Rc<Services>);
 
 impl ReplicationSink for ShardSink {
     async fn adopt(&self, admitted: Admitted) {
-        let pending = run_on(
-            &self.0,
-            admitted.shard,
-            Queue::Latency,
-            |shard| async move {
-                match (admitted.purpose, admitted.into_connected()) {
-                    (peer::Purpose::Transactions, Ok(connected)) => {
-                        crate::transactions::serve_peer(shard, connected).await;
-                    }
-                    (_, Ok(connected)) => shard.service::<Replicas>().serve(connected).await,
-                    (_, Err(_)) => {}
+        let owner = admitted.shard;
+        let serve = |_, it: Rc<Services>| async move {
+            match (admitted.purpose, admitted.into_connected()) {
+                (peer::Purpose::Transactions, Ok(connected)) => {
+                    crate::transactions::serve_peer(Rc::clone(&it.transactions), connected).await;
                 }
-            },
-        );
+                (_, Ok(connected)) => Rc::clone(&it.replicas).serve(connected).await,
+                (_, Err(_)) => {}
+            }
+        };
+        let pending = self.0.sharded.run_on(owner, Queue::Latency, serve);
         // A shard that has stopped has closed the connection.
         let _result = pending.await.await;
     }
@@ -103,6 +102,7 @@ impl ReplicationSink for ShardSink {
 
 /// The connections and queues between this node and the others.
 struct Transport {
+    address: SocketAddr,
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
     calls: Rc<RpcClient>,
@@ -123,7 +123,7 @@ pub(super) async fn join(
     let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
     let is_blank =
         content.snapshot.membership == Membership::default() && content.entries.is_empty();
-    let transport = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
+    let transport = listen(node, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
     // The listener's task has not run yet.
     transport.dialer.set_stored_level(stored_level(&content));
     let content = if is_blank {
@@ -159,8 +159,8 @@ pub(super) async fn join(
     if let Either::Left(exit_reason) = race(quorum.left(), entered).await {
         return Err(exit_reason.into());
     }
-    let (config, vitals) = (Arc::clone(&shard.config), Arc::clone(&shard.vitals()));
-    let health = BrokerHealth::new(config, vitals, Rc::clone(&controller));
+    let (config, node_health) = (Arc::clone(&shard.config), Arc::clone(&shard.health()));
+    let health = BrokerHealth::new(config, node_health, Rc::clone(&controller));
     let broker = BrokerLifecycle::new(
         transport.calls,
         Rc::clone(&transport.service),
@@ -169,6 +169,7 @@ pub(super) async fn join(
     );
     Ok(Joined {
         controller,
+        address: transport.address,
         settings: Arc::clone(settings),
         dialer: transport.dialer,
         service: transport.service,
@@ -216,7 +217,9 @@ async fn with_progress_log<T>(
 
 /// Starts listening for other nodes.
 async fn listen(
-    shard: &Shard,
+    Worker {
+        shard, services, ..
+    }: &Worker,
     settings: &Arc<ClusterSettings>,
     cluster: Option<[u8; 16]>,
 ) -> Result<Transport, StartError> {
@@ -234,12 +237,13 @@ async fn listen(
         Rc::clone(&dialer),
         Rc::clone(&service),
         Rc::clone(&inbox),
-        ShardSink(shard.mesh.clone()),
+        ShardSink(Rc::clone(services)),
     );
     let bound = bind(settings).await?;
-    shard.register(Rc::new(ClusterAddress(bound.local_addr())));
+    let address = bound.local_addr();
     shard.tasks.spawn(Queue::Latency, listener.serve(bound));
     Ok(Transport {
+        address,
         calls: Rc::new(RpcClient::new(Rc::clone(&dialer))),
         dialer,
         service,
@@ -345,7 +349,7 @@ impl Joined {
 
     /// Returns a future that resolves, with the reason, when the node can no longer take part in
     /// its cluster.
-    pub(super) fn expelled(&self) -> impl Future<Output = StartError> + use<> {
+    pub(super) fn removed(&self) -> impl Future<Output = StartError> + use<> {
         let (controller, is_rejected) = (Rc::clone(&self.controller), Rc::clone(&self.is_rejected));
         async move {
             match race(controller.quorum().left(), is_rejected.wait_until(|&it| it)).await {
@@ -404,7 +408,8 @@ impl Joined {
             is_rejected.set(true);
         });
         self.service.set_backend(Box::new(PeerHandler::of(node)));
-        shard.register(Rc::clone(&self.broker));
+        let local = &node.services.local_controller;
+        local.lifecycle.get_or_init(|| Rc::clone(&self.broker));
         let voters = wanted_voters(&self.controller.image(), &self.settings.voter_ids());
         let warnings = warn_about_settings(Rc::clone(shard), voters.contains(&shard.node()));
         shard.tasks.spawn(Queue::Background, warnings);

@@ -41,7 +41,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
             }
             ShardRequest::Adopt(connection) => adopt(&node, connection, responder),
             ShardRequest::Apply(change) => {
-                Applier::new(shard).apply_change(&change);
+                Applier::new(shard, services).apply_change(&change);
                 responder.respond(ShardResponse::Done);
             }
             ShardRequest::Report => {
@@ -58,7 +58,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
                     responder.respond(ShardResponse::Stopped(stopped));
                 });
             }
-            ShardRequest::Run(job) => spawn_job(shard, job, responder),
+            ShardRequest::Run(job) => spawn_job(shard, services, job, responder),
         }
     }
     appends.close();

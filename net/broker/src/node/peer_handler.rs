@@ -5,15 +5,13 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use server::{DeferredReply, Reply, Request, Response, ResponseBudget, Session};
-use types::{ByteCount, ClientId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use types::{ByteCount, ClientId, LeaderEpoch, Offset, TopicPartition};
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::worker::Worker;
-use crate::api::Caller;
-use crate::controller::{
-    BackendFuture, ControllerDriver, PeerBackend, offset_from_wire, offset_to_wire,
-};
+use crate::api::{Caller, partition_id};
+use crate::controller::{BackendFuture, PeerBackend, offset_from_wire, offset_to_wire};
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{execute_on, timestamps_of_all};
 
@@ -55,7 +53,7 @@ impl PeerBackend for PeerHandler {
 
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
         let worker = self.worker.upgrade()?;
-        let controller = worker.shard.try_service::<ControllerDriver>()?;
+        let controller = worker.services.local_controller.driver()?;
         let known = controller.image();
         Some(known.partition(partition)?.leader_epoch)
     }
@@ -91,10 +89,7 @@ async fn read_local_batches(
     request: &calls::ReadBatches,
 ) -> Option<calls::FoundBatches> {
     let shard = &worker.shard;
-    let partition = TopicPartition {
-        topic: request.topic_id,
-        partition: PartitionIndex::new(request.partition)?,
-    };
+    let partition = partition_id(request.topic_id, request.partition)?;
     let op = PartitionOp::Batches {
         from: Offset::new(request.from)?,
         until: Offset::new(request.until)?,
@@ -155,7 +150,8 @@ async fn execute_forwarded(
         },
         Reply::None | Reply::Close(_) => return None,
     };
-    let revision = shard.try_service::<ControllerDriver>()?.applied_revision();
+    let controller = worker.services.local_controller.driver()?;
+    let revision = controller.applied_revision();
     Some(Forwarded {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
         body: in_memory(&response).await?,

@@ -32,27 +32,23 @@ use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
 use super::apply::Applier;
-use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
+use super::join::{Addresses, BrokerStart, Joined, MESSAGES_MAX, admin_endpoint, join};
 use super::peer_handler::PeerHandler;
 use super::plan::{Milestone, Plan, StartError};
-use super::supervisor::{Listening, run_pulses, supervise};
+use super::services::Services;
+use super::supervisor::{Listening, run_ticks, supervise};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, endpoints, mesh};
-use crate::api::audit;
 use crate::causes::with_causes;
 use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
-    BrokerLifecycle, ControllerDriver, MessageQueue, QuorumDriver, initial_metadata,
+    ControllerDriver, LocalController, MessageQueue, QuorumDriver, initial_metadata,
 };
-use crate::http::{Admin, Console, Pages};
+use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
 use crate::replication::{Conditions, start_replication};
-use crate::security::Certificates;
 use crate::shard::{OpenParams, Shard, ShardMesh, ShardRequest, ShardResponse};
-
-/// The capacity of the Raft inbox and outbox. Further messages are dropped.
-const MESSAGES_MAX: usize = 1_024;
 
 /// The time for which a node keeps responding after its controlled shutdown.
 const REDIRECT_TIME: Duration = Duration::from_millis(100);
@@ -67,26 +63,31 @@ const STARTUP_GRACE: Duration = Duration::from_secs(3);
 /// awaits, in each crate that polls it. That would compile the broker once for every program.
 pub fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) -> Pin<Box<dyn Future<Output = ()>>> {
     Box::pin(async move {
-        run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
+        let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+        run(shard, Rc::default(), plan).await;
     })
 }
 
-/// Runs a new shard from start to stop. The simulator creates its shards itself, to check their
-/// state while they run.
-pub fn run(shard: Rc<Shard>, plan: Arc<Plan>) -> Pin<Box<dyn Future<Output = ()>>> {
-    Box::pin(run_worker(shard, plan))
+/// Runs a new shard from start to stop. The simulator creates its shards and their controllers
+/// itself, to check their state while they run.
+pub fn run(
+    shard: Rc<Shard>,
+    local: Rc<LocalController>,
+    plan: Arc<Plan>,
+) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(run_worker(shard, local, plan))
 }
 
-async fn run_worker(shard: Rc<Shard>, plan: Arc<Plan>) {
+async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan>) {
     if plan.cluster.is_some() {
         // A shard that waits for a hung disk could not report it, and would itself count as hung.
         runtime::offload_disk_operations();
     }
-    let node = Rc::new(Worker::new(Rc::clone(&shard)));
-    shard.register(Rc::new(audit::Backlog(Arc::clone(&plan.audit_backlog))));
+    let node = Rc::new(Worker::new(Rc::clone(&shard), local));
+    (shard.audit.backlog).get_or_init(|| Arc::clone(&plan.audit_backlog));
     node.start_background();
-    let pulses = run_pulses(Rc::clone(&shard), Arc::clone(&plan));
-    shard.tasks.spawn(Queue::Latency, pulses);
+    let ticks = run_ticks(Rc::clone(&shard), Arc::clone(&plan));
+    shard.tasks.spawn(Queue::Latency, ticks);
     let peers = runtime::spawn(Queue::Latency, mesh::serve(Rc::clone(&node)));
     if shard.id() == ShardId(0)
         && let Err(error) = Box::pin(run_node(&node, &plan)).await
@@ -104,14 +105,15 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let shard = &node.shard;
     let (path, others) = plan.config.first_data_dir();
     let first = DataDirs::open_first(path, others, shard.node()).await?;
-    let endpoints = endpoints::open(shard).await?;
+    let endpoints = endpoints::open(shard, &node.services).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
     let stop_requested = Rc::new(Watch::new(false));
     let admin = listen_admin(node, plan, &acceptor, &stop_requested).await?;
-    let listening = Listening {
+    let mut listening = Listening {
+        cluster: None,
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
-        admin_tls: shard.service::<Certificates>().admin(),
+        admin_tls: node.services.certificates().admin(),
     };
     announce_listening(plan, &listening);
     let connections = Rc::new(TaskGroup::new());
@@ -126,8 +128,8 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
             runtime::sleep(STARTUP_GRACE).await;
         }
     };
-    let open = open(node, plan, &listening, first);
-    let (data, expelled) = match Box::pin(race(open, aborted)).await {
+    let open = open(node, plan, &mut listening, first);
+    let (data, removed) = match Box::pin(race(open, aborted)).await {
         Either::Left(opened) => opened?,
         Either::Right(()) => {
             stop_shards(node).await;
@@ -143,10 +145,10 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     (plan.announce)(Milestone::Ready);
     start_watchdog(&node.shard, plan, &stop_requested);
 
-    // An expelled node must stop, or it would lead partitions based on metadata that never changes
+    // A removed node must stop, or it would lead partitions based on metadata that never changes
     // again.
     if let Either::Right(error) =
-        race(stop_requested.wait_until(|&requested| requested), expelled).await
+        race(stop_requested.wait_until(|&requested| requested), removed).await
     {
         if !matches!(error, StartError::QuorumRecovered) {
             return Err(error);
@@ -160,7 +162,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         }
         return Ok(());
     }
-    if let Some(broker) = shard.try_service::<BrokerLifecycle>() {
+    if let Some(broker) = node.services.local_controller.lifecycle() {
         hand_over(node).await;
         broker.controlled_shutdown().await;
         // Responses during this time redirect producers to the new leaders.
@@ -186,23 +188,23 @@ fn announce_listening(plan: &Plan, listening: &Listening) {
 }
 
 /// A future that resolves, with the reason, when the node can no longer take part in its cluster.
-type Expelled = Pin<Box<dyn Future<Output = StartError>>>;
+type Removed = Pin<Box<dyn Future<Output = StartError>>>;
 
 /// Runs all startup steps between listening and serving.
 async fn open(
     node: &Rc<Worker>,
     plan: &Plan,
-    listening: &Listening,
+    listening: &mut Listening,
     mut first: DataDir,
-) -> Result<(DataDirs, Expelled), StartError> {
+) -> Result<(DataDirs, Removed), StartError> {
     let member = open_member(node, plan, listening, &mut first).await?;
-    let mut expelled: Expelled = match &member {
+    let mut removed: Removed = match &member {
         Member::Standalone { .. } => Box::pin(std::future::pending()),
-        Member::Clustered(joined) => Box::pin(joined.expelled()),
+        Member::Clustered(joined) => Box::pin(joined.removed()),
     };
     let opening = Box::pin(open_logs(node, plan, first, member));
-    match race(opening, &mut expelled).await {
-        Either::Left(opened) => Ok((opened?, expelled)),
+    match race(opening, &mut removed).await {
+        Either::Left(opened) => Ok((opened?, removed)),
         Either::Right(error) => Err(error),
     }
 }
@@ -271,14 +273,21 @@ async fn listen_admin(
             acceptor.local_addrs().first().copied(),
         )),
     };
+    let sources = Sources {
+        controller: Rc::clone(&node.services.local_controller),
+        groups: Rc::clone(&node.services.coordinators),
+        transactions: Rc::clone(&node.services.transactions),
+        logins: Rc::clone(&node.services.logins),
+    };
     let pages = Pages::new(
         Rc::clone(shard),
+        sources,
         Rc::clone(acceptor),
         console,
         Arc::clone(&plan.log_lines_lost),
         Rc::clone(is_stopping),
     );
-    match Admin::listen(pages, address, shard.service::<Certificates>().admin()).await {
+    match Admin::listen(pages, address, node.services.certificates().admin()).await {
         Ok(admin) => Ok(Some(admin)),
         Err(source) => Err(StartError::Listen { address, source }),
     }
@@ -310,7 +319,7 @@ async fn accept(
     connections: Rc<TaskGroup>,
 ) {
     loop {
-        let evict = async || can_evict && endpoints::evict_oldest(&node.shard).await;
+        let evict = async || can_evict && endpoints::evict_oldest(&node.services.sharded).await;
         let (accepted, permit) = match acceptor.accept_evicting(endpoint.index, evict).await {
             Ok(admitted) => admitted,
             Err(error) => {
@@ -318,7 +327,7 @@ async fn accept(
                 return;
             }
         };
-        if node.shard.is_clustered() && node.shard.vitals().hung_shard().is_some() {
+        if node.shard.is_clustered() && node.shard.health().hung_shard().is_some() {
             // The supervisor would close the connection in a moment.
             acceptor.closed(permit);
             continue;
@@ -340,7 +349,7 @@ async fn accept(
 async fn open_member(
     node: &Rc<Worker>,
     plan: &Plan,
-    listening: &Listening,
+    listening: &mut Listening,
     first: &mut DataDir,
 ) -> Result<Member, StartError> {
     match &plan.cluster {
@@ -350,6 +359,7 @@ async fn open_member(
                 admin: listening.admin,
             };
             let joined = join(node, settings, addresses, first).await?;
+            listening.cluster = Some(joined.address);
             Ok(Member::Clustered(Box::new(joined)))
         }
         None => Ok(Member::Standalone {
@@ -422,8 +432,10 @@ async fn open_logs(
             Member::Clustered(joined) => Some(joined.dialer_parameters()),
         },
     };
-    let open = |shard: Rc<Shard>| async move { Applier::new(&shard).open(opening).await };
-    for opened in shard.run_on_all(Queue::Latency, open).await {
+    let open = |shard: Rc<Shard>, it: Rc<Services>| async move {
+        Applier::new(&shard, &it).open(opening).await
+    };
+    for opened in node.services.sharded.run_on_all(Queue::Latency, open).await {
         opened.await??;
     }
     data.clean_up(shard.router.shards(), &known).await?;
@@ -438,16 +450,21 @@ async fn open_logs(
     )
     .await?;
     data.clear_power_failure().await?;
-    shard.register(driver);
+    node.services.local_controller.driver.get_or_init(|| driver);
     // Serve only after registration. Metadata without this broker would leave its clients with no
     // address.
-    let vitals = Arc::clone(&shard.vitals());
-    let serve = |shard: Rc<Shard>| async move {
-        shard.share_vitals(vitals);
-        start_replication(&shard);
+    let health = Arc::clone(&shard.health());
+    let serve = |shard: Rc<Shard>, it: Rc<Services>| async move {
+        shard.share_health(health);
+        start_replication(&shard, &it.replicas);
         shard.set_ready();
     };
-    for serving in shard.run_on_all(Queue::Latency, serve).await {
+    for serving in node
+        .services
+        .sharded
+        .run_on_all(Queue::Latency, serve)
+        .await
+    {
         serving.await?;
     }
     Ok(data)
@@ -546,8 +563,13 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
 
 /// Prepares every shard for other nodes to take over its partitions.
 async fn hand_over(node: &Worker) {
-    let hand_over = |shard: Rc<Shard>| async move { shard.hand_over().await };
-    for reply in node.shard.run_on_all(Queue::Latency, hand_over).await {
+    let hand_over = |shard: Rc<Shard>, _| async move { shard.hand_over().await };
+    for reply in node
+        .services
+        .sharded
+        .run_on_all(Queue::Latency, hand_over)
+        .await
+    {
         // A shard that has stopped has nothing to hand over.
         let _gone = reply.await;
     }

@@ -1,75 +1,94 @@
 //! The state that each feature keeps on every shard.
 
-use std::rc::Rc;
-use std::sync::Arc;
+use std::any::Any;
+use std::cell::OnceCell;
+use std::rc::{Rc, Weak};
+
+use server::Unauthenticated;
 
 use crate::api::Usage;
-use crate::config::Pool;
-use crate::controller::ProducerIds;
+use crate::controller::{ControllerClient, LocalController};
 use crate::fetch::FetchManager;
 use crate::groups::Coordinators;
-use crate::metadata::Departures;
+use crate::metadata::FencedBrokers;
 use crate::partition::Partition;
 use crate::replication::{Replicas, ThrottleSchedule};
-use crate::security::Logins;
-use crate::shard::Shard;
-use crate::transactions::{Peers, Transactions};
+use crate::security::{Certificates, Logins};
+use crate::shard::{Shard, Sharded};
+use crate::transactions::Transactions;
 
-/// The services of one shard. None of them holds the shard.
-///
-/// Handlers get the services that they use as arguments. Code that only has the shard, such as work
-/// sent from another one, finds the registered ones with [`Shard::service`].
+/// The services of one shard. All code outside `node` gets those that it uses as arguments.
 pub(super) struct Services {
+    pub(super) sharded: Sharded<Self>,
+    pub(super) controller: Rc<ControllerClient>,
+    pub(super) local_controller: Rc<LocalController>,
     pub(super) replicas: Rc<Replicas>,
+    throttle_schedule: Rc<ThrottleSchedule>,
     pub(super) coordinators: Rc<Coordinators>,
-    pub(super) fetches: Rc<FetchManager>,
-    pub(super) producer_ids: Rc<ProducerIds>,
     pub(super) transactions: Rc<Transactions>,
+    pub(super) fetches: Rc<FetchManager>,
+    pub(super) fenced_brokers: FencedBrokers,
+    pub(super) logins: Rc<Logins>,
+    /// Loaded only on shard 0, before it listens.
+    pub(super) certificates: OnceCell<Rc<Certificates>>,
+    pub(super) sharded_certificates: Sharded<Certificates>,
+    /// Set once the shard's server exists.
+    pub(super) unauthenticated: OnceCell<Unauthenticated>,
     /// The quota buckets that this shard keeps for the node.
     pub(super) usage: Rc<Usage>,
 }
 
 impl Services {
-    /// Creates the services, and registers those that are looked up.
-    pub(super) fn register(shard: &Rc<Shard>) -> Self {
-        let coordinators = Rc::new(Coordinators::new(shard));
-        let transactions = Rc::new(Transactions::new(shard));
-        let producer_ids = Rc::new(ProducerIds::new());
-        let on_role_change = {
-            let (image, config) = (shard.shared_image(), Arc::clone(&shard.config));
-            let coordinators = Rc::clone(&coordinators);
-            let transactions = Rc::clone(&transactions);
-            move |partition: &Rc<Partition>| {
-                coordinators.follow(partition, &image, &config);
-                transactions.follow(partition);
+    pub(super) fn new(shard: &Rc<Shard>, local_controller: Rc<LocalController>) -> Rc<Self> {
+        let mesh = &shard.mesh;
+        let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).local_controller));
+        let controller = Rc::new(ControllerClient::new(sharded));
+        Rc::new_cyclic(|this: &Weak<Self>| {
+            let this = Weak::clone(this);
+            let on_role_change = Box::new(move |partition: &Rc<Partition>| {
+                if let Some(services) = this.upgrade() {
+                    services.follow(partition);
+                }
+            });
+            let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).throttle_schedule));
+            let replicas = Replicas::new(shard, &controller, sharded, on_role_change);
+            let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).transactions));
+            let transactions = Rc::new(Transactions::new(shard, sharded, &controller, &replicas));
+            let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).coordinators));
+            let groups = Coordinators::new(shard, sharded, &controller, &replicas, &transactions);
+            let fetches = Sharded::new(mesh, |it| Rc::clone(&of(it).fetches));
+            let logins = Sharded::new(mesh, |it| Rc::clone(&of(it).logins));
+            Self {
+                sharded: Sharded::new(mesh, |it| Rc::clone(of(it))),
+                controller,
+                local_controller,
+                replicas,
+                throttle_schedule: Rc::new(ThrottleSchedule::new()),
+                coordinators: Rc::new(groups),
+                transactions,
+                fetches: Rc::new(FetchManager::new(shard, fetches)),
+                fenced_brokers: FencedBrokers::default(),
+                logins: Rc::new(Logins::new(shard, logins)),
+                certificates: OnceCell::new(),
+                sharded_certificates: Sharded::new(mesh, |it| of(it).certificates()),
+                unauthenticated: OnceCell::new(),
+                usage: Rc::default(),
             }
-        };
-        let config = &shard.config;
-        let replicas = Replicas::new(
-            config.node_id,
-            shard.mesh.clone(),
-            shard.shared_image(),
-            config.replica_lag_max,
-            config.pool_size(Pool::Replication, shard.mesh.shards()),
-            Box::new(on_role_change),
-        );
-        let fetches = Rc::new(FetchManager::new(shard));
-        shard.register(Rc::clone(&fetches));
-        shard.register(Rc::clone(&replicas));
-        shard.register(Rc::clone(&coordinators));
-        shard.register(Rc::clone(&transactions));
-        shard.register(Rc::clone(&producer_ids));
-        shard.register(Rc::new(Departures::default()));
-        shard.register(Rc::new(Peers::default()));
-        shard.register(Rc::new(ThrottleSchedule::new()));
-        shard.register(Rc::new(Logins::new(shard)));
-        Self {
-            replicas,
-            coordinators,
-            fetches,
-            producer_ids,
-            transactions,
-            usage: Rc::default(),
-        }
+        })
     }
+
+    /// Starts or resigns the coordinator of a partition, after a change of its role.
+    pub(super) fn follow(&self, partition: &Rc<Partition>) {
+        self.coordinators.follow(partition);
+        self.transactions.follow(partition);
+    }
+
+    pub(super) fn certificates(&self) -> Rc<Certificates> {
+        self.certificates.get().cloned().unwrap_or_default()
+    }
+}
+
+/// Recovers the services that `mesh::serve` passes to the work of other shards.
+fn of(services: &dyn Any) -> &Rc<Services> {
+    services.downcast_ref().expect("the mesh passes no other")
 }

@@ -1,6 +1,6 @@
 //! Detects a hung shard from outside the shards, and gets the node out of the way.
 //!
-//! Every shard counts pulses. When one stops, the node asks to be fenced and drops its clients,
+//! Every shard counts ticks. When one stops, the node asks to be fenced and drops its clients,
 //! whose connections and requests may be on that shard. If it does not recover, the process exits.
 
 use std::net::SocketAddr;
@@ -15,9 +15,9 @@ use types::ShardId;
 use super::plan::{Milestone, Plan};
 use crate::mutants::{Mutant, is_on};
 use crate::rpc::hung_refusal;
-use crate::shard::{Shard, Vitals, hung_shard_reason};
+use crate::shard::{NodeHealth, Shard, hung_shard_reason};
 
-/// The interval between pulses, and between checks of them.
+/// The interval between ticks, and between checks of them.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval on a standalone node without an admin port, which only ever exits.
@@ -42,19 +42,19 @@ fn interval(plan: &Plan) -> Duration {
     }
 }
 
-/// Counts the shard's pulses until its task is cancelled.
-pub(super) async fn run_pulses(shard: Rc<Shard>, plan: Arc<Plan>) {
-    struct Running(Arc<Vitals>, ShardId);
+/// Counts the shard's ticks until its task is cancelled.
+pub(super) async fn run_ticks(shard: Rc<Shard>, plan: Arc<Plan>) {
+    struct Running(Arc<NodeHealth>, ShardId);
     impl Drop for Running {
         fn drop(&mut self) {
-            self.0.end_pulses(self.1);
+            self.0.end_ticks(self.1);
         }
     }
     shard.ready().await;
-    let running = Running(Arc::clone(&shard.vitals()), shard.id());
+    let running = Running(Arc::clone(&shard.health()), shard.id());
     loop {
         let partition_count = shard.image().partition_count();
-        running.0.pulse(shard.id(), partition_count);
+        running.0.tick(shard.id(), partition_count);
         runtime::sleep(interval(&plan)).await;
     }
 }
@@ -64,12 +64,11 @@ pub(super) async fn run_pulses(shard: Rc<Shard>, plan: Arc<Plan>) {
 pub(super) struct Listening {
     /// In the order of the configured listeners.
     pub(super) clients: Vec<SocketAddr>,
+    /// The address for other nodes, once this one has joined a cluster.
+    pub(super) cluster: Option<SocketAddr>,
     pub(super) admin: Option<SocketAddr>,
     pub(super) admin_tls: Option<Arc<dyn Encryption>>,
 }
-
-/// The bound address for other nodes. It is a service of shard 0 in a cluster.
-pub(super) struct ClusterAddress(pub(super) SocketAddr);
 
 /// Supervises the shards until the result is dropped.
 pub(super) fn supervise(
@@ -79,36 +78,34 @@ pub(super) fn supervise(
 ) -> std::io::Result<Supervisor> {
     let mut supervision = Supervision {
         plan: Arc::clone(plan),
-        vitals: Arc::clone(&shard.vitals()),
+        health: Arc::clone(&shard.health()),
         listening,
-        cluster: shard.try_service::<ClusterAddress>().map(|it| it.0),
-        pulses: vec![(0, 0); shard.router.shards().into()],
+        ticks: vec![(0, 0); shard.router.shards().into()],
     };
     runtime::supervise(interval(plan), move |ports| supervision.check(ports))
 }
 
 struct Supervision {
     plan: Arc<Plan>,
-    vitals: Arc<Vitals>,
+    health: Arc<NodeHealth>,
     listening: Listening,
-    cluster: Option<SocketAddr>,
-    /// The last pulse count of each shard, and the number of checks since it changed. Counting
+    /// The last tick count of each shard, and the number of checks since it changed. Counting
     /// checks instead of time ignores pauses of the whole process.
-    pulses: Vec<(u64, u32)>,
+    ticks: Vec<(u64, u32)>,
 }
 
 impl Supervision {
     fn check(&mut self, ports: &dyn Ports) {
-        for (count, (known, missed)) in self.vitals.pulses().zip(&mut self.pulses) {
+        for (count, (known, missed)) in self.health.ticks().zip(&mut self.ticks) {
             let is_silent = count.is_some_and(|it| std::mem::replace(known, it) == it);
             *missed = if is_silent { *missed + 1 } else { 0 };
         }
         let (interval, limit) = (interval(&self.plan), self.limit());
-        let silences = (0..).map(ShardId).zip(&self.pulses);
+        let silences = (0..).map(ShardId).zip(&self.ticks);
         let mut silences = silences.map(|(shard, &(_, missed))| (shard, interval * missed));
         let hung = silences.find(|&(_, silence)| silence >= limit);
-        let before = self.vitals.hung_shard();
-        self.vitals.set_hung_shard(hung.map(|it| it.0));
+        let before = self.health.hung_shard();
+        self.health.set_hung_shard(hung.map(|it| it.0));
         let Some((shard, silence)) = hung else {
             if let Some(shard) = before {
                 tracing::info!(%shard, "the hung shard runs again");
@@ -130,7 +127,7 @@ impl Supervision {
 
     fn limit(&self) -> Duration {
         let limit = self.plan.config.session_timeout.max(HANG_LIMIT_MIN);
-        let partitions = u32::try_from(self.vitals.partition_count()).unwrap_or(u32::MAX);
+        let partitions = u32::try_from(self.health.partition_count()).unwrap_or(u32::MAX);
         (limit.max(interval(&self.plan) * CHECKS_MIN)).max(TIME_PER_PARTITION * partitions)
     }
 
@@ -152,7 +149,7 @@ impl Supervision {
             let cipher = cipher.as_ref().map(|it| -> NewCipher<'_> { it });
             ports.refuse(admin, unavailable(ShardId(0)).as_bytes(), cipher);
         }
-        if let Some(cluster) = self.cluster {
+        if let Some(cluster) = self.listening.cluster {
             if is_new {
                 // The controller learns the cause when it connects again.
                 ports.disconnect(cluster);

@@ -19,7 +19,7 @@ pub(super) async fn run_watchdog(
         runtime::sleep(interval).await;
         let mut replies = Vec::new();
         for shard in 0..mesh.shards() {
-            replies.push(run_on(mesh, ShardId(shard), Queue::Latency, |_| async {}).await);
+            replies.push(run_on(mesh, ShardId(shard), Queue::Latency, |_, _| async {}).await);
         }
         for reply in replies {
             if reply.await.is_err() {

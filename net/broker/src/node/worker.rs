@@ -13,12 +13,12 @@ use super::dispatch::Handlers;
 use super::services::Services;
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, Pool};
+use crate::controller::LocalController;
 use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
 use crate::partition::Partition;
 use crate::replication::{announce_offline, repair_logs, watch_contact, watch_disk};
-use crate::security::Certificates;
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
 /// The time that a stopping node gives clients to read their last responses.
@@ -53,12 +53,12 @@ fn server_options(config: &NodeConfig) -> ServerOptions {
 }
 
 impl Worker {
-    pub(super) fn new(shard: Rc<Shard>) -> Self {
-        let services = Rc::new(Services::register(&shard));
+    pub(super) fn new(shard: Rc<Shard>, local: Rc<LocalController>) -> Self {
+        let services = Services::new(&shard, local);
         let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
         let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
-        shard.register(Rc::new(server.unauthenticated().clone()));
-        shard.register(Rc::new(server.pacer().clone()));
+        (services.unauthenticated).get_or_init(|| server.unauthenticated().clone());
+        services.logins.pacer.get_or_init(|| server.pacer().clone());
         Self {
             services,
             handlers,
@@ -75,7 +75,7 @@ impl Worker {
         if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
             Box::pin(async move {
                 let (fetches, peer) = (&self.services.fetches, incoming.peer_addr());
-                fetches.hand_over(&self.shard, peer, to).await;
+                fetches.hand_over(peer, to).await;
                 self.hand_over(to, incoming).await;
             })
             .await;
@@ -140,23 +140,23 @@ impl Worker {
             let compacting = Rc::clone(&self).run_compaction(store.clone());
             tasks.spawn(Queue::Background, compacting);
             tasks.spawn(Queue::Background, check_access(logs(&self.shard, store)));
-            let repairing = repair_logs(Rc::clone(&self.shard), store.clone());
+            let controller = Rc::clone(&self.services.controller);
+            let repairing = repair_logs(Rc::clone(&self.shard), controller, store.clone());
             tasks.spawn(Queue::Background, repairing);
             let inspecting = run_inspection(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, inspecting);
             let inspecting = inspect_unreadable(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, inspecting);
-            tasks.spawn(
-                Queue::Latency,
-                watch_disk(Rc::clone(&self.shard), store.clone()),
-            );
+            let replicas = Rc::clone(&self.services.replicas);
+            let watching = watch_disk(Rc::clone(&self.shard), replicas, store.clone());
+            tasks.spawn(Queue::Latency, watching);
             let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
             self.shard.tasks.spawn(Queue::Background, async move {
                 loop {
                     let changed = store.faults_changed();
                     let offline = store.offline();
                     if offline.is_none_or(|reason| reason == Offline::Failed) {
-                        announce_offline(&node.shard).await;
+                        announce_offline(&node.shard, &node.services.controller).await;
                         node.report_faults(&known).await;
                     }
                     if offline.is_some() {
@@ -193,7 +193,7 @@ impl Worker {
     }
 
     /// Turns clients away while the node is cut off or withdrawn.
-    async fn watch_standing(self: Rc<Self>) {
+    async fn watch_controller_contact(self: Rc<Self>) {
         self.shard.ready().await;
         if !self.shard.is_clustered() {
             return;
@@ -203,21 +203,22 @@ impl Worker {
             let mut checks = 0_u64;
             loop {
                 runtime::sleep(WITHDRAWAL_CHECK_INTERVAL).await;
-                let is_withdrawn = self.shard.vitals().standing().is_withdrawn;
+                let is_withdrawn = self.shard.health().contact().is_withdrawn;
                 checks = if is_withdrawn { checks + 1 } else { 0 };
                 if checks == 2 {
                     self.server.abort_waiting();
                 }
             }
         };
-        runtime::race(watch_contact(Rc::clone(&self.shard)), abort_stuck).await;
+        let contact = watch_contact(Rc::clone(&self.shard), Rc::clone(&self.services.replicas));
+        runtime::race(contact, abort_stuck).await;
     }
 
     /// Starts the shard's background tasks.
     pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
-        tasks.spawn(Queue::Latency, Rc::clone(self).watch_standing());
+        tasks.spawn(Queue::Latency, Rc::clone(self).watch_controller_contact());
         let shard = Rc::clone(&self.shard);
         tasks.spawn(Queue::Background, async move {
             shard.faults.run().await;
@@ -228,8 +229,8 @@ impl Worker {
     /// directory.
     pub(super) async fn stop(&self) -> Vec<Result<(), storage::Error>> {
         // Otherwise members waiting for a rebalance would hold up the shutdown until its timeout.
-        self.services.coordinators.resign();
-        self.services.transactions.resign();
+        self.services.coordinators.drivers.resign_all();
+        self.services.transactions.drivers.resign_all();
         self.shard.stop();
         let replicas = Rc::clone(&self.services.replicas);
         let resigning = runtime::spawn(Queue::Latency, async move {
@@ -314,7 +315,6 @@ impl Worker {
             self.server.metrics(),
             self.shard.stores().map_or_else(Vec::new, Stores::metrics),
         );
-        let certificates = self.shard.try_service::<Certificates>();
         ShardReport {
             shard: self.shard.id(),
             ready: self.shard.is_ready(),
@@ -323,7 +323,7 @@ impl Worker {
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
-            expiries: certificates.map(|it| it.expiries()).unwrap_or_default(),
+            expiries: self.services.certificates().expiries(),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             partitions: partitions.collect(),
             faults,

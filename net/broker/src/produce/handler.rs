@@ -34,6 +34,7 @@ use crate::config::is_internal;
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendRejection};
 use crate::shard::{AppendAck, AppendPart, Shard};
+use crate::transactions::Transactions;
 
 /// The first version that allows zstd.
 const ZSTD_VERSION: i16 = 7;
@@ -56,7 +57,11 @@ const RELEASED_SIZE_MIN: ByteCount = ByteCount::kib(32);
 const PARTITION_WORK_SIZE: usize = 256;
 
 /// Handles a Produce request.
-pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> HandlerResult {
+pub(crate) async fn produce(
+    context: &RequestContext<'_>,
+    transactions: &Transactions,
+    request: Request,
+) -> HandlerResult {
     let RequestContext {
         shard,
         session,
@@ -76,7 +81,7 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     let dispatch = dispatch(shard, &view, request.received, is_scarce);
     let ack = dispatch.ack;
     let records = record_size(&by_owner);
-    let appends = pending::start_all(shard, by_owner, dispatch).await;
+    let appends = pending::start_all(shard, transactions, by_owner, dispatch).await;
     for (slots, _) in appends.iter().filter(|(_, pending)| pending.has_failed()) {
         sequences::note_unsent(session, &view, slots, request.received);
     }

@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
-use runtime::Queue;
 use server::{DeferredReply, Refusal, Reply, Request, Response, Session};
-use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, ShardId, TopicId};
+use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, TopicId};
 use wire::Message as _;
 use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
 use super::sequences;
 use crate::api::{LeaderHints, RequestContext, op, outcome, resolve};
-use crate::controller::BrokerLifecycle;
+use crate::controller::ControllerClient;
 use crate::rpc::CallError;
 use crate::shard::Shard;
 
@@ -42,6 +41,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 /// Requests stay ordered if the caller awaits each in turn.
 pub(crate) async fn forward_to_new_leader(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> Option<Reply> {
     let RequestContext { shard, session, .. } = *context;
@@ -72,7 +72,7 @@ pub(crate) async fn forward_to_new_leader(
         if view.version() < produce::LEADER_VERSION {
             return None;
         }
-        let decoded = match send_to_leader(context, leader, request).await {
+        let decoded = match send_to_leader(context, controller, leader, request).await {
             Ok(body) => produce::Response::decode(&body, request.version).ok(),
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
             Err(_) => return None,
@@ -158,21 +158,20 @@ fn leader(image: &Image, node: NodeId, view: &RequestView) -> Leader {
 
 async fn send_to_leader(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     node: NodeId,
     request: &Request,
 ) -> Result<Bytes, CallError> {
     let body = with_short_timeout(request).unwrap_or_else(|| request.body.clone());
-    let (shard, client_id) = (context.shard, request.client_id.as_str());
+    let client_id = request.client_id.as_str();
     let request = context
         .caller()
         .forward(request.key, request.version, client_id, body);
-    let pending = shard.run_on(ShardId(0), Queue::Latency, move |shard| async move {
-        let lifecycle = shard
-            .try_service::<BrokerLifecycle>()
-            .ok_or(CallError::NotController)?;
+    let pending = controller.on_shard_zero(move |_, local| async move {
+        let lifecycle = local.lifecycle().ok_or(CallError::NotController)?;
         lifecycle.forward_to_leader(node, request).await
     });
-    pending.await.await.unwrap_or(Err(CallError::Lost))
+    pending.await.unwrap_or(Err(CallError::Lost))
 }
 
 fn with_short_timeout(request: &Request) -> Option<Bytes> {

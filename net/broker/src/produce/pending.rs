@@ -12,6 +12,7 @@ use super::transactional;
 use crate::api::ByOwner;
 use crate::partition::Acks;
 use crate::shard::{AppendAck, AppendPart, Pending, Shard, ShardRequest, ShardResponse};
+use crate::transactions::Transactions;
 
 /// The extra time allowed for the owning shard, which enforces the request's timeout itself. A
 /// shard that has not replied by then is hung, or still has the batches in its queue.
@@ -52,6 +53,7 @@ enum Stage {
 /// they are ordered after the connection's earlier ones.
 pub(super) async fn start_all(
     shard: &Shard,
+    transactions: &Transactions,
     by_owner: ByOwner<AppendPart>,
     dispatch: Dispatch,
 ) -> Vec<(Vec<usize>, PendingAppend)> {
@@ -67,7 +69,10 @@ pub(super) async fn start_all(
             if dispatch.awaits_appends {
                 awaited.push((appends.len(), group.owner, Targets::of(&group.parts)));
             }
-            let sent = until(deadline, send(shard, group.owner, group.parts, &dispatch));
+            let sent = until(
+                deadline,
+                send(shard, transactions, group.owner, group.parts, &dispatch),
+            );
             sent.await.unwrap_or_else(Stage::Failed)
         };
         appends.push((group.slots, PendingAppend { stage, deadline }));
@@ -80,10 +85,17 @@ pub(super) async fn start_all(
 }
 
 /// Sends batches to their owner.
-async fn send(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, dispatch: &Dispatch) -> Stage {
+async fn send(
+    shard: &Shard,
+    transactions: &Transactions,
+    owner: ShardId,
+    parts: Vec<AppendPart>,
+    dispatch: &Dispatch,
+) -> Stage {
     let awaits_acks = !dispatch.awaits_appends;
     if let Some((id, version, acks)) = dispatch.transaction.clone() {
-        let started = transactional::start(shard, owner, (id, version), parts, acks, awaits_acks);
+        let started =
+            transactional::start(transactions, owner, (id, version), parts, acks, awaits_acks);
         return Stage::Transactional(Box::pin(started).await);
     }
     let ack = if awaits_acks {

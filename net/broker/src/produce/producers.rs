@@ -2,16 +2,16 @@
 
 use server::{Outcome, Request};
 use transaction::Producer;
-use types::{ErrorCode, PartitionIndex, TopicPartition};
+use types::ErrorCode;
 use wire::messages::{describe_producers, init_producer_id};
 
 use crate::api::{
-    Budget, HandlerResult, PlannedOp, RequestContext, decode, execute_all,
+    Budget, HandlerResult, PlannedOp, RequestContext, decode, execute_all, find_partition,
     limit_repeated_partitions, on, op, outcome, respond,
 };
-use crate::controller::{ProducerIds, control_code};
+use crate::controller::control_code;
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::transactions::init_producer;
+use crate::transactions::{Transactions, init_producer};
 
 /// The producer ID that a client sends when it has none yet.
 const NO_PRODUCER_ID: i64 = -1;
@@ -20,7 +20,7 @@ const NO_PRODUCER_EPOCH: i16 = -1;
 /// Assigns an ID and an epoch to an idempotent or transactional producer.
 pub(crate) async fn init_producer_id(
     context: &RequestContext<'_>,
-    ids: &ProducerIds,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let shard = context.shard;
@@ -36,9 +36,9 @@ pub(crate) async fn init_producer_id(
     } else if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
-        init_producer(context, transactional_id, &body).await
+        init_producer(context, transactions, transactional_id, &body).await
     } else {
-        match ids.take(&shard.mesh, shard.node()).await {
+        match transactions.producer_ids.take(shard.node()).await {
             Ok(id) => Ok(Producer::new(id.0, 0)),
             Err(error) => Err(match control_code(&error) {
                 // Like Kafka, return a retriable code. Older clients treat these two as fatal here.
@@ -137,16 +137,7 @@ fn plan(context: &RequestContext<'_>, topic: &str, index: i32) -> PlannedOp {
         return Err(ErrorCode::InvalidTopic);
     }
     let topic = context.topic_named(op::Read, &image, topic)?;
-    let partition = PartitionIndex::new(index)
-        .filter(|&index| topic.partition(index).is_some())
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    Ok((
-        TopicPartition {
-            topic: topic.id,
-            partition,
-        },
-        PartitionOp::Producers,
-    ))
+    Ok((find_partition(&topic, index)?.0, PartitionOp::Producers))
 }
 
 fn described(

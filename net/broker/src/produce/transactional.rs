@@ -30,7 +30,7 @@ type Target = ((Producer, Sequence), Rc<Partition>);
 /// connection's earlier ones. The results come once they are appended, or also acknowledged if
 /// `awaits_acks`.
 pub(super) async fn start(
-    shard: &Shard,
+    transactions: &Transactions,
     owner: ShardId,
     (id, version): (TransactionalId, i16),
     parts: Vec<AppendPart>,
@@ -42,16 +42,16 @@ pub(super) async fn start(
     } else {
         Protocol::V1
     };
-    let work = move |shard: Rc<Shard>| {
-        let mut turn = shard.service::<Transactions>().turns.take(&id);
+    let work = move |shard: Rc<Shard>, transactions: Rc<Transactions>| {
+        let mut ticket = transactions.produce_locks.take(&id);
         async move {
-            let has_waited = turn.begin().await;
+            let has_waited = ticket.wait().await;
             // Without this, retries would pile up while the coordinator is unreachable.
             if has_waited && matches!(acks, Acks::InSyncBy(deadline) if deadline < runtime::now()) {
                 return time_out_each(&shard, &parts);
             }
-            let appended = append(&shard, &id, protocol, &parts).await;
-            drop(turn);
+            let appended = append(&shard, &transactions, &id, protocol, &parts).await;
+            drop(ticket);
             if !awaits_acks {
                 return appended;
             }
@@ -60,11 +60,13 @@ pub(super) async fn start(
             acknowledge_each(&shard, &targets, appended, acks).await
         }
     };
-    shard.run_on(owner, Queue::Latency, work).await
+    let sharded = &transactions.sharded;
+    sharded.run_on(owner, Queue::Latency, work).await
 }
 
 async fn append(
-    shard: &Rc<Shard>,
+    shard: &Shard,
+    transactions: &Transactions,
     id: &TransactionalId,
     protocol: Protocol,
     parts: &[AppendPart],
@@ -74,7 +76,7 @@ async fn append(
         .iter()
         .map(|part| producer_of(part).zip(shard.partition(part.partition)))
         .collect();
-    let mut refusals = confirm_all(shard, id, protocol, &targets).await;
+    let mut refusals = confirm_all(transactions, id, protocol, &targets).await;
     let now = runtime::wall_clock();
     let mut results = Vec::with_capacity(parts.len());
     for (slot, (part, target)) in parts.iter().zip(targets).enumerate() {
@@ -120,7 +122,7 @@ async fn append_in_order(
 
 /// Obtains the missing confirmations, and returns the refusals by the index of their batch.
 async fn confirm_all(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     id: &TransactionalId,
     protocol: Protocol,
     targets: &[Option<Target>],
@@ -145,7 +147,7 @@ async fn confirm_all(
         };
         let results = slots
             .into_iter()
-            .zip(confirm(shard, &claim, &partitions).await);
+            .zip(confirm(transactions, &claim, &partitions).await);
         refusals.extend(results.filter_map(|(slot, result)| Some((slot, result.err()?))));
     }
     refusals

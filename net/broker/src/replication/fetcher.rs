@@ -15,6 +15,7 @@ use wire::cluster::{decode, encode};
 
 use super::buffers::{Buffers, Records};
 use super::messages::{FetchRequest, fetch_message, read_response};
+use crate::api::partition_id;
 use crate::rpc::Dialer;
 use crate::shard::Router;
 
@@ -225,7 +226,7 @@ impl ReplicaFetcher {
                 .borrow_mut()
                 .receive(runtime::now(), records.len());
             for message in &responses.partitions {
-                let Some(id) = partition_of(message) else {
+                let Some(id) = partition_id(message.topic_id, message.partition) else {
                     return;
                 };
                 let size = usize::try_from(message.size).unwrap_or(usize::MAX);
@@ -246,15 +247,6 @@ impl ReplicaFetcher {
             runtime::yield_if_due().await;
         }
     }
-}
-
-fn partition_of(
-    message: &wire::cluster::replication::PartitionFetchResponse,
-) -> Option<TopicPartition> {
-    Some(TopicPartition {
-        topic: message.topic_id,
-        partition: types::PartitionIndex::new(message.partition)?,
-    })
 }
 
 impl Link {

@@ -11,11 +11,10 @@ use storage::ShardStore;
 use types::{ByteCount, TopicPartition};
 
 use super::replicas::Replicas;
-use crate::controller::with_lifecycle;
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
-/// The bounds on the interval between checks of the node's standing.
+/// The bounds on the interval between checks of the node's contact with the controller.
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
@@ -24,13 +23,13 @@ const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the condition of a store's disk, and hands over the leadership of its partitions while
 /// it is full, hung or slow. Runs until the store goes offline.
-pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
+pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: ShardStore) {
     let path = store.metrics().directory;
     let directory = shard.config.data_dirs.iter().position(|it| *it == path);
     let Some(directory) = directory.filter(|_| shard.is_clustered()) else {
         return;
     };
-    let (vitals, replicas) = (Arc::clone(&shard.vitals()), shard.service::<Replicas>());
+    let health = Arc::clone(&shard.health());
     let own = (shard.id(), directory);
     let mut monitor = DiskMonitor::new(runtime::now());
     let (mut was_full, resigning) = (false, TaskGroup::new());
@@ -38,8 +37,8 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
         runtime::sleep(DISK_CHECK_INTERVAL).await;
         let metrics = store.metrics();
         let written = ByteCount(metrics.journal_written_bytes + metrics.segment_written_bytes);
-        vitals.set_writes(own, metrics.syncs + metrics.segment_written_bytes, written);
-        let (progress, written) = vitals.writes(directory);
+        health.set_writes(own, metrics.syncs + metrics.segment_written_bytes, written);
+        let (progress, written) = health.writes(directory);
         let sample = DiskSample {
             pending: store.pending_write_age(),
             syncs: metrics.syncs,
@@ -55,79 +54,80 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, store: ShardStore) {
         };
         let is_behind = monitor.observe(sample, runtime::now(), peers)
             && !(is_on(Mutant::SlowLeaderStays) && monitor.condition() == DiskCondition::Slow);
-        vitals.set_disk(own, monitor.condition());
-        vitals.set_outlier(own, monitor.is_outlier());
+        health.set_disk(own, monitor.condition());
+        health.set_outlier(own, monitor.is_outlier());
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
         if (is_behind || stays_full) && resigning.is_empty() {
             let elected = replicas.elected(&store);
             if !elected.is_empty() {
                 // The samples must go on while the controller is slow to respond.
-                resigning.spawn(Queue::Latency, hand_over(Rc::clone(&shard), elected));
+                resigning.spawn(Queue::Latency, hand_over(Rc::clone(&replicas), elected));
             }
         }
     }
-    vitals.set_disk(own, DiskCondition::Healthy);
-    vitals.set_outlier(own, false);
+    health.set_disk(own, DiskCondition::Healthy);
+    health.set_outlier(own, false);
 }
 
 /// Resigns the leadership of partitions. Callers repeat this for as long as the cause persists.
 ///
 /// A slow disk delays the metadata with the new leaders by seconds, so the partitions are refused
 /// from the controller's response on.
-async fn hand_over(shard: Rc<Shard>, partitions: Vec<TopicPartition>) {
+async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicPartition>) {
     let resignation = Resignation::Leadership { successor: None };
     let resignations = partitions.iter().map(|&id| (id, resignation)).collect();
-    let resigned = with_lifecycle(
-        &shard.mesh,
-        |it| async move { it.resign(resignations).await },
-    );
+    let controller = &replicas.controller;
+    let resigned = controller.with_lifecycle(|it| async move { it.resign(resignations).await });
     if let Some(revision) = resigned.await.flatten() {
-        (shard.service::<Replicas>()).handed_over(&partitions, revision);
+        replicas.handed_over(&partitions, revision);
     }
 }
 
 /// Reacts to lost contact with the controller or with followers. Never returns.
-pub(crate) async fn watch_contact(shard: Rc<Shard>) {
-    race(watch_standing(&shard), watch_followers(&shard)).await;
+pub(crate) async fn watch_contact(shard: Rc<Shard>, replicas: Rc<Replicas>) {
+    let contact = watch_controller_contact(&shard, &replicas);
+    race(contact, watch_followers(&shard, &replicas)).await;
 }
 
 /// Hands over the partitions whose followers cannot reach this node. Their `acks=all` writes would
 /// otherwise fail for as long as that lasts.
-async fn watch_followers(shard: &Rc<Shard>) {
-    let (replicas, timeout) = (shard.service::<Replicas>(), shard.config.session_timeout);
+async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
+    let timeout = shard.config.session_timeout;
     loop {
         runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
-        if shard.vitals().standing().is_doubtful(timeout) || is_on(Mutant::DesertedLeaderStays) {
+        if shard.health().contact().is_doubtful(timeout)
+            || is_on(Mutant::LeaderWithoutFollowersStays)
+        {
             continue;
         }
-        let deserted = replicas.deserted(timeout).await;
-        if !deserted.is_empty() {
+        let without_followers = replicas.without_followers(timeout).await;
+        if !without_followers.is_empty() {
             tracing::warn!(
                 shard = %shard.id(),
-                partitions = deserted.len(),
+                partitions = without_followers.len(),
                 "handing over: the followers cannot connect to this node's cluster.listen"
             );
-            hand_over(Rc::clone(shard), deserted).await;
+            hand_over(Rc::clone(replicas), without_followers).await;
         }
     }
 }
 
 /// Makes the shard's replicas refuse clients while they are cut off.
-async fn watch_standing(shard: &Shard) {
-    let (vitals, replicas) = (Arc::clone(&shard.vitals()), shard.service::<Replicas>());
+async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
+    let health = Arc::clone(&shard.health());
     let timeout = shard.config.session_timeout;
     let interval = (timeout / 8).clamp(CONTACT_CHECK_INTERVAL_MIN, CONTACT_CHECK_INTERVAL_MAX);
     let (mut was_doubtful, mut was_refusing) = (false, false);
     loop {
         runtime::sleep(interval).await;
-        let standing = vitals.standing();
-        let is_doubtful = standing.is_doubtful(timeout) || replicas.awaits_handover();
+        let contact = health.contact();
+        let is_doubtful = contact.is_doubtful(timeout) || replicas.awaits_handover();
         // A healthy node visits no partition.
         if !std::mem::replace(&mut was_doubtful, is_doubtful) && !is_doubtful {
             continue;
         }
-        let refused = replicas.check_contact(standing, timeout).await;
+        let refused = replicas.check_contact(contact, timeout).await;
         if !std::mem::replace(&mut was_refusing, !refused.is_empty()) && was_refusing {
             tracing::warn!(
                 shard = %shard.id(),
@@ -135,6 +135,6 @@ async fn watch_standing(shard: &Shard) {
                 "refusing clients: other nodes may have taken over partitions"
             );
         }
-        vitals.set_refused(shard.id(), refused);
+        health.set_refused(shard.id(), refused);
     }
 }

@@ -1,12 +1,14 @@
 //! Fetch requests and responses between replicas, and the queue of responses for one follower
 //! shard. Decoding rejects out-of-range values.
 
+use crate::api::partition_id;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use replica::{EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
 use runtime::{Chunk, Permit, Watch};
-use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use types::{Incarnation, LeaderEpoch, Offset, TopicPartition};
 use wire::cluster::replication::{
     DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
 };
@@ -43,10 +45,7 @@ pub(super) fn fetch_message(request: &FetchRequest) -> PartitionFetch {
 
 pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
     Some(FetchRequest {
-        id: TopicPartition {
-            topic: message.topic_id,
-            partition: PartitionIndex::new(message.partition)?,
-        },
+        id: partition_id(message.topic_id, message.partition)?,
         incarnation: Incarnation(message.incarnation.cast_unsigned()),
         fetch: Fetch {
             number: message.number.cast_unsigned(),

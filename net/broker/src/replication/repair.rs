@@ -13,7 +13,7 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::ReadBatches;
 
 use crate::causes::with_causes;
-use crate::controller::with_lifecycle;
+use crate::controller::ControllerClient;
 use crate::partition::{Partition, Role, Stall};
 use crate::rpc::RpcClient;
 use crate::shard::{GATHER_TIME, Shard};
@@ -72,7 +72,11 @@ impl Attempts {
 }
 
 /// Repairs a store's logs whenever damage is detected, until the store goes offline.
-pub(crate) async fn repair_logs(shard: Rc<Shard>, store: ShardStore) {
+pub(crate) async fn repair_logs(
+    shard: Rc<Shard>,
+    controller: Rc<ControllerClient>,
+    store: ShardStore,
+) {
     let calls = shard
         .dialer()
         .map(|dialer| RpcClient::new(Rc::clone(dialer)));
@@ -94,7 +98,15 @@ pub(crate) async fn repair_logs(shard: Rc<Shard>, store: ShardStore) {
                 let is_loss_accepted =
                     |&segment: &Offset| partition.log().is_loss_accepted(segment);
                 if now >= attempts.next || segments.iter().any(is_loss_accepted) {
-                    repair(&shard, calls.as_ref(), &partition, &segments, &mut attempts).await;
+                    repair(
+                        &shard,
+                        &controller,
+                        calls.as_ref(),
+                        &partition,
+                        &segments,
+                        &mut attempts,
+                    )
+                    .await;
                 }
                 if partition.log().damaged_segment().is_some() {
                     unrepaired.insert(incarnation, attempts);
@@ -113,6 +125,7 @@ pub(crate) async fn repair_logs(shard: Rc<Shard>, store: ShardStore) {
 /// Repairs segments with batches from other replicas. If damage remains, this replica may resign.
 async fn repair(
     shard: &Rc<Shard>,
+    controller: &Rc<ControllerClient>,
     calls: Option<&RpcClient>,
     partition: &Partition,
     segments: &[Offset],
@@ -157,7 +170,7 @@ async fn repair(
     } else if let Some(resignation) = attempts.failed(partition.role(), stall, runtime::now())
         && log.damaged_segment().is_some()
     {
-        let resigning = resign(Rc::clone(shard), vec![(id, resignation)]);
+        let resigning = resign(Rc::clone(controller), vec![(id, resignation)]);
         shard.tasks.spawn(Queue::Background, resigning);
     }
     if has_progressed {
@@ -166,11 +179,9 @@ async fn repair(
 }
 
 /// Sends resignations to the controller. Callers repeat them for as long as the cause persists.
-async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
-    with_lifecycle(&shard.mesh, |lifecycle| async move {
-        lifecycle.resign(partitions).await;
-    })
-    .await;
+async fn resign(controller: Rc<ControllerClient>, partitions: Vec<(TopicPartition, Resignation)>) {
+    let resigned = controller.with_lifecycle(|it| async move { it.resign(partitions).await });
+    resigned.await;
 }
 
 /// Lists the other active brokers that have a replica, with ISR members first.

@@ -5,8 +5,8 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
+mod isolation;
 mod leader;
-mod standing;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

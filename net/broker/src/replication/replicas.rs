@@ -20,11 +20,12 @@ use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{FetchRequest, Mailbox, Ready, read_fetch, response_message};
 use super::replica::{ReplicaDriver, ReplicaHost};
-use super::throttle::Throttle;
-use crate::config::leader_rate;
+use super::throttle::{Throttle, ThrottleSchedule};
+use crate::config::{Pool, leader_rate};
+use crate::controller::ControllerClient;
 use crate::partition::Partition;
 use crate::rpc::Dialer;
-use crate::shard::{ShardMesh, Standing};
+use crate::shard::{ControllerContact, Shard, Sharded};
 
 /// A response frame is sent once it holds this many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
@@ -61,6 +62,7 @@ pub(crate) struct Replicas {
     node: NodeId,
     shards: u16,
     image: Rc<RefCell<Image>>,
+    pub(super) controller: Rc<ControllerClient>,
     lag_time_max: Duration,
     on_role_change: OnRoleChange,
     /// The number of role changes of this shard's replicas.
@@ -88,19 +90,19 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     pub(crate) fn new(
-        node: NodeId,
-        mesh: ShardMesh,
-        image: Rc<RefCell<Image>>,
-        lag_time_max: Duration,
-        memory_max: ByteCount,
+        shard: &Shard,
+        controller: &Rc<ControllerClient>,
+        schedule: Sharded<ThrottleSchedule>,
         on_role_change: OnRoleChange,
     ) -> Rc<Self> {
+        let (config, shards) = (&shard.config, shard.mesh.shards());
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
-            node,
-            shards: mesh.shards(),
-            image,
-            lag_time_max,
+            node: shard.node(),
+            shards,
+            image: shard.shared_image(),
+            controller: Rc::clone(controller),
+            lag_time_max: config.replica_lag_max,
             on_role_change,
             leader_changes: Cell::new(0),
             handover_revision: Cell::new(0),
@@ -115,8 +117,8 @@ impl Replicas {
             has_leaderless: Watch::new(()),
             timers: RefCell::default(),
             timer_set: Watch::new(()),
-            throttle: Rc::new(Throttle::new(mesh)),
-            buffers: Rc::new(Buffers::new(memory_max)),
+            throttle: Rc::new(Throttle::new(schedule)),
+            buffers: Rc::new(Buffers::new(config.pool_size(Pool::Replication, shards))),
             tasks: TaskGroup::new(),
         })
     }
@@ -206,17 +208,17 @@ impl Replicas {
         self.drivers.borrow().get(&id)?.leadership_check()
     }
 
-    /// Applies the node's standing to every replica, and returns the partitions that this node
-    /// refuses although it leads them according to its metadata.
+    /// Applies the node's contact with the controller to every replica, and returns the partitions
+    /// that this node refuses although it leads them according to its metadata.
     pub(super) async fn check_contact(
         &self,
-        standing: Standing,
+        contact: ControllerContact,
         session_timeout: Duration,
     ) -> BTreeSet<TopicPartition> {
         let mut refused = BTreeSet::new();
         for driver in self.all() {
             // The driver may have been replaced since the last yield.
-            if self.is_current(&driver) && driver.check_contact(standing, session_timeout) {
+            if self.is_current(&driver) && driver.check_contact(contact, session_timeout) {
                 refused.insert(driver.partition().id());
             }
             runtime::yield_if_due().await;
@@ -229,7 +231,7 @@ impl Replicas {
     ///
     /// A follower that waits for its disk is silent too, so only a missing connection counts. One
     /// that has died is fenced before `session_timeout` has passed here.
-    pub(super) async fn deserted(&self, session_timeout: Duration) -> Vec<TopicPartition> {
+    pub(super) async fn without_followers(&self, session_timeout: Duration) -> Vec<TopicPartition> {
         let disconnected: BTreeSet<NodeId> = {
             let (image, connections) = (self.image.borrow(), self.connections.borrow());
             let is_gone = |&(count, at): &(usize, Monotonic)| {
@@ -240,17 +242,17 @@ impl Replicas {
             let others = active.map(|(node, _)| node).filter(|&it| it != self.node);
             (others.filter(|it| connections.get(it).is_none_or(is_gone))).collect()
         };
-        let mut deserted = Vec::new();
+        let mut without_followers = Vec::new();
         if disconnected.len() < 2 {
-            return deserted;
+            return without_followers;
         }
         for driver in self.all() {
-            if self.is_current(&driver) && driver.is_deserted(&disconnected, session_timeout) {
-                deserted.push(driver.partition().id());
+            if self.is_current(&driver) && driver.lacks_followers(&disconnected, session_timeout) {
+                without_followers.push(driver.partition().id());
             }
             runtime::yield_if_due().await;
         }
-        deserted
+        without_followers
     }
 
     /// Records that the controller has processed the resignation of partitions in `revision`.

@@ -2,12 +2,13 @@
 //! schedule, so a single partition can use the full rate and all shards together cannot exceed it.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{Permit, Queue, Semaphore};
 use types::{ByteCount, Monotonic, ShardId};
 
-use crate::shard::{ShardMesh, run_on};
+use crate::shard::Sharded;
 
 /// The cap on the time reserved for one response, so that raising a very low rate takes effect
 /// soon.
@@ -19,15 +20,15 @@ const RESPONSES_PER_SECOND: u64 = 2;
 
 /// Paces the throttled responses of one shard.
 pub(super) struct Throttle {
-    mesh: ShardMesh,
+    schedule: Sharded<ThrottleSchedule>,
     /// One permit, so that a shard keeps one throttled response in memory at a time.
     permits: Semaphore,
 }
 
 impl Throttle {
-    pub(super) fn new(mesh: ShardMesh) -> Self {
+    pub(super) fn new(schedule: Sharded<ThrottleSchedule>) -> Self {
         let permits = Semaphore::new(1);
-        Self { mesh, permits }
+        Self { schedule, permits }
     }
 
     /// Returns the size limit of one throttled response.
@@ -42,15 +43,10 @@ impl Throttle {
 
     /// Waits until a response of this size may be sent.
     pub(super) async fn wait(&self, size: ByteCount, bytes_per_second: u64) {
-        let pending = run_on(
-            &self.mesh,
-            ShardId(0),
-            Queue::Latency,
-            move |shard| async move {
-                let schedule = shard.service::<ThrottleSchedule>();
-                schedule.reserve(size, bytes_per_second, runtime::now())
-            },
-        );
+        let reserve = move |_, schedule: Rc<ThrottleSchedule>| async move {
+            schedule.reserve(size, bytes_per_second, runtime::now())
+        };
+        let pending = self.schedule.run_on(ShardId(0), Queue::Latency, reserve);
         if let Ok(delay) = pending.await.await {
             runtime::sleep(delay).await;
         }

@@ -13,11 +13,11 @@ use types::ErrorCode;
 use wire::messages::{create_acls, delete_acls, describe_acls};
 
 use crate::api::{
-    Allowed, HandlerResult, Op, RequestContext, decode, error_text, on, op, outcome, refusal_text,
-    respond,
+    Allowed, Failure, HandlerResult, Op, RequestContext, code_and_message, decode, error_text,
+    merge, on, op, outcome, refusal_text, respond,
 };
 use crate::controller::{
-    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
+    ControllerClient, UNEXPECTED_REPLY, default_deadline, refused, require_level,
 };
 
 /// The code that matches any value in a filter.
@@ -25,9 +25,6 @@ const ANY: i8 = 1;
 
 /// The pattern type that selects every pattern that applies to a name.
 const MATCH: i8 = 2;
-
-/// An error code and its message.
-type Failure = (ErrorCode, String);
 
 /// Checks the client's permission, and that ACLs are on. `disabled` is Kafka's error message, which
 /// its tools print.
@@ -41,10 +38,6 @@ fn admit<O: Op>(
     }
     let allowed = context.authorize(operation, on::Cluster);
     allowed.map_err(|code| (code, refusal_text(code)))
-}
-
-fn fields(failure: Option<Failure>) -> (i16, Option<String>) {
-    failure.map_or((0, None), |(code, text)| (code.code(), Some(text)))
 }
 
 pub(crate) fn describe_acls(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
@@ -71,7 +64,9 @@ pub(crate) fn describe_acls(context: &RequestContext<'_>, request: &Request) -> 
             let image = context.shard.image();
             response.resources = resources(&image.acls().matching(&filter).collect::<Vec<_>>());
         }
-        Err(failure) => (response.error_code, response.error_message) = fields(Some(failure)),
+        Err((code, text)) => {
+            (response.error_code, response.error_message) = (code.code(), Some(text));
+        }
     }
     respond(&response, request.version, outcome([response.error_code]))
 }
@@ -97,16 +92,23 @@ fn resources(acls: &[&Arc<Acl>]) -> Vec<describe_acls::Resource> {
     resources.collect()
 }
 
-pub(crate) async fn create_acls(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn create_acls(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    request: &Request,
+) -> HandlerResult {
     let body: create_acls::Request = decode(request)?;
     let parsed: Vec<_> = body.creations.into_iter().map(acl).collect();
     let valid: Vec<Acl> = parsed.iter().flatten().cloned().collect();
     let results = match admit(context, op::Alter, "No Authorizer is configured.") {
-        Ok(cluster) => merge(parsed, create(context, cluster, request, valid).await),
+        Ok(cluster) => {
+            let executed = create(context, controller, cluster, request, valid).await;
+            merge(parsed, executed).collect()
+        }
         Err(failure) => vec![Err(failure); parsed.len()],
     };
     let results = results.into_iter().map(|result| {
-        let (error_code, error_message) = fields(result.and_then(|it| it).err());
+        let (error_code, error_message) = code_and_message(result.and_then(|(_, it)| it));
         create_acls::CreationResult {
             error_code,
             error_message,
@@ -122,7 +124,8 @@ pub(crate) async fn create_acls(context: &RequestContext<'_>, request: &Request)
 
 async fn create(
     context: &RequestContext<'_>,
-    cluster: Allowed<op::Alter, on::Cluster>,
+    controller: &ControllerClient,
+    _: Allowed<op::Alter, on::Cluster>,
     request: &Request,
     acls: Vec<Acl>,
 ) -> Result<Vec<Result<(), Failure>>, Failure> {
@@ -130,31 +133,42 @@ async fn create(
     if acls.is_empty() {
         return Ok(Vec::new());
     }
-    let raised = require_level(context.shard, LEVEL_SECURITY).await;
-    raised.map_err(|error| (LevelError::CODE, error_text(&error)))?;
+    require_level(context.shard, controller, LEVEL_SECURITY).await?;
     let control = Control::CreateAcls(acls.clone());
-    let Controlled::CreateAcls(results) = execute(context, cluster, request, control).await? else {
-        return Err((ErrorCode::UnknownServerError, String::new()));
+    let executed = controller.execute_for(context, control, default_deadline(request));
+    let Controlled::CreateAcls(results) = executed.await? else {
+        return Err(UNEXPECTED_REPLY);
     };
     let results = results.into_iter().zip(acls).map(|(result, acl)| {
-        result.map_err(|error| (decide_code(&error), error_text(&error)))?;
+        result.map_err(|error| refused(&error))?;
         context.audit_change(op::Alter, on::Cluster, format_args!("created ACL {acl}"));
         Ok(())
     });
     Ok(results.collect())
 }
 
-pub(crate) async fn delete_acls(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn delete_acls(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    request: &Request,
+) -> HandlerResult {
     let body: delete_acls::Request = decode(request)?;
     let parsed: Vec<_> = body.filters.into_iter().map(filter).collect();
     let valid: Vec<AclFilter> = parsed.iter().flatten().cloned().collect();
     let results = match admit(context, op::Alter, "No Authorizer is configured.") {
-        Ok(cluster) => merge(parsed, delete(context, cluster, request, valid).await),
+        Ok(cluster) => {
+            let executed = delete(context, controller, cluster, request, valid).await;
+            merge(parsed, executed).collect()
+        }
         Err(failure) => vec![Err(failure); parsed.len()],
     };
     let results = results.into_iter().map(|result| {
-        let matching_acls = result.iter().flatten().map(|acl| matching(acl)).collect();
-        let (error_code, error_message) = fields(result.err());
+        let matching_acls = result
+            .iter()
+            .flat_map(|it| &it.1)
+            .map(|acl| matching(acl))
+            .collect();
+        let (error_code, error_message) = code_and_message(result);
         delete_acls::FilterResult {
             error_code,
             error_message,
@@ -171,48 +185,20 @@ pub(crate) async fn delete_acls(context: &RequestContext<'_>, request: &Request)
 
 async fn delete(
     context: &RequestContext<'_>,
-    cluster: Allowed<op::Alter, on::Cluster>,
+    controller: &ControllerClient,
+    _: Allowed<op::Alter, on::Cluster>,
     request: &Request,
     filters: Vec<AclFilter>,
 ) -> Result<Vec<Vec<Arc<Acl>>>, Failure> {
     let control = Control::DeleteAcls(filters);
-    let Controlled::DeleteAcls(deleted) = execute(context, cluster, request, control).await? else {
-        return Err((ErrorCode::UnknownServerError, String::new()));
+    let executed = controller.execute_for(context, control, default_deadline(request));
+    let Controlled::DeleteAcls(deleted) = executed.await? else {
+        return Err(UNEXPECTED_REPLY);
     };
     for acl in deleted.iter().flatten() {
         context.audit_change(op::Alter, on::Cluster, format_args!("deleted ACL {acl}"));
     }
     Ok(deleted)
-}
-
-async fn execute(
-    context: &RequestContext<'_>,
-    _: Allowed<op::Alter, on::Cluster>,
-    request: &Request,
-    control: Control,
-) -> Result<Controlled, Failure> {
-    let reply = control_for(
-        context,
-        &context.shard.mesh,
-        control,
-        default_deadline(request),
-    )
-    .await;
-    reply.map_err(|error| (control_code(&error), error_text(&error)))
-}
-
-/// Returns one result for each item of a request. `executed` has one for each item that was valid.
-fn merge<P, T>(
-    parsed: Vec<Result<P, Failure>>,
-    executed: Result<Vec<T>, Failure>,
-) -> Vec<Result<T, Failure>> {
-    let mut executed = executed.map(Vec::into_iter);
-    let results = parsed.into_iter().map(|parsed| {
-        parsed?;
-        let results = executed.as_mut().map_err(|failure| failure.clone())?;
-        Ok(results.next().expect("one result per valid item"))
-    });
-    results.collect()
 }
 
 fn matching(acl: &Acl) -> delete_acls::MatchingAcl {

@@ -55,7 +55,7 @@ impl AdminLogin<'_> {
             let (rules, token) = (tokens.rules.clone(), token.to_owned());
             let validate = move |keys: &KeySet| rules.validate(&token, keys, runtime::wall_clock());
             let is_unknown = |it: &Result<jwt::Claims, _>| *it == Err(Reason::UnknownKey);
-            match Logins::with_keys(self.shard, listener, validate, is_unknown).await {
+            match self.logins.with_keys(listener, validate, is_unknown).await {
                 Some(Ok(claims)) => return Ok(claims),
                 Some(Err(reason)) => failure = reason,
                 None => failure = Reason::NoKeySet,

@@ -16,7 +16,7 @@ use types::{ByteCount, Secret};
 use super::scram::change;
 use crate::api::audit;
 use crate::causes::with_causes;
-use crate::controller::{control_until, require_level};
+use crate::controller::{ControllerClient, require_level};
 use crate::shard::Shard;
 
 pub(super) const KEY: &str = "sasl.scram.bootstrap.file";
@@ -78,13 +78,17 @@ fn parse(text: &str) -> Result<Passwords, String> {
 
 /// Stores the users when this node is the controller. Returns once the cluster has had a
 /// credential, from any source, so that a deleted user never returns.
-pub(super) async fn create(shard: Rc<Shard>, passwords: Passwords) {
+pub(super) async fn create(
+    shard: Rc<Shard>,
+    controller: Rc<ControllerClient>,
+    passwords: Passwords,
+) {
     shard.ready().await;
     let warnings = LogRateLimiter::default();
     while !shard.image().has_had_credentials() {
         let is_controller = shard.controller_node.get() == Some(shard.node());
         if is_controller || !shard.is_clustered() {
-            match store(&shard, &passwords).await {
+            match store(&shard, &controller, &passwords).await {
                 Ok(()) => return,
                 Err(reason) if warnings.is_due() => {
                     tracing::warn!(reason, "the users of {KEY} cannot be created yet");
@@ -96,8 +100,12 @@ pub(super) async fn create(shard: Rc<Shard>, passwords: Passwords) {
     }
 }
 
-async fn store(shard: &Shard, passwords: &Passwords) -> Result<(), String> {
-    let raised = require_level(shard, LEVEL_SECURITY).await;
+async fn store(
+    shard: &Shard,
+    controller: &ControllerClient,
+    passwords: &Passwords,
+) -> Result<(), String> {
+    let raised = require_level(shard, controller, LEVEL_SECURITY).await;
     raised.map_err(|error| with_causes(&error))?;
     let mut changes: Vec<CredentialChange> = Vec::new();
     for (user, password) in passwords {
@@ -114,12 +122,8 @@ async fn store(shard: &Shard, passwords: &Passwords) -> Result<(), String> {
         }
     }
     let deadline = runtime::now().after(COMMIT_TIMEOUT);
-    let reply = control_until(
-        &shard.mesh,
-        Request::BootstrapCredentials(changes),
-        deadline,
-    )
-    .await;
+    let request = Request::BootstrapCredentials(changes);
+    let reply = controller.execute(request, deadline).await;
     if let Reply::BootstrapCredentials(true) = reply.map_err(|error| with_causes(&error))? {
         for user in passwords.keys() {
             audit::own_change(format_args!("created the user {user} of {KEY}"));

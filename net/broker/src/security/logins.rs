@@ -3,7 +3,7 @@
 //! Every shard has a [`Logins`]. The one on shard 0 also keeps what the node has only once: the key
 //! sets, and the count of failed attempts.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -23,8 +23,9 @@ use super::key_sets::KeySource;
 use super::scram::stored_credential;
 use crate::api::audit;
 use crate::config::{KeyLocation, NodeConfig, SaslConfig};
+use crate::controller::ControllerClient;
 use crate::mutants::{self, Mutant};
-use crate::shard::Shard;
+use crate::shard::{Shard, Sharded};
 
 /// The time that a login waits for a new cluster's first users.
 const FIRST_USERS_WAIT: Duration = Duration::from_secs(5);
@@ -37,22 +38,31 @@ pub(crate) struct Logins {
     attempts: RefCell<Attempts>,
     /// Lets one password be hashed at a time, so that a helper thread stays free.
     hashing: Semaphore,
+    /// The pacer of the shard's server, so that signature checks and handshakes share one limit.
+    pub(crate) pacer: OnceCell<Pacer>,
+    sharded: Sharded<Self>,
 }
 
 impl Logins {
-    pub(crate) fn new(shard: &Shard) -> Self {
+    pub(crate) fn new(shard: &Shard, sharded: Sharded<Self>) -> Self {
         Self {
             // Invalid settings stop the node in `start`, before it listens.
             listeners: SaslConfig::of_listeners(&shard.config.security).unwrap_or_default(),
             key_sources: RefCell::default(),
             attempts: RefCell::default(),
             hashing: Semaphore::new(1),
+            pacer: OnceCell::new(),
+            sharded,
         }
     }
 
     /// Checks the settings, and starts loading the key sets and creating the first users. Called on
     /// shard 0.
-    pub(crate) async fn start(&self, shard: &Rc<Shard>) -> Result<(), String> {
+    pub(crate) async fn start(
+        &self,
+        shard: &Rc<Shard>,
+        controller: &Rc<ControllerClient>,
+    ) -> Result<(), String> {
         SaslConfig::of_listeners(&shard.config.security)?;
         for tokens in self.configs().filter_map(|it| it.tokens.as_ref()) {
             if self.key_source(&tokens.keys).is_none() {
@@ -66,7 +76,7 @@ impl Logins {
         }
         if let Some(path) = shard.config.security.node().text(first_users::KEY) {
             let passwords = first_users::read(Path::new(path)).await?;
-            let creating = first_users::create(Rc::clone(shard), passwords);
+            let creating = first_users::create(Rc::clone(shard), Rc::clone(controller), passwords);
             shard.tasks.spawn(Queue::Background, creating);
         }
         if !shard.config.has_authorizer() {
@@ -125,17 +135,17 @@ impl Logins {
     /// Runs a signature check with a listener's key set, and again if a newer set may have the key.
     /// Returns `None` if the listener has no set yet.
     pub(super) async fn with_keys<T: 'static>(
-        shard: &Shard,
+        &self,
         listener: usize,
         check: impl Fn(&KeySet) -> T + 'static,
         is_unknown: impl Fn(&T) -> bool,
     ) -> Option<T> {
-        let (check, pacer) = (Rc::new(check), shard.service::<Pacer>());
+        let (check, pacer) = (Rc::new(check), self.pacer.get_or_init(Pacer::new));
         let paced = |keys: Arc<KeySet>| {
             let check = Rc::clone(&check);
             pacer.run(move || check(&keys))
         };
-        let keys = ask_key_source(shard, listener, async |source| source.keys()).await;
+        let keys = ask_key_source(self, listener, async |source| source.keys()).await;
         if let Some(keys) = &keys {
             let result = paced(Arc::clone(keys)).await;
             if !is_unknown(&result) {
@@ -143,7 +153,7 @@ impl Logins {
             }
         }
         let newer = async move |source: Rc<KeySource>| source.newer_keys(keys).await;
-        Some(paced(ask_key_source(shard, listener, newer).await?).await)
+        Some(paced(ask_key_source(self, listener, newer).await?).await)
     }
 
     fn configs(&self) -> impl Iterator<Item = &SaslConfig> {
@@ -197,12 +207,11 @@ fn salt_key(shard: &Shard) -> Vec<u8> {
 }
 
 async fn ask_key_source(
-    shard: &Shard,
+    Logins { sharded, .. }: &Logins,
     listener: usize,
     ask: impl AsyncFnOnce(Rc<KeySource>) -> Option<Arc<KeySet>> + Send + 'static,
 ) -> Option<Arc<KeySet>> {
-    let pending = shard.run_on(ShardId(0), Queue::Background, move |shard| async move {
-        let logins = shard.service::<Logins>();
+    let pending = sharded.run_on(ShardId(0), Queue::Background, move |_, logins| async move {
         ask(logins.key_source(&logins.config(listener)?.tokens.as_ref()?.keys)?).await
     });
     pending.await.await.ok()?
@@ -237,7 +246,7 @@ impl SaslAuthenticator {
         };
         let is_unknown =
             |step: &Step| matches!(step, Step::Rejected(it) if it.reason == Reason::UnknownKey);
-        let step = Logins::with_keys(&self.shard, listener, check, is_unknown).await;
+        let step = self.logins.with_keys(listener, check, is_unknown).await;
         step.unwrap_or(Step::Rejected(Rejection {
             user: None,
             reason: Reason::NoKeySet,
@@ -299,11 +308,12 @@ impl Authenticator for SaslAuthenticator {
     ) -> LoginFuture<'a, Option<Duration>> {
         let attempt = Attempt::new(session.peer().ip(), user, is_failure);
         let limit = self.policy(session).and_then(|it| it.failures_max);
-        let count = move |shard: Rc<Shard>| {
-            std::future::ready(shard.service::<Logins>().count(attempt, limit))
-        };
+        let count = move |_, it: Rc<Logins>| std::future::ready(it.count(attempt, limit));
         Box::pin(async move {
-            let pending = self.shard.run_on(ShardId(0), Queue::Latency, count);
+            let pending = self
+                .logins
+                .sharded
+                .run_on(ShardId(0), Queue::Latency, count);
             pending.await.await.ok()?
         })
     }

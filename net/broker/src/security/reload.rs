@@ -13,13 +13,16 @@ use wire::messages::incremental_alter_configs::{
 };
 
 use super::certificates::Certificates;
-use crate::api::{HandlerResult, RequestContext, decode, on, op, outcome, refusal_text, respond};
-use crate::shard::Shard;
+use crate::api::{
+    HandlerResult, RequestContext, code_and_message, decode, on, op, outcome, refusal_text, respond,
+};
+use crate::shard::Sharded;
 
 /// Handles an IncrementalAlterConfigs request that only names this node's stores, and returns
 /// `None` for any other request. No path from a request is ever opened.
 pub(crate) async fn reload_stores(
     context: &RequestContext<'_>,
+    certificates: &Sharded<Certificates>,
     request: &Request,
 ) -> Option<HandlerResult> {
     let (shard, security) = (context.shard, &context.shard.config.security);
@@ -46,12 +49,11 @@ pub(crate) async fn reload_stores(
         None => {
             let change = format_args!("asked to reload the certificates");
             context.audit_change(op::AlterConfigs, on::Cluster, change);
-            let reloaded = reload(shard).await;
+            let reloaded = reload(certificates).await;
             reloaded.map_err(|reason| (ErrorCode::InvalidRequest, reason))
         }
     };
-    let (code, error_message) = result.err().unzip();
-    let error_code = code.unwrap_or(ErrorCode::None).code();
+    let (error_code, error_message) = code_and_message(result);
     let response = Response {
         responses: vec![ResourceResult {
             error_code,
@@ -64,10 +66,12 @@ pub(crate) async fn reload_stores(
     Some(respond(&response, request.version, outcome([error_code])))
 }
 
-async fn reload(shard: &Shard) -> Result<(), String> {
-    let reload = |shard: Rc<Shard>| async move { shard.service::<Certificates>().reload().await };
-    let reloaded = shard.run_on(ShardId(0), Queue::Latency, reload).await.await;
+async fn reload(certificates: &Sharded<Certificates>) -> Result<(), String> {
+    let reload = |_, it: Rc<Certificates>| async move { it.reload().await };
+    let reloaded = certificates.run_on(ShardId(0), Queue::Latency, reload);
     reloaded
+        .await
+        .await
         .map_err(|it| it.to_string())?
         .map_err(|it| it.to_string())
 }

@@ -12,13 +12,13 @@ use wire::messages::{
     alter_user_scram_credentials as alter, describe_user_scram_credentials as describe,
 };
 
-use crate::api::{HandlerResult, RequestContext, decode, error_text, on, op, outcome, respond};
-use crate::controller::{
-    LevelError, control_code, control_for, decide_code, default_deadline, require_level,
+use crate::api::{
+    Failure, HandlerResult, RequestContext, code_and_message, decode, error_text, on, op, outcome,
+    respond,
 };
-
-/// The error code and message for one user.
-type Refusal = (ErrorCode, String);
+use crate::controller::{
+    ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, require_level,
+};
 
 /// Handles DescribeUserScramCredentials, which shows neither salts nor keys.
 pub(crate) fn describe_user_scram_credentials(
@@ -96,12 +96,13 @@ fn describe_users<'a>(
 /// Handles AlterUserScramCredentials. As in Kafka, a request may name each user only once.
 pub(crate) async fn alter_user_scram_credentials(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
 ) -> HandlerResult {
     let body: alter::Request = decode(request)?;
     let mut users = changes(&context.shard.image(), &body);
     match context.authorize(op::Alter, on::Cluster) {
-        Ok(_) => apply(context, request, &mut users).await,
+        Ok(_) => apply(context, controller, request, &mut users).await,
         Err(code) => {
             let refusal = (code, "Cluster authorization failed.".to_owned());
             for result in users.values_mut() {
@@ -110,11 +111,11 @@ pub(crate) async fn alter_user_scram_credentials(
         }
     }
     let results = users.into_iter().map(|(user, result)| {
-        let (code, message) = result.err().unzip();
+        let (error_code, error_message) = code_and_message(result);
         alter::UserResult {
             user: user.to_owned(),
-            error_code: code.map_or(0, ErrorCode::code),
-            error_message: message,
+            error_code,
+            error_message,
         }
     });
     let response = alter::Response {
@@ -126,16 +127,21 @@ pub(crate) async fn alter_user_scram_credentials(
 }
 
 /// The change for each user, or the reason that it is not made.
-type Changes<'a> = BTreeMap<&'a str, Result<CredentialChange, Refusal>>;
+type Changes<'a> = BTreeMap<&'a str, Result<CredentialChange, Failure>>;
 
 /// Sends the valid changes to the controller, and replaces those that fail with their errors.
-async fn apply(context: &RequestContext<'_>, request: &Request, users: &mut Changes<'_>) {
+async fn apply(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    request: &Request,
+    users: &mut Changes<'_>,
+) {
     let valid: Vec<CredentialChange> = users.values().flatten().cloned().collect();
     if valid.is_empty() {
         return;
     }
     let count = valid.len();
-    let results = commit(context, request, valid).await;
+    let results = commit(context, controller, request, valid).await;
     let results = results.unwrap_or_else(|refusal| vec![Err(refusal); count]);
     for (entry, result) in users.values_mut().filter(|it| it.is_ok()).zip(results) {
         match (result, &*entry) {
@@ -153,13 +159,13 @@ async fn apply(context: &RequestContext<'_>, request: &Request, users: &mut Chan
 
 async fn commit(
     context: &RequestContext<'_>,
+    controller: &ControllerClient,
     request: &Request,
     changes: Vec<CredentialChange>,
-) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+) -> Result<Vec<Result<(), Failure>>, Failure> {
     let shard = context.shard;
     if changes.iter().any(|it| it.credential.is_some()) {
-        let raised = require_level(shard, LEVEL_SECURITY).await;
-        raised.map_err(|error| (LevelError::CODE, error_text(&error)))?;
+        require_level(shard, controller, LEVEL_SECURITY).await?;
     } else if shard.image().level() < LEVEL_SECURITY {
         // Deleting nothing must not prevent a downgrade.
         return Err(absent());
@@ -169,13 +175,11 @@ async fn commit(
         ErrorCode::ResourceNotFound => absent(),
         code => (code, error_text(&error)),
     };
-    match control_for(context, &shard.mesh, control, default_deadline(request)).await {
-        Ok(Controlled::AlterCredentials(results)) => {
-            Ok(results.into_iter().map(|it| it.map_err(refusal)).collect())
-        }
-        Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
-        Err(error) => Err((control_code(&error), error_text(&error))),
-    }
+    let executed = controller.execute_for(context, control, default_deadline(request));
+    let Controlled::AlterCredentials(results) = executed.await? else {
+        return Err(UNEXPECTED_REPLY);
+    };
+    Ok(results.into_iter().map(|it| it.map_err(refusal)).collect())
 }
 
 /// Validates each change in isolation. A user's first error counts.
@@ -205,7 +209,7 @@ fn changes<'a>(image: &Image, body: &'a alter::Request) -> Changes<'a> {
     users
 }
 
-fn upsertion(upsertion: &alter::Upsertion) -> Result<CredentialChange, Refusal> {
+fn upsertion(upsertion: &alter::Upsertion) -> Result<CredentialChange, Failure> {
     let hash = hash_of(&upsertion.name, upsertion.mechanism)?;
     let iterations = u32::try_from(upsertion.iterations).unwrap_or(0);
     if iterations < *ITERATIONS.start() {
@@ -219,7 +223,7 @@ fn upsertion(upsertion: &alter::Upsertion) -> Result<CredentialChange, Refusal> 
     Ok(change(&upsertion.name, hash, Some(credential)))
 }
 
-fn hash_of(user: &str, mechanism: i8) -> Result<Hash, Refusal> {
+fn hash_of(user: &str, mechanism: i8) -> Result<Hash, Failure> {
     if user.is_empty() {
         return Err(unacceptable("Username must not be empty"));
     }
@@ -227,12 +231,12 @@ fn hash_of(user: &str, mechanism: i8) -> Result<Hash, Refusal> {
     Hash::from_code(mechanism).ok_or_else(|| (ErrorCode::UnsupportedSaslMechanism, unknown.into()))
 }
 
-fn absent() -> Refusal {
+fn absent() -> Failure {
     let reason = "Attempt to delete a user credential that does not exist";
     (ErrorCode::ResourceNotFound, reason.to_owned())
 }
 
-fn unacceptable(reason: &str) -> Refusal {
+fn unacceptable(reason: &str) -> Failure {
     (ErrorCode::UnacceptableCredential, reason.to_owned())
 }
 

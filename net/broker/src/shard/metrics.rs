@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use storage::StoreMetrics;
-use types::{Monotonic, Offset};
+use types::Monotonic;
 
 use crate::metrics::{
-    Exposition, Family, PartitionReport, ROWS_PER_YIELD, ShardReport, by_shard, families, traffic,
+    Exposition, Family, PartitionReport, ShardReport, by_partition, by_shard, families, traffic,
 };
 
 families! {
@@ -189,35 +189,13 @@ pub(crate) fn write_store_metrics(page: &mut Exposition, reports: &[ShardReport]
     }
 }
 
-/// A metric family and the partition offset that it exports.
-type PartitionFamily = (&'static Family, fn(&PartitionReport) -> Offset);
-
-const PARTITION_FAMILIES: &[PartitionFamily] = &[
-    (&LOG_START, |it| it.start),
-    (&HIGH_WATERMARK, |it| it.high_watermark),
-    (&LOG_END, |it| it.end),
-];
-
+/// Writes the traffic of each topic, and the offsets of each partition.
 pub(crate) async fn write_log_metrics(page: &mut Exposition, reports: &[ShardReport]) {
     traffic(page, reports, &TOPIC_RECEIVED, &TOPIC_SENT);
-    for (family, value) in PARTITION_FAMILIES {
-        let mut samples = page.family(family);
-        let partitions = reports.iter().flat_map(|report| &report.partitions);
-        for (row, partition) in partitions.enumerate() {
-            if row % ROWS_PER_YIELD == 0 {
-                runtime::yield_if_due().await;
-            }
-            let index = partition.partition.to_string();
-            samples.add(&[&partition.topic, &index], value(partition));
-        }
-    }
-    let mut samples = page.family(&LAST_STABLE_LAG);
-    let partitions = reports.iter().flat_map(|report| &report.partitions);
-    let lags = partitions.filter_map(|it| Some((it, it.high_watermark.since(it.last_stable?)?)));
-    for (row, (partition, lag)) in lags.enumerate() {
-        if row % ROWS_PER_YIELD == 0 {
-            runtime::yield_if_due().await;
-        }
-        samples.add(&[&partition.topic, &partition.partition.to_string()], lag);
-    }
+    let all = || reports.iter().flat_map(|report| &report.partitions);
+    by_partition(page, &LOG_START, all(), |it| Some(it.start)).await;
+    by_partition(page, &HIGH_WATERMARK, all(), |it| Some(it.high_watermark)).await;
+    by_partition(page, &LOG_END, all(), |it| Some(it.end)).await;
+    let lag = |it: &PartitionReport| it.high_watermark.since(it.last_stable?);
+    by_partition(page, &LAST_STABLE_LAG, all(), lag).await;
 }

@@ -1,8 +1,10 @@
 //! The state of one core, and the messages between cores. This module does not depend on any
-//! feature; `node` registers features as services.
+//! feature.
 
+mod audit_limits;
 mod disk_waits;
 mod faults;
+mod health;
 mod messages;
 mod metrics;
 mod operations;
@@ -10,10 +12,10 @@ mod router;
 mod run_on;
 mod state;
 mod stores;
-mod vitals;
 
 pub(crate) use disk_waits::READ_TIME_MAX;
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
+pub(crate) use health::{Cause, ControllerContact, NodeHealth, hung_shard_reason};
 pub use messages::{
     AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,
     ShardResponse, WaitPart,
@@ -25,8 +27,7 @@ pub(crate) use metrics::{
 };
 pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
 pub use router::Router;
-pub(crate) use run_on::{Pending, run_on, spawn_job};
+pub(crate) use run_on::{Pending, Sharded, run_on, spawn_job};
 pub use state::Shard;
 pub(crate) use state::{OpenParams, TopicConfigs};
 pub(crate) use stores::{Directories, Directory, Stores};
-pub(crate) use vitals::{Cause, Standing, Vitals, hung_shard_reason};

@@ -18,10 +18,13 @@ use super::state::Shard;
 
 type JobFuture = Pin<Box<dyn Future<Output = Box<dyn Any + Send>>>>;
 
+/// Takes the receiving shard and its services, whose type only `node` knows.
+type Start = dyn FnOnce(Rc<Shard>, &dyn Any) -> JobFuture + Send;
+
 /// The payload of [`ShardRequest::Run`].
 struct Job {
     queue: Queue,
-    start: Box<dyn FnOnce(Rc<Shard>) -> JobFuture + Send>,
+    start: Box<Start>,
 }
 
 /// The result of work on another shard, or [`PeerGone`] if that shard has stopped. Dropping it does
@@ -60,6 +63,35 @@ impl Shard {
     where
         F: Future<Output: Send> + 'static,
     {
+        run_on(&self.mesh, to, queue, |shard, _| work(shard)).await
+    }
+}
+
+/// Reaches the instances of a service on all shards, like Seastar's `sharded<T>`.
+pub(crate) struct Sharded<T> {
+    mesh: ShardMesh,
+    select: fn(&dyn Any) -> Rc<T>,
+}
+
+impl<T: 'static> Sharded<T> {
+    /// `select` picks the instance from the services that [`spawn_job`] gets.
+    pub(crate) fn new(mesh: &ShardMesh, select: fn(&dyn Any) -> Rc<T>) -> Self {
+        let mesh = mesh.clone();
+        Self { mesh, select }
+    }
+
+    /// Like [`Shard::run_on`], but `work` also gets that shard's instance.
+    pub(crate) async fn run_on<F>(
+        &self,
+        to: ShardId,
+        queue: Queue,
+        work: impl FnOnce(Rc<Shard>, Rc<T>) -> F + Send + 'static,
+    ) -> Pending<F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let select = self.select;
+        let work = move |shard, services: &dyn Any| work(shard, select(services));
         run_on(&self.mesh, to, queue, work).await
     }
 
@@ -67,31 +99,30 @@ impl Shard {
     pub(crate) async fn run_on_all<F>(
         &self,
         queue: Queue,
-        work: impl FnOnce(Rc<Self>) -> F + Clone + Send + 'static,
+        work: impl FnOnce(Rc<Shard>, Rc<T>) -> F + Clone + Send + 'static,
     ) -> Vec<Pending<F::Output>>
     where
         F: Future<Output: Send> + 'static,
     {
-        let mut all = Vec::with_capacity(self.router.shards().into());
-        for shard in self.router.all() {
-            all.push(self.run_on(shard, queue, work.clone()).await);
+        let mut all = Vec::with_capacity(self.mesh.shards().into());
+        for shard in 0..self.mesh.shards() {
+            all.push(self.run_on(ShardId(shard), queue, work.clone()).await);
         }
         all
     }
 }
 
-/// [`Shard::run_on`] for services, which hold the mesh but not the shard.
 pub(crate) async fn run_on<F>(
     mesh: &ShardMesh,
     to: ShardId,
     queue: Queue,
-    work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+    work: impl FnOnce(Rc<Shard>, &dyn Any) -> F + Send + 'static,
 ) -> Pending<F::Output>
 where
     F: Future<Output: Send> + 'static,
 {
-    let start = Box::new(move |shard| -> JobFuture {
-        let future = work(shard);
+    let start = Box::new(move |shard, services: &dyn Any| -> JobFuture {
+        let future = work(shard, services);
         Box::pin(async move { Box::new(future.await) as Box<dyn Any + Send> })
     });
     let request = ShardRequest::Run(Box::new(Job { queue, start }));
@@ -104,11 +135,12 @@ where
 /// Starts the work that [`run_on`] has sent to this shard.
 pub(crate) fn spawn_job(
     shard: &Rc<Shard>,
+    services: &dyn Any,
     job: Box<dyn Any + Send>,
     responder: Responder<ShardResponse>,
 ) {
     let Job { queue, start } = *job.downcast().expect("only `run_on` sends jobs");
-    let future = start(Rc::clone(shard));
+    let future = start(Rc::clone(shard), services);
     shard.tasks.spawn(queue, async move {
         responder.respond(ShardResponse::Ran(future.await));
     });

@@ -6,7 +6,6 @@
 //! 2. A shard serves only once the whole node is ready: every log of every shard is open, the
 //!    broker is registered, and the controller is running.
 
-use std::any::Any;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -22,11 +21,12 @@ use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::cluster::calls::NodeFault;
 
+use super::audit_limits::AuditLimits;
 use super::faults::FaultLog;
+use super::health::{Cause, NodeHealth, hung_shard_reason};
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
 use super::router::Router;
 use super::stores::{Directories, Stores};
-use super::vitals::{Cause, Vitals, hung_shard_reason};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, TopicConfig, is_internal};
 use crate::metrics::ShardReport;
@@ -53,8 +53,7 @@ pub struct Shard {
     pub(crate) mesh: ShardMesh,
     pub router: Router,
     pub(crate) config: Arc<NodeConfig>,
-    /// The state of features, at most one value of each type.
-    services: RefCell<Vec<Rc<dyn Any>>>,
+    pub(crate) audit: Rc<AuditLimits>,
     /// The active controller's node, if known.
     pub(crate) controller_node: Cell<Option<NodeId>>,
     /// The faults of the whole node. Used only on shard 0.
@@ -76,7 +75,7 @@ pub struct Shard {
     offline_partitions: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
     /// Every shard has that of shard 0 once it is ready.
-    vitals: RefCell<Arc<Vitals>>,
+    health: RefCell<Arc<NodeHealth>>,
     ready: Watch<bool>,
     /// Whether other nodes are about to take over the partitions.
     is_handing_over: Cell<bool>,
@@ -91,7 +90,7 @@ impl Shard {
         let router = Router::new(mesh.shards());
         Self {
             router,
-            services: RefCell::default(),
+            audit: Rc::default(),
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
@@ -106,7 +105,7 @@ impl Shard {
             table: PartitionTable::default(),
             offline_partitions: RefCell::default(),
             stores: OnceCell::new(),
-            vitals: RefCell::new(Arc::new(Vitals::new(router, config.data_dirs.len()))),
+            health: RefCell::new(Arc::new(NodeHealth::new(router, config.data_dirs.len()))),
             ready: Watch::new(false),
             is_handing_over: Cell::new(false),
             is_stopping: Watch::new(false),
@@ -122,33 +121,6 @@ impl Shard {
 
     pub(crate) fn node(&self) -> NodeId {
         self.config.node_id
-    }
-
-    /// Makes a service available to [`Self::service`] on this shard.
-    ///
-    /// Panics if a service of that type is already registered.
-    pub(crate) fn register<T: 'static>(&self, service: Rc<T>) {
-        assert!(
-            self.try_service::<T>().is_none(),
-            "a service is registered once"
-        );
-        self.services.borrow_mut().push(service);
-    }
-
-    /// Returns this shard's instance of a service that every shard has.
-    ///
-    /// Panics if it is not registered.
-    pub(crate) fn service<T: 'static>(&self) -> Rc<T> {
-        self.try_service()
-            .expect("every shard registers the service at its start")
-    }
-
-    /// Returns a service that runs only on shard 0, or only in a cluster, once it has started.
-    ///
-    /// This is a linear search of a few entries. Produce, Fetch and OffsetCommit do not use it.
-    pub fn try_service<T: 'static>(&self) -> Option<Rc<T>> {
-        let services = self.services.borrow();
-        services.iter().find_map(|it| Rc::clone(it).downcast().ok())
     }
 
     /// Returns this shard's copy of the metadata. Do not hold it across an `await`.
@@ -214,18 +186,18 @@ impl Shard {
     }
 
     /// Returns the health of the node. Do not hold it across an `await`.
-    pub(crate) fn vitals(&self) -> Ref<'_, Arc<Vitals>> {
-        self.vitals.borrow()
+    pub(crate) fn health(&self) -> Ref<'_, Arc<NodeHealth>> {
+        self.health.borrow()
     }
 
-    pub(crate) fn share_vitals(&self, vitals: Arc<Vitals>) {
-        self.vitals.replace(vitals);
+    pub(crate) fn share_health(&self, health: Arc<NodeHealth>) {
+        self.health.replace(health);
     }
 
     /// Returns the most serious fault of each node that has one, as far as this node knows.
     pub fn node_faults(&self) -> Vec<NodeFault> {
-        let mut faults = self.vitals().faults();
-        if let Some(shard) = self.vitals().hung_shard() {
+        let mut faults = self.health().faults();
+        if let Some(shard) = self.health().hung_shard() {
             faults.retain(|it| it.node_id != self.node().0);
             faults.push(Cause::HungShard.of(self.node(), hung_shard_reason(shard)));
         }

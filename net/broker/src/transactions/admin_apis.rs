@@ -22,7 +22,8 @@ use super::routing::submit;
 use super::service::Transactions;
 use super::waits;
 use crate::api::{
-    Access, HandlerResult, RequestContext, decode, limit_repeats, on, op, outcome, respond,
+    Access, HandlerResult, RequestContext, decode, find_partition, limit_repeats, on, op, outcome,
+    respond,
 };
 use crate::partition::{AppendRejection, Role};
 use crate::shard::Shard;
@@ -39,12 +40,13 @@ const MATCHING_LENGTH_MAX: usize = 4_096;
 /// Handles DescribeTransactions.
 pub(crate) async fn describe_transactions(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let body: describe_transactions::Request = decode(request)?;
     let mut response = describe_transactions::Response::default();
     for transactional_id in limit_repeats(body.transactional_ids, String::clone) {
-        let described = match describe(context, &transactional_id).await {
+        let described = match describe(context, transactions, &transactional_id).await {
             Ok(description) => described(context, &description),
             Err(code) => describe_transactions::Transaction {
                 error_code: code.code(),
@@ -62,10 +64,14 @@ pub(crate) async fn describe_transactions(
     respond(&response, request.version, codes)
 }
 
-async fn describe(context: &RequestContext<'_>, id: &str) -> Result<Description, ErrorCode> {
+async fn describe(
+    context: &RequestContext<'_>,
+    transactions: &Transactions,
+    id: &str,
+) -> Result<Description, ErrorCode> {
     let allowed = allowed_id(context, op::Describe, id)?;
     let id = TransactionalId::clone(&allowed);
-    match submit(context.shard, &allowed, Coordinated::Describe { id }).await {
+    match submit(transactions, &allowed, Coordinated::Describe { id }).await {
         Ok(Response::Described(description)) => Ok(description),
         Ok(other) => unreachable!("{other:?} is not a description"),
         Err(error) => Err(coordinator_code(error)),
@@ -112,6 +118,7 @@ impl Filter {
 /// Handles ListTransactions.
 pub(crate) async fn list_transactions(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let body: list_transactions::Request = decode(request)?;
@@ -134,7 +141,7 @@ pub(crate) async fn list_transactions(
                 producers: body.producer_id_filters.into_iter().collect(),
                 started_before: (body.duration_filter >= 0).then(limit),
             };
-            list_visible(context, filter, pattern).await
+            list_visible(context, transactions, filter, pattern).await
         }
         Err(_) => Err(ErrorCode::InvalidRegularExpression),
     };
@@ -154,10 +161,11 @@ pub(crate) async fn list_transactions(
 
 async fn list_visible(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     filter: Filter,
     pattern: Option<Pattern>,
 ) -> Result<Vec<Listed>, ErrorCode> {
-    let listed = list(context.shard, Arc::new(filter)).await;
+    let listed = list(transactions, Arc::new(filter)).await;
     let mut listed = listed.map_err(coordinator_code)?;
     listed.retain(|it| context.permits(op::Describe, on::TransactionalId(it.id.as_str())));
     let Some(pattern) = pattern else {
@@ -169,7 +177,7 @@ async fn list_visible(
 }
 
 /// Matches names on a helper thread, because a pattern can take too long for a shard. Other work
-/// gets its turn between the portions. Returns `None` if some are left at `deadline`.
+/// runs between the batches. Returns `None` if some are left at `deadline`.
 async fn keep_matching<T: Send + 'static>(
     all: Vec<T>,
     name_of: fn(&T) -> &str,
@@ -181,33 +189,38 @@ async fn keep_matching<T: Send + 'static>(
         if runtime::now() >= deadline {
             return None;
         }
-        let (pattern, mut portion, mut length) = (Arc::clone(&pattern), Vec::new(), 0);
+        let (pattern, mut batch, mut length) = (Arc::clone(&pattern), Vec::new(), 0);
         while length < MATCHING_LENGTH_MAX
             && let Some(next) = rest.next()
         {
             length += name_of(&next).len();
-            portion.push(next);
+            batch.push(next);
         }
         let work = move || {
-            portion.retain(|it| pattern.matches(name_of(it)));
-            portion
+            batch.retain(|it| pattern.matches(name_of(it)));
+            batch
         };
         kept.extend(runtime::offload(work).await);
     }
     Some(kept)
 }
 
-async fn list(shard: &Shard, filter: Arc<Filter>) -> Result<Vec<Listed>, TransactionError> {
-    let replies = shard.run_on_all(Queue::Latency, |shard| async move {
-        let mut listed = Vec::new();
-        for driver in shard.service::<Transactions>().drivers() {
-            match driver.list(|it| filter.matches(it), &mut listed).await {
-                Ok(()) | Err(TransactionError::NotCoordinator) => {}
-                Err(error) => return Err(error),
+async fn list(
+    transactions: &Transactions,
+    filter: Arc<Filter>,
+) -> Result<Vec<Listed>, TransactionError> {
+    let replies = transactions
+        .sharded
+        .run_on_all(Queue::Latency, |_, it| async move {
+            let mut listed = Vec::new();
+            for driver in it.drivers.all() {
+                match driver.list(|it| filter.matches(it), &mut listed).await {
+                    Ok(()) | Err(TransactionError::NotCoordinator) => {}
+                    Err(error) => return Err(error),
+                }
             }
-        }
-        Ok(listed)
-    });
+            Ok(listed)
+        });
     let mut all = Vec::new();
     for reply in replies.await {
         all.extend(reply.await.map_err(|_| TransactionError::NotAvailable)??);
@@ -219,6 +232,7 @@ async fn list(shard: &Shard, filter: Arc<Filter>) -> Result<Vec<Listed>, Transac
 /// that a coordinator knows.
 pub(crate) async fn write_txn_markers(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let body: write_txn_markers::Request = decode(request)?;
@@ -236,7 +250,16 @@ pub(crate) async fn write_txn_markers(
             for partition_index in topic.partition_indexes {
                 let result = match allowed {
                     Ok(()) if marker.transaction_result => Err(ErrorCode::InvalidRequest),
-                    Ok(()) => abort(context, producer, &topic.name, partition_index).await,
+                    Ok(()) => {
+                        abort(
+                            context,
+                            transactions,
+                            producer,
+                            &topic.name,
+                            partition_index,
+                        )
+                        .await
+                    }
                     Err(code) => Err(code),
                 };
                 let error_code = result.err().unwrap_or(ErrorCode::None).code();
@@ -259,18 +282,18 @@ pub(crate) async fn write_txn_markers(
 
 async fn abort(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     producer: Producer,
     topic: &str,
     index: i32,
 ) -> Result<(), ErrorCode> {
     let shard = context.shard;
     let find = || {
-        let image = shard.image();
-        let (topic, partition) = (image.topic_named(topic)?, PartitionIndex::new(index)?);
-        topic.partition(partition).map(|_| TopicPartition {
-            topic: topic.id,
-            partition,
-        })
+        Some(
+            find_partition(shard.image().topic_named(topic)?, index)
+                .ok()?
+                .0,
+        )
     };
     let id = find().ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let describe = || {
@@ -282,9 +305,11 @@ async fn abort(
     // One request may name many partitions, so none of them waits for the audit log.
     let change = context.begin_change(runtime::now(), describe).await;
     let change = change.or(Err(ErrorCode::RequestTimedOut))?;
-    let work = move |shard| abort_here(shard, id, producer);
-    let pending = shard
-        .run_on(shard.router.owner(id), Queue::Latency, work)
+    let work = move |shard, it| abort_here(shard, it, id, producer);
+    let owner = shard.router.owner(id);
+    let pending = transactions
+        .sharded
+        .run_on(owner, Queue::Latency, work)
         .await;
     let result = pending.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower));
     change.finish(result.err().unwrap_or(ErrorCode::None).code());
@@ -293,7 +318,12 @@ async fn abort(
     Ok(())
 }
 
-async fn abort_here(shard: Rc<Shard>, id: TopicPartition, by: Producer) -> Result<(), ErrorCode> {
+async fn abort_here(
+    shard: Rc<Shard>,
+    transactions: Rc<Transactions>,
+    id: TopicPartition,
+    by: Producer,
+) -> Result<(), ErrorCode> {
     let partition = shard.partition(id).filter(|it| it.role() != Role::Follower);
     let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let log = partition.log();
@@ -307,7 +337,7 @@ async fn abort_here(shard: Rc<Shard>, id: TopicPartition, by: Producer) -> Resul
         return Err(ErrorCode::InvalidProducerEpoch);
     }
     let mut hint = PartitionIndex::ZERO;
-    let resolved = resolve(&shard, &partition, open, true, &mut hint).await;
+    let resolved = resolve(&transactions, &partition, open, true, &mut hint).await;
     resolved.map_err(|rejection| match rejection {
         AppendRejection::Transaction(_) => ErrorCode::CoordinatorNotAvailable,
         _ => ErrorCode::NotLeaderOrFollower,
@@ -319,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_matched_in_portions_until_the_deadline() {
+    fn a_pattern_is_matched_in_batches_until_the_deadline() {
         runtime::testing::on_uring("matching", |_| async {
             let matching = |time_max| {
                 let names = (0..3_000).map(|number| format!("id-{number}")).collect();

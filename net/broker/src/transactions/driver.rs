@@ -1,34 +1,33 @@
-//! Drives one transaction coordinator: its log, its markers, its timer and its pending requests.
+//! The transaction coordinator's part of its driver: requests, appends and markers.
 //!
 //! Each record and each set of markers has its own task. The coordinator has at most one record in
 //! flight per ID, so the order between the tasks does not matter.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::ops::Bound;
-use std::rc::{Rc, Weak};
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 
-use record::{BatchBuilder, Compression, NewRecord};
-use runtime::{Queue, Sender, TaskGroup, oneshot};
-use storage::FirstSequence;
+use runtime::{Queue, Sender, oneshot};
+use storage::{FirstSequence, Log};
 use transaction::{
     Action, Coordinator, Counts, Listed, Now, PartitionName, Partitions, Record, Request,
     RequestId, Response, Settings, TransactionError, TransactionalId,
 };
-use types::{ByteCount, EpochOffset, LeaderEpoch, Marker, PartitionIndex, TopicPartition};
+use types::{
+    ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TimestampMs, TopicPartition,
+};
 
-use super::load::load;
 use super::markers;
-use crate::alarm::Alarm;
-use crate::causes::with_causes;
-use crate::config::Pool;
+use super::peers::Peers;
+use crate::config::{Pool, TRANSACTIONS_TOPIC};
 use crate::controller::ProducerIds;
-use crate::partition::{Acks, AppendedBatch, Partition, Role};
-use crate::replication::still_leads;
-use crate::shard::Shard;
+use crate::coordinators::{Driver, Entry, Feature, ReplayError, State, batch, replay};
+use crate::partition::{Acks, AppendedBatch};
+use crate::replication::{Replicas, still_leads};
 
-/// The delay before retrying a failed load or allocation of a producer ID.
+/// The delay before retrying a failed allocation of a producer ID.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest that a response waits for the confirmation that this node still leads.
@@ -39,92 +38,74 @@ const LIST_BATCH: usize = 256;
 
 pub(super) type Outcome = Result<Response, TransactionError>;
 
-pub(super) struct Driver {
-    /// The shard holds its drivers.
-    shard: Weak<Shard>,
-    partition: Rc<Partition>,
-    epoch: LeaderEpoch,
-    /// `None` until the log is loaded, and after resigning.
-    coordinator: RefCell<Option<Coordinator>>,
-    /// The error that requests get, unless the coordinator is serving.
-    refusal: Cell<Option<TransactionError>>,
-    /// Each sender also passes on whether the response needs a leadership check.
-    waiting: RefCell<BTreeMap<RequestId, Sender<(Outcome, bool)>>>,
-    request_id_next: Cell<u64>,
-    timer: Alarm,
-    markers_pending: Cell<usize>,
-    tasks: TaskGroup,
+pub(crate) struct TransactionalIds {
+    pub(super) peers: Rc<Peers>,
+    pub(super) replicas: Rc<Replicas>,
+    pub(super) producer_ids: Rc<ProducerIds>,
+    pub(super) markers_pending: Cell<usize>,
 }
 
-impl Driver {
-    /// Starts loading the log. Requests are served once it is loaded.
-    pub(super) fn start(
-        shard: Weak<Shard>,
-        partition: Rc<Partition>,
-        epoch: LeaderEpoch,
-    ) -> Rc<Self> {
-        let driver = Rc::new(Self {
-            shard,
-            partition,
-            epoch,
-            coordinator: RefCell::new(None),
-            refusal: Cell::new(Some(TransactionError::Loading)),
-            waiting: RefCell::default(),
-            request_id_next: Cell::new(0),
-            timer: Alarm::new(),
-            markers_pending: Cell::new(0),
-            tasks: TaskGroup::new(),
-        });
-        driver
-            .tasks
-            .spawn(Queue::Throughput, Rc::clone(&driver).load());
-        driver
+impl Feature for TransactionalIds {
+    const TOPIC: &str = TRANSACTIONS_TOPIC;
+    const CONTENTS: &str = "transactional IDs";
+
+    type Machine = Coordinator;
+    type Now = Now;
+    type Action = Action;
+    /// It also passes on whether the response needs a leadership check.
+    type Waiter = Sender<(Outcome, bool)>;
+
+    fn now(monotonic: Monotonic, wall: TimestampMs) -> Now {
+        Now { monotonic, wall }
     }
 
-    pub(super) fn is_of(&self, partition: &Rc<Partition>) -> bool {
-        Rc::ptr_eq(&self.partition, partition)
+    fn deadline(coordinator: &Coordinator) -> Option<Monotonic> {
+        coordinator.deadline()
     }
 
-    /// Returns whether this driver was started for `partition` in its current leader epoch.
-    pub(super) fn leads(&self, partition: &Rc<Partition>) -> bool {
-        self.is_of(partition) && partition.role() == Role::Leader(self.epoch)
+    fn expire(coordinator: &mut Coordinator, now: Now) -> Vec<Action> {
+        coordinator.expire(now)
     }
 
-    pub(super) fn resign(&self) {
-        self.stop_serving();
-        self.tasks.cancel_all();
+    fn start(driver: &Rc<Driver<Self>>) {
+        (driver.tasks).spawn(Queue::Throughput, Rc::clone(driver).open());
     }
 
-    /// Drops the coordinator. Pending and later requests fail with `NOT_COORDINATOR`.
-    fn stop_serving(&self) {
-        self.refusal.set(Some(TransactionError::NotCoordinator));
-        self.waiting.take();
-        if let Some(coordinator) = self.coordinator.take() {
-            // Freeing many IDs would stall the shard.
-            let free = runtime::offload(move || drop(coordinator));
-            runtime::spawn(Queue::Background, free).detach();
+    fn execute(driver: &Rc<Driver<Self>>, actions: Vec<Action>) {
+        for action in actions {
+            driver.execute(action);
+        }
+    }
+
+    fn stop(_: &Driver<Self>, coordinator: Option<Coordinator>) -> Option<Box<dyn Send>> {
+        Some(Box::new(coordinator?))
+    }
+}
+
+impl Driver<TransactionalIds> {
+    fn check_serving(&self) -> Result<(), TransactionError> {
+        match self.state() {
+            State::Loading => Err(TransactionError::Loading),
+            State::Serving => Ok(()),
+            State::Stopped => Err(TransactionError::NotCoordinator),
         }
     }
 
     /// Submits a request. Requests are processed in call order, whenever the result is awaited.
     pub(super) fn submit(self: Rc<Self>, request: Request) -> impl Future<Output = Outcome> {
         let (sender, receiver) = oneshot();
-        let refusal = self.refusal.get();
-        if refusal.is_none() {
-            let request_id =
-                RequestId(self.request_id_next.replace(self.request_id_next.get() + 1));
-            self.waiting.borrow_mut().insert(request_id, sender);
+        let submitted = self.check_serving().map(|()| {
+            let request_id = RequestId(self.add_request(Some(sender)));
             self.step(|coordinator, now| coordinator.request(now, request_id, request));
-        }
+        });
         async move {
-            refusal.map_or(Ok(()), Err)?;
+            submitted?;
             let resigned = TransactionError::NotCoordinator;
             let (outcome, needs_check) = receiver.await.map_err(|_| resigned)?;
             if needs_check {
-                let shard = self.shard.upgrade().ok_or(resigned)?;
-                let check = still_leads(&shard, self.partition.id());
-                let leads = runtime::timeout(LEADERSHIP_CHECK_TIMEOUT, check).await;
-                if !leads.unwrap_or(false) || !self.leads(&self.partition) {
+                let check = still_leads(&self.shard, &self.feature.replicas, self.partition.id());
+                let leads = runtime::timeout(LEADERSHIP_CHECK_TIMEOUT, Box::pin(check)).await;
+                if !leads.unwrap_or(false) || !self.leads() {
                     return Err(resigned);
                 }
             }
@@ -140,8 +121,8 @@ impl Driver {
     ) -> Result<(), TransactionError> {
         let mut after = Bound::Unbounded;
         loop {
-            self.refusal.get().map_or(Ok(()), Err)?;
-            let batch: Vec<Listed> = match &*self.coordinator.borrow() {
+            self.check_serving()?;
+            let batch: Vec<Listed> = match self.machine() {
                 Some(coordinator) => coordinator.list(after).take(LIST_BATCH).collect(),
                 None => Vec::new(),
             };
@@ -156,62 +137,33 @@ impl Driver {
 
     /// Returns the coordinator's counts and the number of markers that are not committed yet.
     pub(super) fn counts(&self) -> (Counts, usize) {
-        let counts = self.coordinator.borrow().as_ref().map(Coordinator::counts);
-        (counts.unwrap_or_default(), self.markers_pending.get())
+        let counts = self.machine().map(|it| it.counts());
+        (
+            counts.unwrap_or_default(),
+            self.feature.markers_pending.get(),
+        )
     }
 
-    async fn load(self: Rc<Self>) {
-        let Some(shard) = self.shard.upgrade() else {
-            return;
-        };
-        shard.ready().await;
-        let config = &shard.config;
+    async fn open(self: Rc<Self>) {
+        self.shard.ready().await;
+        let config = &self.shard.config;
         let settings = Settings {
             timeout_max: config.transaction_timeout_max,
             id_expiration: config.transactional_id_expiration,
             ids_max: config.transactional_ids_max,
-            memory_max: self.memory_share(&shard),
+            memory_max: self.memory_share(),
         };
-        let mut is_logged = false;
-        let coordinator = loop {
-            let pause = self.partition.log().pause_compaction().await;
-            let error = match load(self.partition.log(), settings).await {
-                Ok(coordinator) => break coordinator,
-                Err(error) => error,
-            };
-            if !std::mem::replace(&mut is_logged, true) && self.partition.is_online() {
-                let (partition, reason) = (self.partition.id(), with_causes(&error));
-                tracing::error!(%partition, reason, "the transactional IDs of this partition are unavailable");
-            }
-            if !self.partition.is_replicated() {
-                self.stop_serving();
-                // Keep compaction paused on a log that cannot be read.
-                return std::future::pending().await;
-            }
-            // Repair from another replica cannot run while compaction is paused.
-            drop(pause);
-            runtime::sleep(RETRY_INTERVAL).await;
-        };
-        *self.coordinator.borrow_mut() = Some(coordinator);
-        let mut has_more = true;
-        while std::mem::take(&mut has_more) {
-            self.step(|coordinator, now| {
-                let actions = coordinator.activate(now);
-                has_more = actions.is_some();
-                actions.unwrap_or_default()
-            });
-            runtime::yield_if_due().await;
-        }
-        if self.coordinator.borrow().is_some() {
-            self.refusal.set(None);
-            self.tasks
-                .spawn(Queue::Latency, Rc::clone(&self).run_timer());
-        }
+        self.load(async || load(self.partition.log(), settings).await)
+            .await;
+        self.activate(Coordinator::activate).await;
+        self.start_timer();
+        self.serve();
     }
 
     /// Divides the shard's pool between all its replicas of `__transaction_state`, so that it still
     /// suffices when they all lead.
-    fn memory_share(&self, shard: &Shard) -> ByteCount {
+    fn memory_share(&self) -> ByteCount {
+        let shard = &self.shard;
         let (image, topic) = (shard.image(), self.partition.id().topic);
         let entries = image
             .topic(topic)
@@ -228,26 +180,10 @@ impl Driver {
         ByteCount::from(pool.as_usize() / here.count().max(1))
     }
 
-    /// Runs `step` on the coordinator and executes the resulting actions.
-    fn step(self: &Rc<Self>, step: impl FnOnce(&mut Coordinator, Now) -> Vec<Action>) {
-        let now = Now {
-            monotonic: runtime::now(),
-            wall: runtime::wall_clock(),
-        };
-        let (actions, deadline) = match &mut *self.coordinator.borrow_mut() {
-            Some(coordinator) => (step(coordinator, now), coordinator.deadline()),
-            None => return,
-        };
-        for action in actions {
-            Rc::clone(self).execute(action);
-        }
-        self.timer.fire_by(deadline);
-    }
-
-    fn execute(self: Rc<Self>, action: Action) {
-        let driver = Rc::clone(&self);
+    fn execute(self: &Rc<Self>, action: Action) {
+        let driver = Rc::clone(self);
         // Boxed, because these futures call back into `step`.
-        let task: std::pin::Pin<Box<dyn Future<Output = ()>>> = match action {
+        let task: Pin<Box<dyn Future<Output = ()>>> = match action {
             Action::Append(record) => Box::pin(driver.write(record, true)),
             Action::AppendComplete(record) => Box::pin(driver.write(record, false)),
             Action::WriteMarkers {
@@ -261,7 +197,7 @@ impl Driver {
                 response,
                 needs_leadership_check,
             } => {
-                if let Some(sender) = self.waiting.borrow_mut().remove(&request_id) {
+                if let Some(sender) = self.take_waiter(request_id.0) {
                     // The client may have disconnected.
                     let _result = sender.send((response, needs_leadership_check)).err();
                 }
@@ -283,7 +219,7 @@ impl Driver {
                 .is_err()
         {
             // The record may still be committed, so only a new coordinator can tell the state.
-            return self.stop_serving();
+            return self.stop();
         }
         let at = EpochOffset {
             epoch: self.epoch,
@@ -295,53 +231,46 @@ impl Driver {
     async fn append(&self, record: &Record) -> Option<AppendedBatch> {
         let now = runtime::wall_clock();
         let (key, value) = (record.key(), record.value());
-        let mut builder = BatchBuilder::new(Compression::None);
-        let new = NewRecord {
-            timestamp: now,
-            key: Some(&key),
-            value: value.as_deref(),
-            headers: &[],
-        };
-        builder.push(&new).ok()?;
-        let batch = builder.build().ok()?;
+        let batch = batch([(&key[..], value.as_deref())], None, now).ok()?;
         self.partition.check_min_isr().ok()?;
         let appended = self.partition.append(&batch, now, FirstSequence::Any);
         appended.await.ok()
     }
 
     async fn write_markers(self: Rc<Self>, id: TransactionalId, marker: Marker, to: Partitions) {
-        let Some(shard) = self.shard.upgrade() else {
-            return;
-        };
-        self.markers_pending.update(|count| count + to.len());
+        let (peers, pending) = (&self.feature.peers, &self.feature.markers_pending);
+        pending.update(|count| count + to.len());
         let report = |done: &[PartitionName]| {
-            self.markers_pending.update(|count| count - done.len());
+            pending.update(|count| count - done.len());
             self.step(|coordinator, now| coordinator.markers_committed(now, &id, &marker, done));
         };
-        markers::deliver(
-            &shard,
-            (self.partition.id(), self.epoch),
-            marker,
-            to,
-            report,
-        )
-        .await;
+        let from = (self.partition.id(), self.epoch);
+        markers::deliver(&self.shard, peers, from, marker, to, report).await;
     }
 
     async fn allocate_producer_id(self: Rc<Self>) {
-        let Some(shard) = self.shard.upgrade() else {
-            return;
-        };
-        let ids = shard.service::<ProducerIds>();
         loop {
-            match ids.take(&shard.mesh, shard.node()).await {
+            match self.feature.producer_ids.take(self.shard.node()).await {
                 Ok(id) => return self.step(|it, now| it.producer_id_allocated(now, id)),
                 Err(_) => runtime::sleep(RETRY_INTERVAL).await,
             }
         }
     }
+}
 
-    async fn run_timer(self: Rc<Self>) {
-        self.timer.run(|| self.step(Coordinator::expire)).await;
-    }
+async fn load(log: &Log, settings: Settings) -> Result<Coordinator, ReplayError> {
+    let mut coordinator = Coordinator::new(settings);
+    let apply = |entry: Entry<'_>| match entry {
+        Entry::Control(offset, _) => Err(ReplayError::Batch(offset)),
+        Entry::Record(header, found) => {
+            let offset = found.offset;
+            let epoch = header.leader_epoch().ok_or(ReplayError::Batch(offset))?;
+            let record = Record::decode(found.key.unwrap_or_default(), found.value);
+            let record = record.map_err(|it| ReplayError::Record(offset, it.into()))?;
+            coordinator.replay(record, EpochOffset { epoch, offset });
+            Ok(())
+        }
+    };
+    replay(log, log.positions().start, apply).await?;
+    Ok(coordinator)
 }

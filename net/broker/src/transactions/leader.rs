@@ -21,10 +21,11 @@ const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Has partitions of this shard confirmed for a transaction, and returns the result for each.
 pub(crate) async fn confirm(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     claim: &Claim,
     partitions: &[Rc<Partition>],
 ) -> Vec<Result<(), AppendRejection>> {
+    let shard = &*transactions.shard;
     let mut names = Vec::new();
     let mut requests = Vec::with_capacity(partitions.len());
     for partition in partitions {
@@ -36,7 +37,7 @@ pub(crate) async fn confirm(
     let confirmed = if names.is_empty() {
         Ok(Vec::new())
     } else {
-        request_confirmations(shard, claim, names).await
+        request_confirmations(transactions, claim, names).await
     };
     let mut confirmed = confirmed.map(Vec::into_iter);
     let mut results = Vec::with_capacity(partitions.len());
@@ -55,7 +56,7 @@ pub(crate) async fn confirm(
             Err(error) => Err(AppendRejection::Transaction(error)),
         };
         if matches!(accepted, Ok(true)) {
-            report_orphan(shard, &name, claim.producer);
+            report_orphan(transactions, &name, claim.producer);
         }
         results.push(accepted.map(drop));
     }
@@ -75,23 +76,25 @@ fn leadership(shard: &Shard, partition: &Partition) -> Option<(PartitionName, Le
     Some((name, epoch))
 }
 
-fn report_orphan(shard: &Shard, partition: &PartitionName, producer: ProducerId) {
-    let transactions = shard.service::<Transactions>();
+fn report_orphan(transactions: &Transactions, partition: &PartitionName, producer: ProducerId) {
     transactions.orphans_aborted.update(|count| count + 1);
     tracing::error!(%partition, %producer, "aborted a transaction that no coordinator knows: records were lost");
 }
 
 /// Starts the checks for abandoned transactions, once the cluster uses transactions. Call this after
 /// every change of the metadata.
-pub(crate) fn start_sweeping(transactions: &Transactions) {
-    if let Some(shard) = transactions.take_first_use() {
-        let sweeping = sweep(Rc::clone(&shard));
+pub(crate) fn start_sweeping(transactions: &Rc<Transactions>) {
+    let shard = &transactions.shard;
+    let is_used = shard.image().topic_named(TRANSACTIONS_TOPIC).is_some();
+    if is_used && !transactions.is_sweeping.replace(true) {
+        let sweeping = sweep(Rc::clone(transactions));
         shard.tasks.spawn(runtime::Queue::Background, sweeping);
     }
 }
 
 /// Resolves the transactions that were already open one interval ago. Never returns.
-async fn sweep(shard: Rc<Shard>) {
+async fn sweep(transactions: Rc<Transactions>) {
+    let shard = &transactions.shard;
     shard.ready().await;
     let mut seen = BTreeSet::new();
     // One transaction is often open in many partitions, so its coordinator is asked first.
@@ -104,7 +107,7 @@ async fn sweep(shard: Rc<Shard>) {
             let log = partition.log();
             if partition.role() == Role::Follower
                 || !log.has_transactions()
-                || waits::load(&shard, &partition, waits::deadline())
+                || waits::load(shard, &partition, waits::deadline())
                     .await
                     .is_err()
             {
@@ -122,7 +125,7 @@ async fn sweep(shard: Rc<Shard>) {
         old.sort_by_key(|(open, _)| open.producer);
         for (open, partition) in old {
             // The next sweep tries again.
-            let _failed = resolve(&shard, &partition, open, false, &mut hint).await;
+            let _failed = resolve(&transactions, &partition, open, false, &mut hint).await;
         }
     }
 }
@@ -132,12 +135,13 @@ async fn sweep(shard: Rc<Shard>) {
 ///
 /// With `aborts`, a coordinator that has the transaction aborts all of it.
 pub(super) async fn resolve(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     partition: &Partition,
     open: OpenTransaction,
     aborts: bool,
     hint: &mut PartitionIndex,
 ) -> Result<(), AppendRejection> {
+    let shard = &*transactions.shard;
     let (name, epoch) = leadership(shard, partition).ok_or(AppendRejection::NotLeader)?;
     let producer = Producer {
         id: open.producer,
@@ -145,7 +149,8 @@ pub(super) async fn resolve(
     };
     let mut failure = None;
     for coordinator in coordinators(shard, *hint) {
-        match request_resolution(shard, coordinator, (producer, name.clone()), aborts).await {
+        match request_resolution(transactions, coordinator, (producer, name.clone()), aborts).await
+        {
             Ok(Resolution::Unknown) => {}
             Ok(Resolution::Ongoing) => {
                 *hint = coordinator.partition;
@@ -171,7 +176,7 @@ pub(super) async fn resolve(
         let Some(written) = partition.abort_orphan(epoch, producer, open.first).await? else {
             return Ok(());
         };
-        report_orphan(shard, &name, producer.id);
+        report_orphan(transactions, &name, producer.id);
         partition.marker_committed(written).await
     };
     in_time(shard, partition, waits::deadline(), abort).await

@@ -10,7 +10,7 @@ use transaction::{PartitionName, Partitions};
 use types::{Marker, Monotonic, NodeId, ShardId, TopicPartition};
 use wire::cluster::transactions::{LedPartition, WriteMarkers};
 
-use super::peers::{Lane, Peers, Target, marker_to_wire};
+use super::peers::{ConnectionKind, Peers, Target, marker_to_wire};
 use super::waits;
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendedBatch, Partition};
@@ -26,12 +26,12 @@ type Groups = BTreeMap<(NodeId, ShardId), (Vec<PartitionName>, Vec<Target>)>;
 /// passed to `report` once. Gives up once the metadata shows that `coordinator` has been replaced.
 pub(super) async fn deliver(
     shard: &Rc<Shard>,
+    peers: &Rc<Peers>,
     (coordinator, epoch): Target,
     marker: Marker,
     mut pending: Partitions,
     report: impl Fn(&[PartitionName]),
 ) {
-    let peers = shard.service::<Peers>();
     let mut backoff = BACKOFF_MIN;
     loop {
         let changed = shard.metadata_changed();
@@ -44,7 +44,7 @@ pub(super) async fn deliver(
         {
             return;
         }
-        let (groups, deleted) = group(shard, &peers, &pending);
+        let (groups, deleted) = group(shard, peers, &pending);
         let mut finish = |done: Vec<PartitionName>| {
             for name in &done {
                 pending.remove(name);
@@ -53,7 +53,7 @@ pub(super) async fn deliver(
         };
         finish(deleted);
         let start = |(to, (names, targets))| {
-            let sent = send(Rc::clone(shard), to, marker, targets);
+            let sent = send(Rc::clone(shard), Rc::clone(peers), to, marker, targets);
             (names, runtime::spawn(Queue::Latency, sent))
         };
         let sends: Vec<(Vec<PartitionName>, _)> = groups.into_iter().map(start).collect();
@@ -107,6 +107,7 @@ fn group(shard: &Shard, peers: &Peers, pending: &Partitions) -> (Groups, Vec<Par
 /// Returns whether the marker is committed in each target. Missing results count as failures.
 async fn send(
     shard: Rc<Shard>,
+    peers: Rc<Peers>,
     (node, owner): (NodeId, ShardId),
     marker: Marker,
     targets: Vec<Target>,
@@ -123,10 +124,8 @@ async fn send(
         marker: marker_to_wire(marker),
         partitions: targets.iter().map(led).collect(),
     };
-    let peers = shard.service::<Peers>();
-    let written = peers
-        .call(&shard, (node, owner, Lane::Markers), &targets, &call)
-        .await;
+    let to = (node, owner, ConnectionKind::Markers);
+    let written = peers.call(&shard, to, &targets, &call).await;
     let errors = written.map(|it| it.errors).unwrap_or_default();
     errors.into_iter().map(|code| code == 0).collect()
 }

@@ -7,7 +7,6 @@ use types::TimestampMs;
 
 use super::service::Transactions;
 use crate::metrics::{Exposition, families};
-use crate::shard::Shard;
 
 families! {
     TRANSACTION_METRICS;
@@ -37,18 +36,14 @@ pub(crate) struct TransactionReport {
 
 impl TransactionReport {
     /// Sums the figures of all shards. Shards that have stopped are omitted.
-    pub(crate) async fn collect(shard: &Shard) -> Self {
-        let work = |shard: Rc<Shard>| async move {
-            let transactions = shard.service::<Transactions>();
-            let counts: Vec<_> = transactions
-                .drivers()
-                .iter()
-                .map(|it| it.counts())
-                .collect();
+    pub(crate) async fn collect(transactions: &Transactions) -> Self {
+        let work = |_, transactions: Rc<Transactions>| async move {
+            let drivers = transactions.drivers.all();
+            let counts: Vec<_> = drivers.iter().map(|it| it.counts()).collect();
             (counts, transactions.orphans_aborted.get())
         };
         let mut sum = Self::default();
-        for reply in shard.run_on_all(Queue::Latency, work).await {
+        for reply in transactions.sharded.run_on_all(Queue::Latency, work).await {
             let (coordinators, orphans_aborted) = reply.await.unwrap_or_default();
             sum.orphans_aborted += orphans_aborted;
             for (counts, markers_pending) in coordinators {

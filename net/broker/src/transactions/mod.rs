@@ -4,7 +4,6 @@ mod admin_apis;
 mod driver;
 mod error;
 mod leader;
-mod load;
 mod markers;
 mod metrics;
 mod peers;
@@ -12,7 +11,7 @@ mod producer_apis;
 mod routing;
 mod rpc_service;
 mod service;
-mod turns;
+mod ticket_locks;
 mod waits;
 
 pub(crate) use admin_apis::{describe_transactions, list_transactions, write_txn_markers};
@@ -21,7 +20,6 @@ pub(crate) use leader::{confirm, start_sweeping};
 #[cfg(test)]
 pub(crate) use metrics::TRANSACTION_METRICS;
 pub(crate) use metrics::{TransactionReport, write_transaction_metrics};
-pub(crate) use peers::Peers;
 pub(crate) use producer_apis::{
     add_offsets_to_txn, add_partitions_to_txn, allowed_id, end_txn, init_producer,
 };

@@ -23,12 +23,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// The kind of calls on a connection. Confirmations wait for markers, so they must not use up the
 /// connection that markers need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
+pub(super) enum ConnectionKind {
     Coordinator,
     Markers,
 }
 
-type Link = (NodeId, ShardId, Lane);
+type Link = (NodeId, ShardId, ConnectionKind);
 
 /// A partition and the leader epoch in the sender's metadata.
 pub(super) type Target = (TopicPartition, LeaderEpoch);

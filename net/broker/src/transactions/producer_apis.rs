@@ -11,15 +11,18 @@ use transaction::{
     PartitionName, Producer, Protocol, Request as Coordinated, Response, TransactionError,
     TransactionalId,
 };
-use types::{ErrorCode, PartitionIndex};
+use types::ErrorCode;
 use wire::messages::{add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id};
 
 use super::driver::Outcome;
 use super::error::coordinator_code;
 use super::peers::result_of;
 use super::routing::submit;
+use super::service::Transactions;
 use crate::admin::auto_create;
-use crate::api::{Allowed, HandlerResult, Op, RequestContext, decode, on, op, outcome, respond};
+use crate::api::{
+    Allowed, HandlerResult, Op, RequestContext, decode, find_partition, on, op, outcome, respond,
+};
 use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::require_level;
 
@@ -42,11 +45,12 @@ pub(crate) fn allowed_id<O: Op>(
 /// Initializes the producer of a transactional ID. The caller has checked the request's fields.
 pub(crate) async fn init_producer(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     id: &str,
     body: &init_producer_id::Request,
 ) -> Result<Producer, ErrorCode> {
     let id = allowed_id(context, op::Write, id)?;
-    let raised = require_level(context.shard, LEVEL_TRANSACTIONS).await;
+    let raised = require_level(context.shard, &transactions.controller, LEVEL_TRANSACTIONS).await;
     raised.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let producer = Producer::new(body.producer_id, body.producer_epoch);
     let request = Coordinated::Init {
@@ -54,7 +58,7 @@ pub(crate) async fn init_producer(
         timeout_ms: body.transaction_timeout_ms,
         producer: (body.producer_id != -1).then_some(producer),
     };
-    let response = submit(context.shard, &id, request).await;
+    let response = submit(transactions, &id, request).await;
     response.map(producer_of).map_err(coordinator_code)
 }
 
@@ -68,6 +72,7 @@ fn producer_of(response: Response) -> Producer {
 /// Handles AddPartitionsToTxn. Either all partitions are added or none.
 pub(crate) async fn add_partitions_to_txn(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let body: add_partitions_to_txn::Request = decode(request)?;
@@ -88,7 +93,14 @@ pub(crate) async fn add_partitions_to_txn(
                 body.v3_and_below_producer_id,
                 body.v3_and_below_producer_epoch,
             );
-            let added = add(context, &id, Producer::new(producer, epoch), partitions).await;
+            let added = add(
+                context,
+                transactions,
+                &id,
+                Producer::new(producer, epoch),
+                partitions,
+            )
+            .await;
             added.err().unwrap_or(ErrorCode::None)
         }
         _ => ErrorCode::OperationNotAttempted,
@@ -128,15 +140,15 @@ fn writable(
     }
     let image = context.shard.image();
     let topic = context.topic_named(op::Write, &image, topic)?;
-    let index = PartitionIndex::new(index).filter(|&index| topic.partition(index).is_some());
     Ok(PartitionName {
         topic: topic.name.clone(),
-        index: index.ok_or(ErrorCode::UnknownTopicOrPartition)?,
+        index: find_partition(&topic, index)?.0.partition,
     })
 }
 
 async fn add(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     id: &Allowed<op::Write, TransactionalId>,
     producer: Producer,
     partitions: Vec<PartitionName>,
@@ -147,13 +159,14 @@ async fn add(
         partitions,
         connection: context.session.opened(),
     };
-    let added = submit(context.shard, id, request).await;
+    let added = submit(transactions, id, request).await;
     added.map(drop).map_err(coordinator_code)
 }
 
 /// Handles AddOffsetsToTxn.
 pub(crate) async fn add_offsets_to_txn(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     request: &Request,
 ) -> HandlerResult {
     let body: add_offsets_to_txn::Request = decode(request)?;
@@ -163,9 +176,9 @@ pub(crate) async fn add_offsets_to_txn(
         let group = group
             .parse::<GroupId>()
             .map_err(|_| ErrorCode::InvalidGroupId)?;
-        let partition = offsets_partition(context, &group).await?;
+        let partition = offsets_partition(context, transactions, &group).await?;
         let producer = Producer::new(body.producer_id, body.producer_epoch);
-        add(context, &id, producer, vec![partition]).await
+        add(context, transactions, &id, producer, vec![partition]).await
     };
     let error_code = added.await.err().unwrap_or(ErrorCode::None).code();
     let response = add_offsets_to_txn::Response {
@@ -178,6 +191,7 @@ pub(crate) async fn add_offsets_to_txn(
 /// Returns a group's partition of `__consumer_offsets`.
 async fn offsets_partition(
     context: &RequestContext<'_>,
+    transactions: &Transactions,
     group: &GroupId,
 ) -> Result<PartitionName, ErrorCode> {
     let find = || {
@@ -190,13 +204,17 @@ async fn offsets_partition(
     };
     if find().is_none() {
         // Producers add the offsets before they look for the group's coordinator.
-        auto_create::create(context.shard, &[OFFSETS_TOPIC]).await;
+        auto_create::create(context.shard, &transactions.controller, &[OFFSETS_TOPIC]).await;
     }
     find().ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
 /// Handles EndTxn.
-pub(crate) async fn end_txn(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn end_txn(
+    context: &RequestContext<'_>,
+    transactions: &Rc<Transactions>,
+    request: &Request,
+) -> HandlerResult {
     let body: end_txn::Request = decode(request)?;
     let version = request.version;
     let id = match allowed_id(context, op::Write, &body.transactional_id) {
@@ -216,18 +234,18 @@ pub(crate) async fn end_txn(context: &RequestContext<'_>, request: &Request) -> 
         connection,
         is_awaited,
     };
-    let ended = submit(context.shard, &id, end(false)).await;
+    let ended = submit(transactions, &id, end(false)).await;
     if ended != Err(TransactionError::DoubtfulConnection) {
         return finish_end(ended, version);
     }
     // Not every client repeats an EndTxn, so it must succeed unless the client has gone.
-    let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
+    let (transactions, session) = (Rc::clone(transactions), Rc::clone(context.session));
     Ok(Reply::later(async move {
         runtime::sleep(CLOSE_DELAY_MAX).await;
         if session.is_closed_by_client() {
             return DeferredReply::Close(Refusal::Superseded);
         }
-        match finish_end(submit(&shard, &id, end(true)).await, version) {
+        match finish_end(submit(&transactions, &id, end(true)).await, version) {
             Ok(Reply::Now(response)) => DeferredReply::Response(response),
             Ok(_) => unreachable!("the response is ready"),
             Err(refusal) => DeferredReply::Close(refusal),

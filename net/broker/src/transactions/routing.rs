@@ -1,7 +1,5 @@
 //! Routes requests to the coordinator of a transactional ID, on any shard or node.
 
-use std::rc::Rc;
-
 use controller::Image;
 use runtime::Queue;
 use transaction::{
@@ -14,59 +12,46 @@ use wire::cluster::transactions as calls;
 
 use super::driver::Outcome;
 use super::error::check_remote;
-use super::peers::{Lane, Peers, location, marker_from_wire, name_to_wire};
+use super::peers::{ConnectionKind, location, marker_from_wire, name_to_wire};
 use super::service::Transactions;
 use crate::api::{Allowed, Op};
 use crate::config::TRANSACTIONS_TOPIC;
+use crate::coordinators;
 use crate::shard::Shard;
 
 /// Returns an ID's partition of `__transaction_state`, or `None` if the topic does not exist yet.
 pub(super) fn partition_of(image: &Image, id: &TransactionalId) -> Option<TopicPartition> {
-    let topic = image.topic_named(TRANSACTIONS_TOPIC)?;
-    Some(TopicPartition {
-        topic: topic.id,
-        partition: id.partition(i32::try_from(topic.partitions.len()).ok()?),
-    })
+    coordinators::partition_of(image, TRANSACTIONS_TOPIC, |count| id.partition(count))
 }
 
 /// Like [`partition_of`], for any text. As in Kafka, an invalid ID has a coordinator, which then
 /// refuses it.
 pub(crate) fn partition_of_key(image: &Image, key: &str) -> Option<TopicPartition> {
-    let Ok(id) = key.parse() else {
-        let topic = image.topic_named(TRANSACTIONS_TOPIC)?.id;
-        let partition = PartitionIndex::ZERO;
-        return Some(TopicPartition { topic, partition });
-    };
-    partition_of(image, &id)
+    let id = key.parse::<TransactionalId>();
+    let choose = |count| id.map_or(PartitionIndex::ZERO, |id| id.partition(count));
+    coordinators::partition_of(image, TRANSACTIONS_TOPIC, choose)
 }
 
 /// Submits a client's request to its coordinator, which must be on this node.
 pub(super) async fn submit(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     id: &Allowed<impl Op, TransactionalId>,
     request: Request,
 ) -> Outcome {
-    let coordinator = partition_of(&shard.image(), id);
-    submit_to(
-        shard,
-        coordinator.ok_or(TransactionError::NotCoordinator)?,
-        request,
-    )
-    .await
+    let coordinator = partition_of(&transactions.shard.image(), id);
+    let coordinator = coordinator.ok_or(TransactionError::NotCoordinator)?;
+    submit_to(transactions, coordinator, request).await
 }
 
 pub(super) async fn submit_to(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     coordinator: TopicPartition,
     request: Request,
 ) -> Outcome {
-    let work = move |shard: Rc<Shard>| {
-        let driver = shard
-            .service::<Transactions>()
-            .driver(coordinator.partition);
-        let submitted = match driver {
+    let work = move |transactions: &Transactions| {
+        let submitted = match transactions.drivers.get(coordinator.partition) {
             // Markers for a partition that the coordinator's metadata lacks would be skipped.
-            Some(_) if !knows_partitions(&shard.image(), &request) => {
+            Some(_) if !knows_partitions(&transactions.shard.image(), &request) => {
                 Err(TransactionError::NotAvailable)
             }
             Some(driver) => Ok(driver.submit(request)),
@@ -74,14 +59,13 @@ pub(super) async fn submit_to(
         };
         async move { submitted?.await }
     };
+    let Transactions { shard, sharded, .. } = transactions;
     let owner = shard.router.owner(coordinator);
     if owner == shard.id() {
-        return work(Rc::clone(shard)).await;
+        return work(transactions).await;
     }
-    let pending = shard.run_on(owner, Queue::Latency, work).await;
-    pending
-        .await
-        .unwrap_or(Err(TransactionError::NotCoordinator))
+    let pending = sharded.run_on(owner, Queue::Latency, |_, it| work(&it));
+    (pending.await.await).unwrap_or(Err(TransactionError::NotCoordinator))
 }
 
 fn knows_partitions(image: &Image, request: &Request) -> bool {
@@ -96,15 +80,21 @@ fn knows_partitions(image: &Image, request: &Request) -> bool {
 
 /// Asks a producer's coordinator to confirm partitions. There is one result for each.
 pub(super) async fn request_confirmations(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     claim: &Claim,
     partitions: Vec<PartitionName>,
 ) -> Result<Vec<Option<Confirmation>>, TransactionError> {
-    let coordinator = partition_of(&shard.image(), &claim.id);
+    let coordinator = partition_of(&transactions.shard.image(), &claim.id);
     let coordinator = coordinator.ok_or(TransactionError::NotAvailable)?;
-    let Some(node) = remote_leader(shard, coordinator)? else {
+    let Some(node) = remote_leader(&transactions.shard, coordinator)? else {
         let claim = claim.clone();
-        return match submit_to(shard, coordinator, Request::Confirm { claim, partitions }).await? {
+        return match submit_to(
+            transactions,
+            coordinator,
+            Request::Confirm { claim, partitions },
+        )
+        .await?
+        {
             Response::Confirmed(confirmations) => Ok(confirmations),
             other => unreachable!("{other:?} is not a confirmation"),
         };
@@ -116,7 +106,7 @@ pub(super) async fn request_confirmations(
         adds: claim.protocol == Protocol::V2,
         partitions: partitions.iter().map(name_to_wire).collect(),
     };
-    let response = call(shard, node, coordinator, &request).await?;
+    let response = call(transactions, node, coordinator, &request).await?;
     check_remote(response.error)?;
     let confirmation = |it: &calls::Confirmation| {
         let at = location(it.record_epoch, it.record_offset).filter(|_| it.error == 0)?;
@@ -127,18 +117,18 @@ pub(super) async fn request_confirmations(
 
 /// Asks one coordinator about a transaction that is open in a partition.
 pub(super) async fn request_resolution(
-    shard: &Rc<Shard>,
+    transactions: &Transactions,
     coordinator: TopicPartition,
     (producer, partition): (Producer, PartitionName),
     aborts: bool,
 ) -> Result<Resolution, TransactionError> {
-    let Some(node) = remote_leader(shard, coordinator)? else {
+    let Some(node) = remote_leader(&transactions.shard, coordinator)? else {
         let request = Request::Resolve {
             producer,
             partition,
             aborts,
         };
-        return match submit_to(shard, coordinator, request).await? {
+        return match submit_to(transactions, coordinator, request).await? {
             Response::Resolved(resolution) => Ok(resolution),
             other => unreachable!("{other:?} is not a resolution"),
         };
@@ -150,7 +140,7 @@ pub(super) async fn request_resolution(
         partition: name_to_wire(&partition),
         aborts,
     };
-    let response = call(shard, node, coordinator, &request).await?;
+    let response = call(transactions, node, coordinator, &request).await?;
     check_remote(response.error)?;
     Ok(match response.decided.first().and_then(marker_from_wire) {
         _ if response.is_open => Resolution::Ongoing,
@@ -167,13 +157,16 @@ fn remote_leader(shard: &Shard, of: TopicPartition) -> Result<Option<NodeId>, Tr
 }
 
 async fn call<C: NodeCall>(
-    shard: &Shard,
+    Transactions { shard, peers, .. }: &Transactions,
     node: NodeId,
     coordinator: TopicPartition,
     request: &C,
 ) -> Result<C::Response, TransactionError> {
-    let peers = shard.service::<Peers>();
-    let to = (node, peers.owner(node, coordinator), Lane::Coordinator);
+    let to = (
+        node,
+        peers.owner(node, coordinator),
+        ConnectionKind::Coordinator,
+    );
     let epoch = shard
         .image()
         .partition(coordinator)

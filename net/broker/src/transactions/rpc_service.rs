@@ -9,9 +9,7 @@ use runtime::Chunk;
 use transaction::{
     Claim, Confirmation, Producer, Protocol, Request, Resolution, Response, TransactionError,
 };
-use types::{
-    ErrorCode, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicPartition,
-};
+use types::{ErrorCode, LeaderEpoch, ProducerEpoch, ProducerId, ShardId};
 use wire::cluster::calls::{CallRejection, NodeCall, decode, encode_response, kind_of};
 use wire::cluster::transactions as calls;
 
@@ -19,30 +17,35 @@ use super::error::coordinator_code;
 use super::markers::write_on;
 use super::peers::{Target, marker_from_wire, marker_to_wire, name_from_wire};
 use super::routing::{partition_of, submit_to};
+use super::service::Transactions;
+use crate::api::partition_id;
 use crate::config::TRANSACTIONS_TOPIC;
 use crate::shard::Shard;
 
 /// Serves a connection until it closes.
-pub(crate) async fn serve_peer(shard: Rc<Shard>, connected: Connected) {
-    shard.ready().await;
-    peer::serve_calls(connected, Rc::new(Service(shard))).await;
+pub(crate) async fn serve_peer(transactions: Rc<Transactions>, connected: Connected) {
+    transactions.shard.ready().await;
+    peer::serve_calls(connected, Rc::new(Service(transactions))).await;
 }
 
-struct Service(Rc<Shard>);
+struct Service(Rc<Transactions>);
 
 impl peer::Service for Service {
     async fn call(&self, _: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
-        let shard = &self.0;
+        let local = &*self.0;
         let (kind, body) = kind_of(&request).unwrap_or_default();
         let response = match kind {
             calls::Confirm::KIND => {
-                serve(&body, version, async |it| confirm(shard, it).await).await
+                serve(&body, version, async |it| confirm(local, it).await).await
             }
             calls::Resolve::KIND => {
-                serve(&body, version, async |it| resolve(shard, it).await).await
+                serve(&body, version, async |it| resolve(local, it).await).await
             }
             calls::WriteMarkers::KIND => {
-                serve(&body, version, async |it| write_markers(shard, it).await).await
+                serve(&body, version, async |it| {
+                    write_markers(&self.0.shard, it).await
+                })
+                .await
             }
             _ => serve(&body, version, async |_: calls::Resolve| None).await,
         };
@@ -64,7 +67,7 @@ async fn serve<C: NodeCall>(
     encode_response(&response, version).unwrap_or_default()
 }
 
-async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Confirmed> {
+async fn confirm(transactions: &Transactions, request: calls::Confirm) -> Option<calls::Confirmed> {
     let claim = Claim {
         id: request.transactional_id.parse().ok()?,
         producer: ProducerId(request.producer_id),
@@ -77,7 +80,7 @@ async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Co
     };
     let partitions = request.partitions.iter().map(name_from_wire);
     let partitions = partitions.collect::<Option<_>>()?;
-    let coordinator = partition_of(&shard.image(), &claim.id)?;
+    let coordinator = partition_of(&transactions.shard.image(), &claim.id)?;
     let result = |confirmation: Option<Confirmation>| match confirmation {
         Some(Confirmation { at }) => calls::Confirmation {
             error: 0,
@@ -91,7 +94,13 @@ async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Co
         },
     };
     let mut response = calls::Confirmed::default();
-    match submit_to(shard, coordinator, Request::Confirm { claim, partitions }).await {
+    match submit_to(
+        transactions,
+        coordinator,
+        Request::Confirm { claim, partitions },
+    )
+    .await
+    {
         Ok(Response::Confirmed(all)) => response.results = all.into_iter().map(result).collect(),
         Ok(other) => unreachable!("{other:?} is not a confirmation"),
         Err(error) => response.error = coordinator_code(error).code(),
@@ -99,18 +108,16 @@ async fn confirm(shard: &Rc<Shard>, request: calls::Confirm) -> Option<calls::Co
     Some(response)
 }
 
-async fn resolve(shard: &Rc<Shard>, request: calls::Resolve) -> Option<calls::Resolved> {
-    let coordinator = TopicPartition {
-        topic: shard.image().topic_named(TRANSACTIONS_TOPIC)?.id,
-        partition: PartitionIndex::new(request.coordinator)?,
-    };
+async fn resolve(transactions: &Transactions, request: calls::Resolve) -> Option<calls::Resolved> {
+    let topic = (transactions.shard.image().topic_named(TRANSACTIONS_TOPIC)?).id;
+    let coordinator = partition_id(topic, request.coordinator)?;
     let request = Request::Resolve {
         producer: Producer::new(request.producer_id, request.producer_epoch),
         partition: name_from_wire(&request.partition)?,
         aborts: request.aborts,
     };
     let mut response = calls::Resolved::default();
-    match submit_to(shard, coordinator, request).await {
+    match submit_to(transactions, coordinator, request).await {
         Ok(Response::Resolved(Resolution::Ongoing)) => response.is_open = true,
         Ok(Response::Resolved(Resolution::Decided(marker))) => {
             response.decided.push(marker_to_wire(marker));
@@ -130,10 +137,7 @@ async fn write_markers(
     // There is only one group, unless the sender did not know this node's number of shards.
     let mut groups: BTreeMap<ShardId, (Vec<usize>, Vec<Target>)> = BTreeMap::new();
     for (slot, led) in request.partitions.iter().enumerate() {
-        let id = TopicPartition {
-            topic: led.topic_id,
-            partition: PartitionIndex::new(led.partition)?,
-        };
+        let id = partition_id(led.topic_id, led.partition)?;
         let (slots, targets) = groups.entry(shard.router.owner(id)).or_default();
         slots.push(slot);
         targets.push((id, LeaderEpoch::new(led.leader_epoch)?));

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use broker::config::NodeConfig;
+use broker::controller::{ControllerDriver, LocalController};
 use broker::node::{Milestone, Plan, run, run_shard};
 use broker::rpc::ClusterSettings;
 use broker::shard::Shard;
@@ -47,6 +48,8 @@ struct Process {
     ready: Arc<AtomicBool>,
     hung: Arc<AtomicBool>,
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
+    /// That of shard 0.
+    controller: Rc<RefCell<Weak<LocalController>>>,
 }
 
 pub(super) struct Broker<'a> {
@@ -130,10 +133,15 @@ impl<'a> Broker<'a> {
             Rc::clone(&self.process.shards),
         );
         self.node.set_shards(shards);
+        let controller = Rc::clone(&self.process.controller);
         let main = move |mesh| {
             let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+            let local = Rc::default();
+            if started.borrow().is_empty() {
+                controller.replace(Rc::downgrade(&local));
+            }
             started.borrow_mut().push(Rc::downgrade(&shard));
-            run(shard, Arc::clone(&plan))
+            run(shard, local, Arc::clone(&plan))
         };
         self.simulation.restart(&self.node, main);
     }
@@ -150,6 +158,12 @@ impl<'a> Broker<'a> {
             .iter()
             .map(Weak::upgrade)
             .collect()
+    }
+
+    /// Returns the controller under the same conditions as [`Self::shards`].
+    pub(super) fn controller(&self) -> Option<Rc<ControllerDriver>> {
+        self.shards()?;
+        self.process.controller.borrow().upgrade()?.driver()
     }
 
     /// Crashes the process if it is running.
@@ -244,6 +258,7 @@ impl Process {
             ready,
             hung,
             shards: Rc::default(),
+            controller: Rc::default(),
         }
     }
 }

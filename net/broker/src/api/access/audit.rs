@@ -5,17 +5,15 @@
 //! it. Instead, further changes wait while too many such lines are queued. All text from clients is
 //! escaped.
 
-use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use controller::acl::{Operation, ResourceType, Ruling};
 use runtime::Queue;
-use types::{ByteCount, Monotonic, Principal};
+use types::{ByteCount, Principal};
 use wire::api::ApiKey;
 
 use super::caller::Caller;
@@ -41,12 +39,9 @@ pub const CHANGE_FIELD: &str = "change";
 #[error("the audit log is stalled: nothing reads the node's standard error")]
 pub(crate) struct Stalled;
 
-/// The size of the lines for changes that the log's writer has not written yet, in bytes.
-pub(crate) struct Backlog(pub(crate) Arc<AtomicU64>);
-
 pub(super) fn is_stalled(shard: &Shard) -> bool {
-    let backlog = shard.try_service::<Backlog>();
-    backlog.is_some_and(|it| it.0.load(Ordering::Relaxed) >= BACKLOG_SIZE_MAX.0)
+    let backlog = shard.audit.backlog.get();
+    backlog.is_some_and(|it| it.load(Ordering::Relaxed) >= BACKLOG_SIZE_MAX.0)
 }
 
 /// An operation of a client on a resource.
@@ -180,38 +175,23 @@ fn escape(text: impl fmt::Display) -> String {
     escaped
 }
 
-/// One shard's share of the rate limit. With N shards, each may write a second's lines every N
-/// seconds, so shards need not coordinate.
-#[derive(Default)]
-struct Window {
-    end: Cell<Option<Monotonic>>,
-    written: Cell<u32>,
-    omitted: Cell<u64>,
-}
-
 /// Returns whether a line may be written. If not, it is counted in a line at the end of the window.
 fn has_room(shard: &Shard) -> bool {
-    if shard.try_service::<Window>().is_none() {
-        shard.register(Rc::new(Window::default()));
-    }
-    let (window, now) = (shard.service::<Window>(), runtime::now());
-    let end = window
-        .end
-        .get()
-        .filter(|&end| now < end)
-        .unwrap_or_else(|| {
-            window.written.set(0);
-            now.after(Duration::from_secs(shard.mesh.shards().into()))
-        });
-    window.end.set(Some(end));
-    if window.written.get() < LINES_PER_SECOND {
-        window.written.update(|written| written + 1);
+    let (limits, now) = (Rc::clone(&shard.audit), runtime::now());
+    let current = limits.window_end.get().filter(|&end| now < end);
+    let end = current.unwrap_or_else(|| {
+        limits.written.set(0);
+        now.after(Duration::from_secs(shard.mesh.shards().into()))
+    });
+    limits.window_end.set(Some(end));
+    if limits.written.get() < LINES_PER_SECOND {
+        limits.written.update(|written| written + 1);
         return true;
     }
-    if window.omitted.replace(window.omitted.get() + 1) == 0 {
+    if limits.omitted.replace(limits.omitted.get() + 1) == 0 {
         shard.tasks.spawn(Queue::Background, async move {
             runtime::sleep_until(end).await;
-            let count = window.omitted.take();
+            let count = limits.omitted.take();
             tracing::warn!(target: "audit", count, "audit: more requests were denied or failed to authenticate");
         });
     }

@@ -20,19 +20,19 @@ use crate::mutants::{self, Mutant};
 
 /// A client's status according to the settings of the node that it is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Trust {
     /// The client is a super user, or the node has no authorizer.
     Trusted,
     /// The ACLs decide.
     Checked { allows_without_acls: bool },
 }
 
-/// A client's principal and address, and its standing.
+/// A client's principal and address, and whether it is trusted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub(crate) principal: Principal,
     pub(crate) address: IpAddr,
-    pub(super) standing: Standing,
+    pub(super) trust: Trust,
 }
 
 impl Caller {
@@ -40,7 +40,7 @@ impl Caller {
     pub(crate) const NODE: Self = Self {
         principal: Principal::ANONYMOUS,
         address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        standing: Standing::Trusted,
+        trust: Trust::Trusted,
     };
 
     /// The version in which every release sends its own CreateTopics. It is the last one whose
@@ -52,17 +52,17 @@ impl Caller {
 
     /// Describes a client of this node.
     pub(crate) fn of(config: &NodeConfig, principal: Principal, address: IpAddr) -> Self {
-        let standing = if !config.has_authorizer() || is_super_user(config, &principal) {
-            Standing::Trusted
+        let trust = if !config.has_authorizer() || is_super_user(config, &principal) {
+            Trust::Trusted
         } else {
-            Standing::Checked {
+            Trust::Checked {
                 allows_without_acls: config.allows_without_acls,
             }
         };
         Self {
             principal,
             address: address.to_canonical(),
-            standing,
+            trust,
         }
     }
 
@@ -87,10 +87,10 @@ impl Caller {
             && (&caller.principal, address) == (&Self::NODE.principal, Self::NODE.address)
             && is_sent_by_nodes(config, request);
         if is_node || mutants::is_on(Mutant::ForwardedClientTrusted) {
-            caller.standing = Standing::Trusted;
+            caller.trust = Trust::Trusted;
         } else if request.is_checked && !config.has_authorizer() {
             // Forwarding must not be a way around the sender's ACLs either.
-            caller.standing = Standing::Checked {
+            caller.trust = Trust::Checked {
                 allows_without_acls: request.allows_without_acls,
             };
         }
@@ -114,8 +114,8 @@ impl Caller {
             address: self.address.to_string(),
             is_trusted: self.is_trusted(),
             is_checked: !self.is_trusted(),
-            allows_without_acls: self.standing
-                == Standing::Checked {
+            allows_without_acls: self.trust
+                == Trust::Checked {
                     allows_without_acls: true,
                 },
         }
@@ -123,7 +123,7 @@ impl Caller {
 
     /// Returns whether every request of this client is allowed.
     pub(crate) fn is_trusted(&self) -> bool {
-        self.standing == Standing::Trusted
+        self.trust == Trust::Trusted
     }
 
     /// Returns whether an operation is allowed. A refusal is not audited.
@@ -151,10 +151,10 @@ impl Caller {
 
     /// Returns whether a ruling lets this client proceed.
     pub(super) fn accepts(&self, ruling: Ruling<'_>) -> bool {
-        match (self.standing, ruling) {
-            (Standing::Trusted, _) | (_, Ruling::Allowed(_)) => true,
+        match (self.trust, ruling) {
+            (Trust::Trusted, _) | (_, Ruling::Allowed(_)) => true,
             (
-                Standing::Checked {
+                Trust::Checked {
                     allows_without_acls,
                 },
                 Ruling::NoAcls,

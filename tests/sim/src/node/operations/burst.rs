@@ -6,7 +6,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::controller::ControllerDriver;
 use types::NodeId;
 
 use super::plan::Action;
@@ -126,8 +125,7 @@ impl Run<'_> {
     /// Runs until the instant at which a node has applied `count` changes to a partition. If that
     /// node is the active controller, the others have not applied the last change yet.
     fn await_changes(&self, node: NodeId, partition: &Partition, count: u64) {
-        let shards = self.fleet.shards().remove(&node);
-        let Some(controller) = shards.and_then(|it| it[0].try_service::<ControllerDriver>()) else {
+        let Some(controller) = self.fleet.controllers().remove(&node) else {
             return;
         };
         let epoch = || {

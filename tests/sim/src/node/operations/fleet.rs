@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use broker::config::NodeConfig;
+use broker::controller::ControllerDriver;
 use broker::shard::Shard;
 use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
@@ -17,6 +18,7 @@ use crate::node::transactions::group_timeout_ms;
 use crate::rng::Rng;
 
 /// The shards of every node that is running and ready.
+pub(super) type Controllers = BTreeMap<NodeId, Rc<ControllerDriver>>;
 pub(super) type Shards = BTreeMap<NodeId, Vec<Rc<Shard>>>;
 
 pub(super) struct Host<'a> {
@@ -143,6 +145,13 @@ impl<'a> Fleet<'a> {
         let started = self.hosts().filter(|(_, host)| host.is_started);
         started
             .filter_map(|(node, host)| Some((node, host.broker.shards()?)))
+            .collect()
+    }
+
+    pub(super) fn controllers(&self) -> Controllers {
+        let started = self.hosts().filter(|(_, host)| host.is_started);
+        started
+            .filter_map(|(node, host)| Some((node, host.broker.controller()?)))
             .collect()
     }
 

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::controller::ControllerDriver;
 use broker::partition::Role;
 use broker::shard::Shard;
 use controller::Image;
@@ -14,7 +13,7 @@ use controller::image::{self, ReplicaState};
 use types::{LeaderEpoch, Monotonic, NodeId, TopicId, TopicPartition};
 
 use super::epochs::Epochs;
-use super::fleet::Shards;
+use super::fleet::{Controllers, Shards};
 use super::ledger::Ledger;
 use super::operator::{ASSIGNED_PREFIX, VALIDATED_CONFIG, VALIDATED_PARTITIONS, VALIDATED_TOPIC};
 use super::state::{Partition, State, Topic};
@@ -49,7 +48,13 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn check(&mut self, state: &State, shards: &Shards, now: Monotonic) {
+    pub(super) fn check(
+        &mut self,
+        state: &State,
+        shards: &Shards,
+        controllers: &Controllers,
+        now: Monotonic,
+    ) {
         for (&node, of_node) in shards {
             self.epochs.check(state, node, &of_node[0].image());
         }
@@ -65,7 +70,7 @@ impl Monitor {
         {
             self.adopt(state, &newest.image(), now);
         }
-        check_membership(state, shards, now);
+        check_membership(state, controllers, now);
         for (&node, of_node) in shards {
             for shard in of_node {
                 check_electable(state, shards, node, shard);
@@ -169,15 +174,13 @@ fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
 
 /// Checks that every healthy node is a voter or an observer. Otherwise it would act on stale
 /// metadata.
-fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
+fn check_membership(state: &State, controllers: &Controllers, now: Monotonic) {
     let healthy_since = state.healthy_since.borrow();
     let healthy = healthy_since
         .iter()
         .filter(|(_, since)| now.since(**since) > FENCING_DELAY_MAX);
     let healthy: Vec<NodeId> = healthy.map(|(node, _)| *node).collect();
-    let controllers = healthy
-        .iter()
-        .filter_map(|it| shards.get(it)?[0].try_service::<ControllerDriver>());
+    let controllers = healthy.iter().filter_map(|it| controllers.get(it));
     for controller in controllers.filter(|it| it.leads()) {
         let status = controller.status();
         let is_member = |node: NodeId| {

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::controller::ControllerDriver;
 use broker::controller::wanted_voters;
 use broker::node::StartError;
 use client::admin::ConfigResource;
@@ -174,7 +173,8 @@ impl<'a> Run<'a> {
         let shards = self.fleet.shards();
         self.watch_rollback(&shards);
         self.update_health(&shards);
-        self.monitor.check(&self.state, &shards, now);
+        self.monitor
+            .check(&self.state, &shards, &self.fleet.controllers(), now);
         self.state.violation().map_or(Ok(()), |_| Err(Violated))
     }
 
@@ -368,16 +368,8 @@ impl<'a> Run<'a> {
 
     /// Returns a node that acts as the quorum leader. It may be a stale leader.
     pub(super) fn controller(&self) -> Option<NodeId> {
-        let leads = |(_, shards): &(NodeId, Vec<Rc<broker::shard::Shard>>)| {
-            shards[0]
-                .try_service::<ControllerDriver>()
-                .is_some_and(|it| it.leads())
-        };
-        self.fleet
-            .shards()
-            .into_iter()
-            .find(leads)
-            .map(|(node, _)| node)
+        let mut controllers = self.fleet.controllers().into_iter();
+        controllers.find(|(_, it)| it.leads()).map(|(node, _)| node)
     }
 
     /// Describes one reason why the cluster is not healthy, if there is any.
@@ -422,9 +414,7 @@ impl<'a> Run<'a> {
         let Some(controller) = self.controller() else {
             return Some("there is no controller".to_owned());
         };
-        let status = shards[&controller][0]
-            .try_service::<ControllerDriver>()?
-            .status();
+        let status = self.fleet.controllers()[&controller].status();
         let nodes = |members: &[quorum::Replica]| {
             let mut nodes: Vec<NodeId> = members.iter().map(|it| it.id.node()).collect();
             nodes.sort_unstable();

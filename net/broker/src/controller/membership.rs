@@ -52,12 +52,12 @@ impl DesiredMembers {
 
 /// The leader's view of the members over time.
 #[derive(Default)]
-pub(super) struct Roster {
+pub(super) struct MemberTracker {
     /// Members that are neither running nor needed.
     absent_since: BTreeMap<VoterId, Monotonic>,
 }
 
-impl Roster {
+impl MemberTracker {
     /// Returns the next change that can be made safely, or an empty list.
     pub(super) fn next_change(
         &mut self,
@@ -217,7 +217,7 @@ mod tests {
     }
 
     fn next(voters: &[Replica], observers: &[Replica], desired: &DesiredMembers) -> Vec<Change> {
-        Roster::default().next_change(&status(voters, observers), desired, Monotonic::ZERO)
+        MemberTracker::default().next_change(&status(voters, observers), desired, Monotonic::ZERO)
     }
 
     #[test]
@@ -280,10 +280,10 @@ mod tests {
             needed: [1, 2, 6].map(NodeId).into(),
             ..desired(&[1, 2, 3], &[])
         };
-        let mut roster = Roster::default();
-        assert_eq!(roster.next_change(&status, &desired, Monotonic::ZERO), []);
+        let mut members = MemberTracker::default();
+        assert_eq!(members.next_change(&status, &desired, Monotonic::ZERO), []);
         let later = Monotonic::ZERO.after(ABSENCE_MAX);
         let want = [Remove(id(3)), Remove(id(4))];
-        assert_eq!(roster.next_change(&status, &desired, later), want);
+        assert_eq!(members.next_change(&status, &desired, later), want);
     }
 }

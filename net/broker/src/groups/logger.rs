@@ -19,12 +19,12 @@ const TEXT_LENGTH_MAX: usize = 300;
 
 /// The warnings that one shard has logged recently.
 #[derive(Default)]
-pub(super) struct Reasons {
+pub(super) struct GroupLogger {
     since: Cell<Option<Monotonic>>,
     logged: RefCell<BTreeSet<(String, String)>>,
 }
 
-impl Reasons {
+impl GroupLogger {
     pub(super) fn event(&self, event: &Event) {
         match event {
             Event::MemberLeft {

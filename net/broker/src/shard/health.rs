@@ -53,7 +53,7 @@ impl Cause {
 
 /// The node's relation to the controller, which decides whether its replicas serve clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct ControllerContact {
     /// The time since the node last knew that its metadata was current.
     pub(crate) staleness: Duration,
     /// Whether the controller has fenced the node for a fault that also keeps it from learning the
@@ -61,7 +61,7 @@ pub(crate) struct Standing {
     pub(crate) is_withdrawn: bool,
 }
 
-impl Standing {
+impl ControllerContact {
     /// Returns whether replicas must watch their contact with each other.
     pub(crate) fn is_doubtful(self, session_timeout: Duration) -> bool {
         self.is_withdrawn || self.staleness >= session_timeout / 4
@@ -69,17 +69,17 @@ impl Standing {
 }
 
 #[derive(Debug, Default)]
-struct ShardVitals {
-    pulses: AtomicU64,
+struct ShardHealth {
+    ticks: AtomicU64,
     /// The partitions that the metadata assigns to this node as the leader, but that it refuses.
     refused: Mutex<BTreeSet<TopicPartition>>,
     has_refused: AtomicBool,
     /// The state of this shard's store in each data directory.
-    stores: Vec<StoreVitals>,
+    stores: Vec<StoreHealth>,
 }
 
 #[derive(Debug, Default)]
-struct StoreVitals {
+struct StoreHealth {
     progress: AtomicU64,
     written: AtomicU64,
     is_slow: AtomicBool,
@@ -88,9 +88,9 @@ struct StoreVitals {
 }
 
 #[derive(Debug)]
-pub(crate) struct Vitals {
+pub(crate) struct NodeHealth {
     router: Router,
-    shards: Vec<ShardVitals>,
+    shards: Vec<ShardHealth>,
     /// The ID of the hung shard, or a number that is none.
     hung_shard: AtomicU32,
     partition_count: AtomicU64,
@@ -100,14 +100,14 @@ pub(crate) struct Vitals {
     faults: Mutex<Vec<NodeFault>>,
 }
 
-/// The pulse count of a shard that has ended.
+/// The tick count of a shard that has ended.
 const ENDED: u64 = u64::MAX;
 
-impl Vitals {
+impl NodeHealth {
     pub(crate) fn new(router: Router, directories: usize) -> Self {
-        let shard = |_| ShardVitals {
-            stores: (0..directories).map(|_| StoreVitals::default()).collect(),
-            ..ShardVitals::default()
+        let shard = |_| ShardHealth {
+            stores: (0..directories).map(|_| StoreHealth::default()).collect(),
+            ..ShardHealth::default()
         };
         Self {
             router,
@@ -121,21 +121,21 @@ impl Vitals {
     }
 
     /// Records that a shard is running, and the number of partitions in its metadata.
-    pub(crate) fn pulse(&self, shard: ShardId, partition_count: usize) {
-        self.shards[shard.index()].pulses.fetch_add(1, Relaxed);
+    pub(crate) fn tick(&self, shard: ShardId, partition_count: usize) {
+        self.shards[shard.index()].ticks.fetch_add(1, Relaxed);
         let count = ByteCount::from(partition_count).0;
         if shard == ShardId(0) {
             self.partition_count.store(count, Relaxed);
         }
     }
 
-    pub(crate) fn end_pulses(&self, shard: ShardId) {
-        self.shards[shard.index()].pulses.store(ENDED, Relaxed);
+    pub(crate) fn end_ticks(&self, shard: ShardId) {
+        self.shards[shard.index()].ticks.store(ENDED, Relaxed);
     }
 
-    /// Returns the pulse count of each shard, or `None` for one that has ended.
-    pub(crate) fn pulses(&self) -> impl Iterator<Item = Option<u64>> {
-        let counts = self.shards.iter().map(|it| it.pulses.load(Relaxed));
+    /// Returns the tick count of each shard, or `None` for one that has ended.
+    pub(crate) fn ticks(&self) -> impl Iterator<Item = Option<u64>> {
+        let counts = self.shards.iter().map(|it| it.ticks.load(Relaxed));
         counts.map(|count| (count != ENDED).then_some(count))
     }
 
@@ -153,7 +153,7 @@ impl Vitals {
         self.hung_shard.store(id, Relaxed);
     }
 
-    fn stores(&self, directory: usize) -> impl Iterator<Item = &StoreVitals> {
+    fn stores(&self, directory: usize) -> impl Iterator<Item = &StoreHealth> {
         (self.shards.iter()).filter_map(move |it| it.stores.get(directory))
     }
 
@@ -166,7 +166,7 @@ impl Vitals {
 
     /// Returns the sums of [`Self::set_writes`] for a data directory.
     pub(crate) fn writes(&self, directory: usize) -> (u64, ByteCount) {
-        let sum = |counter: fn(&StoreVitals) -> &AtomicU64| {
+        let sum = |counter: fn(&StoreHealth) -> &AtomicU64| {
             let stores = self.stores(directory);
             stores.map(|it| counter(it).load(Relaxed)).sum()
         };
@@ -200,17 +200,17 @@ impl Vitals {
         }
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        Standing {
+    pub(crate) fn contact(&self) -> ControllerContact {
+        ControllerContact {
             staleness: Duration::from_millis(self.staleness_ms.load(Relaxed)),
             is_withdrawn: self.is_withdrawn.load(Relaxed),
         }
     }
 
-    pub(crate) fn set_standing(&self, standing: Standing) {
-        let staleness_ms = u64::try_from(standing.staleness.as_millis()).unwrap_or(u64::MAX);
+    pub(crate) fn set_contact(&self, contact: ControllerContact) {
+        let staleness_ms = u64::try_from(contact.staleness.as_millis()).unwrap_or(u64::MAX);
         self.staleness_ms.store(staleness_ms, Relaxed);
-        self.is_withdrawn.store(standing.is_withdrawn, Relaxed);
+        self.is_withdrawn.store(contact.is_withdrawn, Relaxed);
     }
 
     pub(crate) fn set_refused(&self, shard: ShardId, refused: BTreeSet<TopicPartition>) {

@@ -7,15 +7,15 @@ use std::rc::Rc;
 use runtime::{Receiver, Sender, oneshot};
 use transaction::TransactionalId;
 
-/// The last turn of each ID that has one in progress, with its number.
+/// The last ticket of each ID whose lock is held, with its number.
 type Last = RefCell<BTreeMap<TransactionalId, (u64, Receiver<()>)>>;
 
-/// The number of turns is bounded by the memory for requests.
+/// One ticket lock for each ID. The number of tickets is bounded by the memory for requests.
 #[derive(Default)]
-pub(crate) struct Turns(Rc<Last>);
+pub(crate) struct TicketLocks(Rc<Last>);
 
-/// A place in an ID's queue. Dropping it starts the next turn.
-pub(crate) struct Turn {
+/// A place in an ID's queue. Dropping it passes the lock on.
+pub(crate) struct Ticket {
     last: Rc<Last>,
     id: TransactionalId,
     number: u64,
@@ -23,14 +23,14 @@ pub(crate) struct Turn {
     _ended: Sender<()>,
 }
 
-impl Turns {
-    pub(crate) fn take(&self, id: &TransactionalId) -> Turn {
+impl TicketLocks {
+    pub(crate) fn take(&self, id: &TransactionalId) -> Ticket {
         let mut last = self.0.borrow_mut();
         let previous = last.remove(id);
         let number = previous.as_ref().map_or(0, |(number, _)| number + 1);
         let (sender, receiver) = oneshot();
         last.insert(id.clone(), (number, receiver));
-        Turn {
+        Ticket {
             last: Rc::clone(&self.0),
             id: id.clone(),
             number,
@@ -40,9 +40,9 @@ impl Turns {
     }
 }
 
-impl Turn {
-    /// Waits for the previous turn to end, and returns whether there was one.
-    pub(crate) async fn begin(&mut self) -> bool {
+impl Ticket {
+    /// Waits until the previous ticket is dropped, and returns whether there was one.
+    pub(crate) async fn wait(&mut self) -> bool {
         let Some(previous) = self.previous.take() else {
             return false;
         };
@@ -51,7 +51,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut last = self.last.borrow_mut();
         if last.get(&self.id).is_some_and(|it| it.0 == self.number) {

@@ -13,19 +13,19 @@ use types::NodeId;
 
 use super::{Machine, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
-use crate::shard::Standing;
+use crate::shard::ControllerContact;
 
 impl ReplicaDriver {
-    /// Applies the node's standing. `timeout` is the session timeout. Returns whether this node
+    /// Applies `controller`, where `timeout` is the session timeout. Returns whether this node
     /// refuses a partition that it leads according to its metadata.
     pub(in super::super) fn check_contact(
         self: &Rc<Self>,
-        standing: Standing,
+        controller: ControllerContact,
         timeout: Duration,
     ) -> bool {
         let (now, mut contact) = (runtime::now(), self.contact.get());
         let leads = matches!(*self.machine.borrow(), Machine::Leader(_));
-        if !standing.is_doubtful(timeout) {
+        if !controller.is_doubtful(timeout) {
             contact.forget_probe();
         } else if contact.probe(timeout, now) && !is_on(Mutant::FollowersNotProbed) {
             if leads {
@@ -37,11 +37,11 @@ impl ReplicaDriver {
             }
         }
         self.contact.set(contact);
-        let is_isolated = standing.staleness >= timeout
+        let is_isolated = controller.staleness >= timeout
             && contact.is_lost(timeout, now)
             && (!leads || self.can_be_replaced())
             && !is_on(Mutant::IsolatedLeaderServes);
-        let is_cut_off = standing.is_withdrawn || is_isolated || self.has_successor();
+        let is_cut_off = controller.is_withdrawn || is_isolated || self.has_successor();
         if self.partition.is_cut_off() != is_cut_off {
             self.partition.set_cut_off(is_cut_off);
             self.follow();
@@ -69,7 +69,7 @@ impl ReplicaDriver {
 
     /// Returns whether this leader should hand over because all of its in-sync followers are among
     /// the `disconnected` brokers. A single follower is as likely to be at fault as the leader.
-    pub(in super::super) fn is_deserted(
+    pub(in super::super) fn lacks_followers(
         &self,
         disconnected: &BTreeSet<NodeId>,
         timeout: Duration,

@@ -16,9 +16,9 @@ use crate::shard::Shard;
 
 /// The brokers that this shard has seen active, each with the time at which it was then fenced.
 #[derive(Default)]
-pub(crate) struct Departures(RefCell<BTreeMap<NodeId, Option<Monotonic>>>);
+pub(crate) struct FencedBrokers(RefCell<BTreeMap<NodeId, Option<Monotonic>>>);
 
-impl Departures {
+impl FencedBrokers {
     /// Call this after each change of the brokers in the image.
     pub(crate) fn update(&self, shard: &Shard) {
         let (image, mut known) = (shard.image(), self.0.borrow_mut());
