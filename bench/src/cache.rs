@@ -1,20 +1,20 @@
 //! Evicts a directory's files from the page cache, so that reads go to disk.
 //!
-//! This runs coreutils' `dd` with the `nocache` flag, which issues `POSIX_FADV_DONTNEED` (see
-//! posix_fadvise(2)), so no unsafe code is needed here. The kernel evicts only clean pages.
+//! It uses `POSIX_FADV_DONTNEED` (see posix_fadvise(2)), for which the kernel evicts only clean
+//! pages.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+
+use rustix::fs::{Advice, fadvise};
 
 use crate::error::Error;
 
 /// The maximum depth of the directory walk.
 const DEPTH_MAX: usize = 8;
 
-/// Smaller files are not worth starting a process for.
+/// Smaller files are not worth a sync.
 const FILE_SIZE_MIN: u64 = 64 << 10;
 
 /// The treatment of dirty pages.
@@ -26,8 +26,7 @@ pub(crate) enum Dirty {
     Keep,
 }
 
-/// Evicts the large files under `directory` from the page cache. This starts one short-lived
-/// process per file.
+/// Evicts the large files under `directory` from the page cache.
 pub(crate) fn evict(directory: &Path, dirty: Dirty) -> Result<(), Error> {
     let failed = |path: &Path| {
         let action = format!("cannot evict {} from the page cache", path.display());
@@ -66,31 +65,14 @@ fn is_large(file: &Path) -> bool {
 }
 
 fn evict_file(file: &Path, dirty: Dirty) -> io::Result<()> {
-    let operand = |name: &str| {
-        let mut operand = OsString::from(name);
-        operand.push(file);
-        operand
+    let file = match fs::File::open(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
     };
-    let mut dd = Command::new("dd");
-    match dirty {
-        Dirty::Write => dd
-            .arg(operand("of="))
-            .args(["if=/dev/null", "oflag=nocache"])
-            .arg("conv=notrunc,nocreat,fdatasync"),
-        Dirty::Keep => dd
-            .arg(operand("if="))
-            .args(["of=/dev/null", "iflag=nocache"]),
-    };
-    let status = dd
-        .args(["count=0", "status=none"])
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .status()?;
-    if status.success() || !file.exists() {
-        Ok(())
-    } else {
-        Err(io::Error::other("dd failed"))
+    if dirty == Dirty::Write {
+        file.sync_data()?;
     }
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
 
 #[cfg(test)]

@@ -9,16 +9,14 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::args;
 use crate::error::Error;
 use crate::latency::Percentiles;
-use crate::open_loop::Plan;
 use crate::pacer::Slip;
-use crate::report::Environment;
+use crate::presets::Load;
+use crate::report::Header;
 use crate::run::with_topic;
-use crate::tally::Tally;
 use crate::topic::Topic;
 
 /// The warm-up time at each rate.
@@ -32,11 +30,8 @@ const RATE_MAX: u32 = 4_000_000;
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     /// The highest passing rate, or 0 if none passed.
     rate_per_second: u32,
     /// All attempts, in order.
@@ -72,29 +67,21 @@ fn measure(options: &args::Capacity, topic: &Topic) -> Result<Report, Error> {
         Ok(false)
     })?;
     Ok(Report {
-        work: "capacity",
-        label: options.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+        header: options.target.header("capacity", options)?,
         rate_per_second: highest.map_or(0, NonZeroU32::get),
         attempts,
     })
 }
 
 fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<Attempt, Error> {
-    let plan = Plan {
-        target: &options.target,
-        topic,
-        pace: &args::Pace {
-            rate,
-            ..options.pace.clone()
-        },
-        acks: options.acks,
-        end_to_end: false,
+    let pace = args::Pace {
+        rate,
+        ..options.pace
     };
-    let round = plan.run(WARM_UP, Duration::from_secs(options.seconds.into()))?;
-    let (tally, _) = Tally::sum(&round.window, &round.tallies);
-    let latency = tally.latencies.percentiles();
+    let duration = Duration::from_secs(options.seconds.into());
+    let round =
+        Load::open(&pace, options.acks, false)?.run(&options.target, topic, WARM_UP, duration)?;
+    let latency = round.acked.latencies.percentiles();
     Ok(Attempt {
         rate_per_second: rate.get(),
         held: latency.p99_us <= options.p99_ms * 1000.0,

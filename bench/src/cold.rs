@@ -11,20 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::args::{self, TopicOptions};
-use crate::batches::{self, Acks};
 use crate::cache::{self, Dirty};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::latency::{Latencies, Percentiles};
-use crate::open_loop::Plan;
+use crate::load::Reader;
 use crate::pacer::Slip;
-use crate::produce;
-use crate::reader::Reader;
-use crate::report::Environment;
+use crate::presets::{self, Load};
+use crate::report::Header;
 use crate::run::with_topic;
 use crate::statistics::Ratio;
 use crate::tally::Volume;
@@ -32,17 +29,15 @@ use crate::threads;
 use crate::topic::Topic;
 use crate::units::mib;
 use crate::usage::{Usage, Work};
+use crate::workload::Acks;
 
 /// The warm-up time of each round. History readers start when it ends.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     rounds: Vec<Round>,
     /// Latencies of all rounds without history readers.
     quiet: Percentiles,
@@ -95,8 +90,7 @@ fn fill(options: &args::Cold, history: &Topic) -> Result<(), Error> {
     if ranges.iter().any(|it| it.start < it.end) {
         return Ok(());
     }
-    let filling = args::Produce::history(&options.target, options.history);
-    produce::measure(&filling, history).map(|_| ())
+    presets::fill(&options.target, history, options.history)
 }
 
 /// Whether the history is read during a round.
@@ -128,10 +122,7 @@ fn measure(options: &args::Cold, history: &Topic, tail: &Topic) -> Result<Report
         rounds.push(round);
     }
     Ok(Report {
-        work: "cold",
-        label: options.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+        header: options.target.header("cold", options)?,
         quiet: quiet.percentiles(),
         disturbed: disturbed.percentiles(),
         p99_ratio: ratio(&rounds, |latency| latency.p99_us)?,
@@ -151,22 +142,21 @@ fn ratio(rounds: &[Round], figure: fn(&Percentiles) -> f64) -> Result<Ratio, Err
 }
 
 fn quiet_round(options: &args::Cold, tail: &Topic) -> Result<(Round, Latencies), Error> {
-    let plan = Plan {
-        target: &options.target,
-        topic: tail,
-        pace: &options.pace,
-        acks: Acks::All,
-        end_to_end: true,
-    };
-    let round = plan.run(WARM_UP, Duration::from_secs(options.seconds.into()))?;
+    let duration = Duration::from_secs(options.seconds.into());
+    let round = Load::open(&options.pace, Acks::All, true)?.run(
+        &options.target,
+        tail,
+        WARM_UP,
+        duration,
+    )?;
     let summary = Round {
         side: Side::Quiet,
-        end_to_end: round.end_to_end.percentiles(),
+        end_to_end: round.end_to_end.latencies.percentiles(),
         slip: round.slips.slip(),
         history_bytes: 0,
         usage: Usage::between(&round.first, &round.last, Work::default()),
     };
-    Ok((summary, round.end_to_end))
+    Ok((summary, round.end_to_end.latencies))
 }
 
 fn disturbed_round(
@@ -175,9 +165,15 @@ fn disturbed_round(
     tail: &Topic,
 ) -> Result<(Round, Latencies), Error> {
     let mut readers = Vec::new();
-    for mut connection in batches::connect(&options.target.broker, options.readers.get())? {
+    for _ in 0..options.readers.get() {
+        let mut connection = Connection::open(&options.target.broker)?;
         let ranges = history.offset_ranges(&mut connection)?;
-        readers.push(Reader::new(connection, history, &options.sizes, ranges)?);
+        readers.push(Reader::new(
+            connection,
+            history,
+            options.sizes.consumer(),
+            ranges,
+        ));
     }
     if let Some(directory) = &options.data {
         cache::evict(directory, Dirty::Write)?;

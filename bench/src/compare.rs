@@ -68,10 +68,7 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
 
 /// Reads a file with one line of JSON per run.
 fn results(file: &Path) -> Result<Vec<Value>, Error> {
-    let text = fs::read_to_string(file).map_err(|source| Error::System {
-        action: format!("cannot read {}", file.display()),
-        source,
-    })?;
+    let text = fs::read_to_string(file).map_err(Error::file("read", file))?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
 }

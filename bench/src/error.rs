@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::io;
+use std::path::Path;
 
 use record::BuildError;
 use types::ErrorCode;
@@ -41,11 +42,6 @@ pub(crate) enum Error {
     /// The broker's version of the API cannot express the request.
     #[error("cannot encode a request for this broker")]
     Unencodable(#[from] Unencodable),
-    /// A response does not belong to the oldest request in flight.
-    #[error("received correlation ID {got}, expected {want}")]
-    CorrelationMismatch { got: i32, want: i32 },
-    #[error("the broker supports no compatible version of {key}")]
-    UnsupportedApi { key: ApiKey },
     /// The broker responded with an error code.
     #[error("{key} failed: {}", code_name(*.code))]
     Rejected { key: ApiKey, code: i16 },
@@ -177,6 +173,17 @@ impl Error {
         match code {
             0 => Ok(()),
             code => Err(Self::Rejected { key, code }),
+        }
+    }
+
+    /// Returns a closure that describes an I/O error as the failure to `verb` the file at `path`.
+    pub(crate) fn file<'a>(
+        verb: &'a str,
+        path: &'a Path,
+    ) -> impl Fn(io::Error) -> Self + Copy + 'a {
+        move |source| Self::System {
+            action: format!("cannot {verb} {}", path.display()),
+            source,
         }
     }
 

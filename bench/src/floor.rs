@@ -23,6 +23,7 @@ use crate::latency::{Latencies, Micros, Percentiles};
 use crate::procfs;
 use crate::threads;
 use crate::units::{self, gib};
+use crate::usage;
 
 /// Older results are ignored, because hosts, disks and neighboring loads change.
 const AGE_MAX: Duration = Duration::from_hours(24);
@@ -101,10 +102,7 @@ pub(crate) fn run(options: &args::Floor) -> Result<(), Error> {
     let cached = cache_path();
     let given = options.json.clone().filter(|path| path != Path::new("-"));
     for path in cached.into_iter().chain(given) {
-        write(&path, &line).map_err(|source| Error::System {
-            action: format!("cannot write {}", path.display()),
-            source,
-        })?;
+        write(&path, &line).map_err(Error::file("write", &path))?;
     }
     Ok(())
 }
@@ -152,10 +150,7 @@ impl Floor {
             let cached = cached.and_then(|text| serde_json::from_str::<Self>(&text).ok());
             return Ok(cached.filter(|it| it.is_valid(&Machine::here(), clock::wall().0)));
         };
-        let text = fs::read_to_string(path).map_err(|source| Error::System {
-            action: format!("cannot read {}", path.display()),
-            source,
-        })?;
+        let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
         let floor: Self = serde_json::from_str(&text)?;
         if floor.is_valid(&Machine::here(), clock::wall().0) {
             Ok(Some(floor))
@@ -324,7 +319,7 @@ fn measure_send_file(directory: &Path) -> Result<f64, Error> {
     for _ in 0..FILE_SIZE / units::count(CHUNK_SIZE) {
         (&scratch.file)
             .write_all(&chunk)
-            .map_err(|it| scratch.failed(it))?;
+            .map_err(Error::file("write", &scratch.path))?;
     }
     let (client, server) = socket_pair()?;
     let (_, used) = threads::run([server], receive, || {
@@ -368,7 +363,7 @@ struct Disk {
 fn measure_disk(directory: &Path) -> Result<Disk, Error> {
     let direct = i32::try_from(OFlags::DIRECT.bits()).unwrap_or_default();
     let scratch = Scratch::create(directory, direct)?;
-    let failed = |error| scratch.failed(error);
+    let failed = Error::file("write", &scratch.path);
     let memory = vec![7; CHUNK_SIZE + ALIGNMENT];
     let start = memory.as_ptr().align_offset(ALIGNMENT);
     let chunk = memory
@@ -418,18 +413,8 @@ impl Scratch {
             .truncate(true)
             .custom_flags(flags)
             .open(&path);
-        let file = file.map_err(|source| Error::System {
-            action: format!("cannot write {}", path.display()),
-            source,
-        })?;
+        let file = file.map_err(Error::file("write", &path))?;
         Ok(Self { path, file })
-    }
-
-    fn failed(&self, source: io::Error) -> Error {
-        Error::System {
-            action: format!("cannot write {}", self.path.display()),
-            source,
-        }
     }
 }
 
@@ -452,17 +437,8 @@ fn socket_pair() -> Result<(TcpStream, TcpStream), Error> {
 /// Returns this thread's CPU time. It is the first field of `schedstat`, in nanoseconds (see the
 /// kernel's Documentation/scheduler/sched-stats).
 fn thread_cpu_time() -> Result<Duration, Error> {
-    let path = "/proc/thread-self/schedstat";
-    let error = |source| Error::Process {
-        path: path.to_owned(),
-        source,
-    };
-    let text = fs::read_to_string(path).map_err(|source| error(Some(source)))?;
-    let nanos = text
-        .split_whitespace()
-        .next()
-        .and_then(|it| it.parse().ok());
-    nanos.map(Duration::from_nanos).ok_or_else(|| error(None))
+    let nanos = |text: &str| text.split_whitespace().next()?.parse().ok();
+    usage::parsed("/proc/thread-self/schedstat", nanos).map(Duration::from_nanos)
 }
 
 /// Converts seconds per GiB to GiB per second.

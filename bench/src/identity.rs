@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use serde::Serialize;
+use time::UtcDateTime;
 use wire::api::ApiKey;
 use wire::messages::{api_versions, describe_configs, metadata};
 
@@ -222,25 +223,9 @@ fn quoted(word: &str) -> String {
 
 /// Formats seconds since the Unix epoch as in RFC 3339.
 fn date(seconds: i64) -> String {
-    let is_leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let (mut year, mut month, mut day) = (1970, 1, seconds / 86_400);
-    loop {
-        let length = match month {
-            2 => 28 + i64::from(is_leap(year)),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        if day < length {
-            break;
-        }
-        day -= length;
-        (year, month) = (year + month / 12, month % 12 + 1);
-    }
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!(
-        "{year}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}Z",
-        day + 1
-    )
+    let at = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+    let (hour, minute, second) = at.as_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
 }
 
 #[cfg(test)]

@@ -4,14 +4,13 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
 use wire::messages::api_versions;
 
 use crate::args;
-use crate::batches;
 use crate::clock;
+use crate::connection::Connection;
 use crate::error::Error;
-use crate::report::Environment;
+use crate::report::Header;
 use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 
@@ -20,11 +19,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     connections: u64,
     /// The time to open all connections, including the ApiVersions exchange on each.
     open_seconds: f64,
@@ -40,7 +36,8 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
     let probe = options.target.probe();
     let count = options.connections.get();
     let before = probe.sample()?;
-    let mut connections = batches::connect(&options.target.broker, count)?;
+    let connections = (0..count).map(|_| Connection::open(&options.target.broker));
+    let mut connections = connections.collect::<Result<Vec<_>, _>>()?;
     let opened_at = clock::now();
     clock::sleep(SETTLE_TIME);
     let first = probe.sample()?;
@@ -56,10 +53,7 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
         (after - as_f64(broker.resident_bytes_before)) / as_f64(units::count(count))
     });
     let report = Report {
-        work: "idle",
-        label: options.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+        header: options.target.header("idle", options)?,
         connections: units::count(count),
         open_seconds: opened_at.since(before.at).as_secs_f64(),
         resident_bytes_per_connection: grown,

@@ -5,11 +5,10 @@
 //! broker's CPU time per unit of work, read from /proc. That figure is repeatable, whereas
 //! throughput is limited by the client and p99 latency varies between runs.
 //!
-//! The subcommands in `lab` run workload files on the engine in `load`. Each of the others has a
-//! module of the same name.
+//! The subcommands in `lab` run workload files on the engine in `load`, and those in `presets` run
+//! fixed loads on it. Each of the others has a module of the same name.
 
 mod args;
-mod batches;
 mod cache;
 mod capacity;
 mod clock;
@@ -26,23 +25,19 @@ mod interrupt;
 mod lab;
 mod latency;
 mod load;
-mod open_loop;
 mod output;
 mod pacer;
 mod poller;
+mod presets;
 mod procfs;
-mod produce;
-mod reader;
 mod report;
 mod run;
 mod security;
-mod socket;
 mod statistics;
 mod tally;
 mod threads;
 mod topic;
 mod transactions;
-mod unbatched;
 mod units;
 mod usage;
 mod workload;
@@ -68,11 +63,11 @@ fn main() -> ExitCode {
 fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
     security::set(&security::read(arguments.command_config.as_deref())?)?;
     match &arguments.command {
-        Command::Produce(options) => produce::run(options),
+        Command::Produce(options) => presets::produce(options),
         Command::Fetch(options) => fetch::run(options),
-        Command::Unbatched(options) => unbatched::run(options),
+        Command::Unbatched(options) => presets::unbatched(options),
         Command::Transactions(options) => transactions::run(options),
-        Command::OpenLoop(options) => open_loop::run(options),
+        Command::OpenLoop(options) => presets::open_loop(options),
         Command::Capacity(options) => capacity::run(options),
         Command::Idle(options) => idle::run(options),
         Command::Cold(options) => cold::run(options),

@@ -44,48 +44,22 @@ impl Schedule {
         u64::try_from(count).unwrap_or(u64::MAX)
     }
 
+    /// Returns the due times of one of `senders` senders, which take turns at `count` requests.
+    pub(crate) fn share(
+        self,
+        count: u64,
+        sender: usize,
+        senders: usize,
+    ) -> impl Iterator<Item = Monotonic> {
+        let indexes = (0..count).skip(sender).step_by(senders);
+        indexes.map(move |index| self.due(index))
+    }
+
     /// Computes the offset directly from the index, so that rounding errors do not accumulate.
     fn offset(&self, index: u64) -> Duration {
         let rate = u64::from(self.rate_per_second.get());
         let rest_nanos = (index % rate) * 1_000_000_000 / rate;
         Duration::from_secs(index / rate) + Duration::from_nanos(rest_nanos)
-    }
-}
-
-/// The schedule of an open loop, with its warm-up and length.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Timing {
-    pub(crate) schedule: Schedule,
-    /// Requests due before this time belong to the warm-up.
-    pub(crate) measured_from: Monotonic,
-    /// The total number of requests, across all connections.
-    pub(crate) count: u64,
-}
-
-/// One sender's share of a schedule, which is every `step`-th request starting at `first`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stride {
-    pub(crate) first: u64,
-    /// The number of senders.
-    pub(crate) step: u64,
-}
-
-impl Stride {
-    /// Returns the due time and correlation ID of each request in this share.
-    pub(crate) fn due_times(
-        self,
-        timing: &Timing,
-    ) -> impl Iterator<Item = (Monotonic, i32)> + use<> {
-        let schedule = timing.schedule;
-        let mut correlation_id: i32 = 0;
-        let mut index = self.first;
-        let count = timing.count;
-        std::iter::from_fn(move || {
-            let due = (index < count).then(|| schedule.due(index))?;
-            index += self.step;
-            correlation_id = correlation_id.wrapping_add(1);
-            Some((due, correlation_id))
-        })
     }
 }
 
@@ -231,27 +205,13 @@ mod tests {
     }
 
     #[test]
-    fn the_strides_of_all_senders_cover_the_schedule() {
+    fn the_shares_of_all_senders_cover_the_schedule() {
         let schedule = Schedule {
             start: Monotonic::ZERO,
             rate_per_second: NonZeroU32::new(100).unwrap(),
         };
-        let timing = Timing {
-            schedule,
-            measured_from: Monotonic::ZERO,
-            count: 10,
-        };
-        let mut due_times = Vec::new();
-        for first in 0..3 {
-            let stride = Stride { first, step: 3 };
-            let assigned: Vec<_> = stride.due_times(&timing).collect();
-            let ids = assigned.iter().map(|due| due.1);
-            assert!(
-                ids.eq((1..).take(assigned.len())),
-                "correlation IDs are consecutive"
-            );
-            due_times.extend(assigned.iter().map(|due| due.0));
-        }
+        let shares = (0..3).flat_map(|sender| schedule.share(10, sender, 3));
+        let mut due_times: Vec<_> = shares.collect();
         due_times.sort_unstable();
         let want = (0..10).map(|index| Monotonic::from_start(Duration::from_millis(index * 10)));
         assert_eq!(due_times, want.collect::<Vec<_>>());

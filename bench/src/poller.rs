@@ -2,6 +2,7 @@
 
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 
 use rustix::event::{Timespec, epoll};
@@ -10,7 +11,6 @@ use types::Monotonic;
 
 use crate::clock;
 use crate::error::Error;
-use crate::socket::Socket;
 
 /// The maximum number of events per wait. Any others are returned by the next wait.
 const EVENTS_MAX: usize = 256;
@@ -28,7 +28,7 @@ impl Poller {
     }
 
     /// Registers a socket. Its `token` is reported for as long as the socket is readable.
-    pub(crate) fn add(&self, socket: &Socket, token: usize) -> Result<(), Error> {
+    pub(crate) fn add(&self, socket: &TcpStream, token: usize) -> Result<(), Error> {
         let token = u64::try_from(token).expect("usize fits in u64");
         let data = epoll::EventData::new_u64(token);
         let added = epoll::add(&self.epoll, socket, data, epoll::EventFlags::IN);
@@ -38,7 +38,7 @@ impl Poller {
     /// Enables or disables notifications for writability.
     pub(crate) fn watch_writes(
         &self,
-        socket: &Socket,
+        socket: &TcpStream,
         token: usize,
         watch: bool,
     ) -> Result<(), Error> {
@@ -74,7 +74,7 @@ impl Poller {
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpListener;
     use std::time::Duration;
 
     use super::*;
@@ -87,7 +87,6 @@ mod tests {
         for token in 0..3 {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (server, _) = listener.accept().unwrap();
-            let client = Socket::from(client);
             poller.add(&client, token).unwrap();
             pairs.push((client, server));
         }

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::Slip;
 use crate::procfs;
-use crate::tally::{Tally, Volume};
+use crate::tally::Counts;
 use crate::threads;
 use crate::units::{as_f64, mib};
 use crate::usage::Usage;
@@ -68,9 +68,18 @@ pub(crate) enum Since {
     Due,
 }
 
-/// The result of a run that produces or fetches records.
+impl fmt::Display for Since {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sent => "since sent",
+            Self::Due => "since due",
+        })
+    }
+}
+
+/// The fields that every result starts with.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct Header {
     /// The name of the subcommand.
     pub(crate) work: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,6 +87,22 @@ pub(crate) struct Report {
     /// The command-line options, including defaults.
     pub(crate) options: Value,
     pub(crate) environment: Environment,
+}
+
+impl fmt::Display for Header {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.work)?;
+        self.label
+            .iter()
+            .try_for_each(|label| write!(f, " [{label}]"))
+    }
+}
+
+/// The result of a run that produces or fetches records.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Report {
+    #[serde(flatten)]
+    pub(crate) header: Header,
     /// The time from the end of the warm-up to the last response.
     pub(crate) seconds: f64,
     #[serde(flatten)]
@@ -111,12 +136,9 @@ pub(crate) struct Throughput {
 }
 
 impl Throughput {
-    pub(crate) fn of(tally: &Tally, elapsed: Duration) -> Self {
-        Self::within(tally.requests, tally.volume, elapsed)
-    }
-
     /// Computes the rates from the totals and the elapsed time.
-    pub(crate) fn within(requests: u64, volume: Volume, elapsed: Duration) -> Self {
+    pub(crate) fn of(counts: &Counts, elapsed: Duration) -> Self {
+        let (requests, volume) = (counts.requests, counts.volume);
         let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
         Self {
             requests,
@@ -134,10 +156,7 @@ impl Throughput {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let throughput = &self.throughput;
-        write!(f, "{}", self.work)?;
-        if let Some(label) = &self.label {
-            write!(f, " [{label}]")?;
-        }
+        write!(f, "{}", self.header)?;
         writeln!(
             f,
             ": {:.1} MiB/s, {:.0} requests/s, {:.0} batches/s, {:.0} records/s; {:.1} MiB in {:.2} s",
@@ -149,11 +168,7 @@ impl fmt::Display for Report {
             self.seconds
         )?;
         if let Some(latency) = &self.latency {
-            let since = match self.latency_since {
-                Since::Sent => "since sent",
-                Since::Due => "since due",
-            };
-            writeln!(f, "  latency    {latency} ({since})")?;
+            writeln!(f, "  latency    {latency} ({})", self.latency_since)?;
         }
         if let Some(end_to_end) = &self.end_to_end {
             writeln!(f, "  end to end {end_to_end} (since due)")?;

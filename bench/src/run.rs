@@ -2,17 +2,20 @@
 
 use std::fmt;
 
+use client::admin::NewTopic;
 use serde::Serialize;
-use types::Monotonic;
 
 use crate::args::{Target, TopicOptions};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::identity::{Origin, Software};
-use crate::topic::{self, Topic, TopicSpec};
+use crate::load::Cluster;
+use crate::report::{Environment, Header};
+use crate::tally::Window;
+use crate::topic::{self, Topic};
 use crate::usage::{Probe, Sample};
-use crate::{interrupt, report};
+use crate::{interrupt, report, threads};
 
 #[derive(Serialize)]
 struct WithOrigin<'a, R> {
@@ -29,6 +32,20 @@ impl<R: fmt::Display> fmt::Display for WithOrigin<'_, R> {
 }
 
 impl Target {
+    /// Starts the result of the subcommand `work`.
+    pub(crate) fn header(
+        &self,
+        work: &'static str,
+        options: &impl Serialize,
+    ) -> Result<Header, Error> {
+        Ok(Header {
+            work,
+            label: self.label.clone(),
+            options: serde_json::to_value(options)?,
+            environment: Environment::here(),
+        })
+    }
+
     /// Prints a result together with its origin.
     pub(crate) fn print<R: Serialize + fmt::Display>(&self, result: &R) -> Result<(), Error> {
         let connection = Connection::open(&self.broker).ok();
@@ -46,10 +63,19 @@ impl Target {
     }
 }
 
-/// Sleeps until `start`, the end of the warm-up, and then samples resource usage.
-pub(crate) fn sample_at(probe: Probe<'_>, start: Monotonic) -> Result<Sample, Error> {
-    clock::sleep_until(start);
-    probe.sample()
+/// Runs `work` on one thread per item. Also returns the resource counters at the start of `window`
+/// and after the last thread has finished.
+pub(crate) fn sampled<I: Send, T: Send>(
+    probe: Probe<'_>,
+    window: &Window,
+    items: impl IntoIterator<Item = I>,
+    work: impl Fn(I) -> Result<T, Error> + Sync,
+) -> Result<(Vec<T>, Sample, Sample), Error> {
+    let (results, first) = threads::run(items, work, || {
+        clock::sleep_until(window.start);
+        probe.sample()
+    })?;
+    Ok((results, first, probe.sample()?))
 }
 
 /// Calls `run` with the topic named by `--topic`, or with a new topic that is deleted afterwards.
@@ -60,14 +86,18 @@ pub(crate) fn with_topic<T>(
     run: impl FnOnce(&Topic) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let fresh = format!("bench-{work}-{}", clock::wall().0);
-    let spec = TopicSpec {
-        name: options.topic.as_ref().unwrap_or(&fresh),
-        partitions: i32::try_from(options.partitions.get()).unwrap_or(i32::MAX),
-        replicas: 1,
-        configs: &options.topic_config,
+    let names = [options.topic.as_ref().unwrap_or(&fresh).clone()];
+    let new = NewTopic {
+        name: names[0].clone(),
+        partitions: Some(i32::try_from(options.partitions.get()).unwrap_or(i32::MAX)),
+        replication: Some(1),
+        configs: options.topic_config.iter().cloned().collect(),
     };
-    let topic = Topic::ensure(&mut Connection::open(&target.broker)?, &spec);
-    let result = topic.and_then(|topic| run(&topic));
+    let mut connection = Connection::open(&target.broker)?;
+    let ready = topic::create(&mut connection, new)
+        .and_then(|()| Cluster::direct(&target.broker).wait_for_topics(&mut connection, &names));
+    drop(connection);
+    let result = ready.and_then(|(topics, _)| run(&topics[0]));
     if options.topic.is_none() {
         // Reconnect, because an idle connection could have timed out during the run.
         let deleted =

@@ -4,12 +4,10 @@
 //! with the adjacent run of the other side. The result is the median of those ratios, with a
 //! bootstrap confidence interval.
 
+use perf::statistics::{interval, median};
 use serde::Serialize;
 
 use crate::units::as_f64;
-
-/// The number of bootstrap resamples.
-const RESAMPLES: usize = 10_000;
 
 /// The median and range of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -23,12 +21,10 @@ pub(crate) struct Spread {
 impl Spread {
     /// Returns `None` if `values` is empty.
     pub(crate) fn of(values: &[f64]) -> Option<Self> {
-        let mut sorted = values.to_vec();
-        sorted.sort_by(f64::total_cmp);
         Some(Self {
-            median: middle(&sorted)?,
-            min: *sorted.first()?,
-            max: *sorted.last()?,
+            median: median(values)?,
+            min: values.iter().copied().min_by(f64::total_cmp)?,
+            max: values.iter().copied().max_by(f64::total_cmp)?,
         })
     }
 }
@@ -54,60 +50,13 @@ impl Ratio {
             return None;
         }
         let logs: Vec<f64> = pairs.iter().map(|(a, b)| (a / b).ln()).collect();
-        let median = Spread::of(&logs)?.median;
-        let mut medians = resampled_medians(&logs)?;
-        medians.sort_by(f64::total_cmp);
-        let at = |index: usize| medians.get(index).copied();
+        let interval = interval(&logs, 0.05)?;
         Some(Self {
-            median: median.exp(),
-            low: at(RESAMPLES / 40)?.exp(),
-            high: at(RESAMPLES - 1 - RESAMPLES / 40)?.exp(),
+            median: median(&logs)?.exp(),
+            low: interval.low.exp(),
+            high: interval.high.exp(),
             pairs: pairs.len(),
         })
-    }
-}
-
-/// Resamples `values` with replacement and returns the median of each resample.
-fn resampled_medians(values: &[f64]) -> Option<Vec<f64>> {
-    let mut random = Random(1);
-    let mut drawn = values.to_vec();
-    let mut medians = Vec::with_capacity(RESAMPLES);
-    for _ in 0..RESAMPLES {
-        for slot in &mut drawn {
-            *slot = *values.get(random.below(values.len()))?;
-        }
-        drawn.sort_by(f64::total_cmp);
-        medians.push(middle(&drawn)?);
-    }
-    Some(medians)
-}
-
-fn middle(sorted: &[f64]) -> Option<f64> {
-    let upper = sorted.len() / 2;
-    if sorted.len() % 2 == 1 {
-        return sorted.get(upper).copied();
-    }
-    let lower = upper.checked_sub(1)?;
-    Some(f64::midpoint(*sorted.get(lower)?, *sorted.get(upper)?))
-}
-
-/// A SplitMix64 generator. It is seeded, so the same runs always give the same interval.
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Returns a number below `end`, which must not be zero.
-    fn below(&mut self, end: usize) -> usize {
-        let end = u128::try_from(end).expect("usize fits in u128");
-        let wide = u128::from(self.next()) * end;
-        usize::try_from(wide >> 64).expect("the result is below `end`")
     }
 }
 

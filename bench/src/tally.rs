@@ -43,49 +43,55 @@ impl Window {
     }
 }
 
-/// The counts of one thread, or of a whole run, within the window.
+/// Latencies and totals for a period of time.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally {
-    /// The number of completed requests.
+pub(crate) struct Counts {
+    pub(crate) latencies: Latencies,
     pub(crate) requests: u64,
     pub(crate) volume: Volume,
-    pub(crate) latencies: Latencies,
-    /// The arrival time of the last response.
-    last: Monotonic,
-    start: Monotonic,
+    /// The time at which the last request was counted.
+    pub(crate) last: Monotonic,
 }
 
-impl Tally {
-    pub(crate) fn new(window: &Window) -> Self {
+impl Counts {
+    pub(crate) fn new() -> Self {
         Self {
+            latencies: Latencies::new(),
             requests: 0,
             volume: Volume::default(),
-            latencies: Latencies::new(),
-            last: window.start,
-            start: window.start,
+            last: Monotonic::ZERO,
         }
     }
 
-    /// Counts a response, unless it arrived during the warm-up.
-    pub(crate) fn count(&mut self, volume: Volume, since: Monotonic, now: Monotonic) {
-        if now < self.start {
-            return;
+    /// Counts a response and its latency, unless it arrived during the warm-up.
+    pub(crate) fn count(
+        &mut self,
+        window: &Window,
+        volume: Volume,
+        since: Monotonic,
+        now: Monotonic,
+    ) {
+        if now >= window.start {
+            self.requests += 1;
+            self.volume.add(volume);
+            self.latencies.record(now.since(since));
+            self.last = now;
         }
-        self.requests += 1;
-        self.volume.add(volume);
-        self.latencies.record(now.since(since));
-        self.last = now;
     }
 
-    /// Sums the threads' tallies. Also returns the time from the start of the window to the last
-    /// response.
-    pub(crate) fn sum(window: &Window, tallies: &[Self]) -> (Self, Duration) {
-        let mut sum = Self::new(window);
-        for tally in tallies {
-            sum.requests += tally.requests;
-            sum.volume.add(tally.volume);
-            sum.latencies.merge(&tally.latencies);
-            sum.last = sum.last.max(tally.last);
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.latencies.merge(&other.latencies);
+        self.requests += other.requests;
+        self.volume.add(other.volume);
+        self.last = self.last.max(other.last);
+    }
+
+    /// Sums the counts of several threads. Also returns the time from the start of the window to
+    /// the last response.
+    pub(crate) fn sum(window: &Window, all: &[Self]) -> (Self, Duration) {
+        let mut sum = Self::new();
+        for counts in all {
+            sum.add(counts);
         }
         let elapsed = sum.last.since(window.start);
         (sum, elapsed)
@@ -107,11 +113,11 @@ mod tests {
             records: 10,
             bytes: 100,
         };
-        let (mut one, mut other) = (Tally::new(&window), Tally::new(&window));
-        one.count(volume, at(1400), at(1499));
-        one.count(volume, at(1490), at(1510));
-        other.count(volume, at(2400), at(2600));
-        let (sum, elapsed) = Tally::sum(&window, &[one, other]);
+        let (mut one, mut other) = (Counts::new(), Counts::new());
+        one.count(&window, volume, at(1400), at(1499));
+        one.count(&window, volume, at(1490), at(1510));
+        other.count(&window, volume, at(2400), at(2600));
+        let (sum, elapsed) = Counts::sum(&window, &[one, other]);
         assert_eq!(sum.requests, 2);
         assert_eq!(sum.volume.bytes, 200);
         assert_eq!(sum.latencies.count(), 2);

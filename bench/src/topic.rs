@@ -2,30 +2,14 @@
 
 use std::time::Duration;
 
-use types::{ErrorCode, Monotonic, TopicId};
+use client::admin::{self, NewTopic};
+use client::metadata::Metadata;
+use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
-use wire::messages::{create_topics, delete_topics, list_offsets, metadata};
+use wire::messages::{list_offsets, metadata};
 
-use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::interrupt;
-
-/// The time to wait for all partitions of a new topic to become available.
-const READY_TIMEOUT: Duration = Duration::from_mins(2);
-
-/// The retry interval while a topic is unavailable.
-const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The settings for creating a topic. They are ignored if the topic already exists.
-#[derive(Clone, Debug)]
-pub(crate) struct TopicSpec<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) partitions: i32,
-    /// The replication factor.
-    pub(crate) replicas: i16,
-    pub(crate) configs: &'a [(String, String)],
-}
 
 /// An existing topic.
 #[derive(Clone, Debug)]
@@ -46,81 +30,6 @@ pub(crate) struct OffsetRange {
 }
 
 impl Topic {
-    /// Creates the topic if necessary and waits until every partition is available.
-    ///
-    /// Fails with [`Error::NotReady`] after two minutes, or with [`Error::MultipleLeaders`].
-    pub(crate) fn ensure(connection: &mut Connection, spec: &TopicSpec<'_>) -> Result<Self, Error> {
-        create(connection, spec)?;
-        let deadline = clock::now().after(READY_TIMEOUT);
-        let topic = Self::describe(connection, spec.name, deadline)?;
-        topic.wait_for_leaders(connection, deadline)?;
-        Ok(topic)
-    }
-
-    /// Looks up an existing topic. Fails like [`Topic::ensure`], but without the long wait.
-    pub(crate) fn find(connection: &mut Connection, name: &str) -> Result<Self, Error> {
-        Self::describe(connection, name, clock::now().after(READY_POLL_INTERVAL))
-    }
-
-    /// Polls Metadata until every partition has a leader.
-    fn describe(
-        connection: &mut Connection,
-        name: &str,
-        deadline: Monotonic,
-    ) -> Result<Self, Error> {
-        let request = metadata_request(name);
-        loop {
-            let response = connection.call(&request)?;
-            let code = match response.topics.first() {
-                None => ErrorCode::UnknownTopicOrPartition.code(),
-                Some(topic) => {
-                    let codes = topic.partitions.iter().map(|it| it.error_code);
-                    let mut codes = std::iter::once(topic.error_code).chain(codes);
-                    codes.find(|&code| code != 0).unwrap_or_default()
-                }
-            };
-            if code == 0 {
-                return Self::of(&response, name);
-            }
-            back_off(name, code, deadline)?;
-        }
-    }
-
-    fn of(response: &metadata::Response, name: &str) -> Result<Self, Error> {
-        let topic = response.topics.first();
-        let topic = topic.ok_or(Error::Usage("the Metadata response contains no topic"))?;
-        let leader = topic.partitions.first().map(|it| it.leader_id);
-        for partition in &topic.partitions {
-            if Some(partition.leader_id) != leader {
-                return Err(Error::MultipleLeaders {
-                    partition: partition.partition_index,
-                    leader: partition.leader_id,
-                });
-            }
-        }
-        Ok(Self {
-            name: name.to_owned(),
-            id: topic.topic_id,
-            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        })
-    }
-
-    /// Polls the leader with ListOffsets. Metadata can name a leader before it serves the
-    /// partition, and with 1,000 partitions Kafka does so for seconds.
-    fn wait_for_leaders(
-        &self,
-        connection: &mut Connection,
-        deadline: Monotonic,
-    ) -> Result<(), Error> {
-        loop {
-            match self.offset_ranges(connection) {
-                Ok(_) => return Ok(()),
-                Err(Error::Rejected { code, .. }) => back_off(&self.name, code, deadline)?,
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
     /// Requests the earliest and latest offset of every partition.
     pub(crate) fn offset_ranges(
         &self,
@@ -170,85 +79,71 @@ impl Topic {
     }
 }
 
+/// Creates a topic, unless it exists.
+pub(crate) fn create(connection: &mut Connection, topic: NewTopic) -> Result<(), Error> {
+    let response = connection.call(&admin::create_topics(&[topic], Duration::from_mins(1)))?;
+    let Some((topic, Err(refusal))) = admin::topics_created(response).pop() else {
+        return Ok(());
+    };
+    let code = refusal.code;
+    match refusal.message {
+        _ if code == ErrorCode::TopicAlreadyExists.code() => Ok(()),
+        Some(message) => Err(Error::NotCreated {
+            topic,
+            code,
+            message: message.replace(char::is_control, " "),
+        }),
+        None => Error::check(ApiKey::CreateTopics, code),
+    }
+}
+
 pub(crate) fn delete(connection: &mut Connection, name: &str) -> Result<(), Error> {
     let version = connection.version(ApiKey::DeleteTopics)?;
-    let mut request = delete_topics::Request {
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    if version >= 6 {
-        request.topics = vec![delete_topics::Topic {
-            name: Some(name.to_owned()),
-            ..Default::default()
-        }];
-    } else {
-        request.topic_names = vec![name.to_owned()];
-    }
+    let request = admin::delete_topics(&[name], Duration::from_secs(30), version);
     let response = connection.call(&request)?;
     let code = response.responses.first().map(|it| it.error_code);
     Error::check(ApiKey::DeleteTopics, code.unwrap_or_default())
 }
 
-pub(crate) fn create(connection: &mut Connection, spec: &TopicSpec<'_>) -> Result<(), Error> {
-    let configs = spec
-        .configs
-        .iter()
-        .map(|(name, value)| create_topics::Config {
-            name: name.clone(),
-            value: Some(value.clone()),
-        });
-    let request = create_topics::Request {
-        topics: vec![create_topics::Topic {
-            name: spec.name.to_owned(),
-            num_partitions: spec.partitions,
-            replication_factor: spec.replicas,
-            configs: configs.collect(),
-            ..Default::default()
-        }],
-        timeout_ms: 60_000,
+/// Returns the metadata from which the leader of a group assigns the partitions of `topics`.
+pub(crate) fn metadata(topics: &[Topic]) -> Metadata {
+    let partition = |partition_index| metadata::Partition {
+        partition_index,
         ..Default::default()
     };
-    let response = connection.call(&request)?;
-    let code = response.topics.first().map_or(0, |topic| topic.error_code);
-    if code == ErrorCode::TopicAlreadyExists.code() {
-        return Ok(());
-    }
-    let message = response
-        .topics
-        .into_iter()
-        .next()
-        .and_then(|it| it.error_message);
-    if let Some(message) = message.filter(|_| code != 0) {
-        let message = message.replace(char::is_control, " ");
-        return Err(Error::NotCreated {
-            topic: spec.name.to_owned(),
-            code,
-            message,
-        });
-    }
-    Error::check(ApiKey::CreateTopics, code)
-}
-
-pub(crate) fn back_off(topic: &str, code: i16, deadline: Monotonic) -> Result<(), Error> {
-    interrupt::check()?;
-    if clock::now() >= deadline {
-        return Err(Error::NotReady {
-            topic: topic.to_owned(),
-            code,
-        });
-    }
-    clock::sleep(READY_POLL_INTERVAL);
-    Ok(())
-}
-
-/// Returns a Metadata request for one topic that does not trigger auto-creation.
-pub(crate) fn metadata_request(name: &str) -> metadata::Request {
-    metadata::Request {
-        topics: Some(vec![metadata::RequestTopic {
-            name: Some(name.to_owned()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: false,
+    let topic = |it: &Topic| metadata::Topic {
+        name: Some(it.name.clone()),
+        partitions: (0..it.partitions).map(partition).collect(),
         ..Default::default()
+    };
+    let mut metadata = Metadata::default();
+    metadata.update(metadata::Response {
+        topics: topics.iter().map(topic).collect(),
+        ..Default::default()
+    });
+    metadata
+}
+
+/// Returns the partitions of connection `index`. If there are more connections than partitions,
+/// several connections share a partition.
+pub(crate) fn assigned_partitions(partitions: i32, connections: usize, index: usize) -> Vec<i32> {
+    let count = usize::try_from(partitions).unwrap_or_default();
+    let own = (0..partitions).skip(index % count.max(1));
+    own.step_by(connections).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_partition_is_assigned_to_a_connection() {
+        let shares = |partitions, connections: usize| -> Vec<Vec<i32>> {
+            let assigned_partitions = |index| assigned_partitions(partitions, connections, index);
+            (0..connections).map(assigned_partitions).collect()
+        };
+        assert_eq!(shares(5, 2), [vec![0, 2, 4], vec![1, 3]]);
+        assert_eq!(shares(2, 5), [[0], [1], [0], [1], [0]]);
+        assert_eq!(shares(1, 1), [[0]]);
     }
 }

@@ -7,18 +7,17 @@ use client::blocking::{Cluster, ClusterOptions, Producer, TransactionOptions};
 use client::producer::{ProducerOptions, TransactionProtocol};
 use record::NewRecord;
 use serde::Serialize;
-use serde_json::Value;
 use types::TransactionResult;
 
 use crate::error::Error;
 use crate::latency::Percentiles;
-use crate::report::{Environment, Since};
-use crate::run::{sample_at, with_topic};
-use crate::tally::{Tally, Volume, Window};
+use crate::report::{Header, Since};
+use crate::run::{sampled, with_topic};
+use crate::tally::{Counts, Volume, Window};
 use crate::topic::Topic;
 use crate::units::as_f64;
 use crate::usage::{Usage, Work};
-use crate::{args, clock, interrupt, security, threads};
+use crate::{args, clock, interrupt, security};
 
 /// The delay of Kafka's Java producer after `CONCURRENT_TRANSACTIONS`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -27,11 +26,8 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     /// The time from the end of the warm-up to the last commit.
     seconds: f64,
     commits: u64,
@@ -59,29 +55,22 @@ fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error>
     let producers = producers.collect::<Result<Vec<_>, _>>()?;
     let (probe, length) = (options.run.target.probe(), &options.run.length);
     let window = Window::new(clock::now(), length.warm_up(), length.measured());
-    let (tallies, first) = threads::run(
-        producers,
-        |producer| commit_until_end(producer, options, topic, &window),
-        || sample_at(probe, window.start),
-    )?;
-    let last = probe.sample()?;
-    let (tally, elapsed) = Tally::sum(&window, &tallies);
+    let commit = |producer| commit_until_end(producer, options, topic, &window);
+    let (per_thread, first, last) = sampled(probe, &window, producers, commit)?;
+    let (counts, elapsed) = Counts::sum(&window, &per_thread);
     let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
     let work = Work {
-        requests: tally.requests,
+        requests: counts.requests,
         bytes: 0,
     };
     Ok(Report {
-        work: "transactions",
-        label: options.run.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+        header: options.run.target.header("transactions", options)?,
         seconds,
-        commits: tally.requests,
-        commits_per_second: as_f64(tally.requests) / seconds,
-        records_per_second: as_f64(tally.volume.records) / seconds,
+        commits: counts.requests,
+        commits_per_second: as_f64(counts.requests) / seconds,
+        records_per_second: as_f64(counts.volume.records) / seconds,
         latency_since: Since::Sent,
-        latency: tally.latencies.percentiles(),
+        latency: counts.latencies.percentiles(),
         usage: Usage::between(&first, &last, work),
     })
 }
@@ -115,7 +104,7 @@ fn commit_until_end(
     options: &args::Transactions,
     topic: &Topic,
     window: &Window,
-) -> Result<Tally, Error> {
+) -> Result<Counts, Error> {
     let value = vec![b'x'; options.record_size.as_usize()];
     let records = options.records.get();
     let volume = Volume {
@@ -124,7 +113,7 @@ fn commit_until_end(
         bytes: 0,
     };
     let mut partitions = (0..topic.partitions).cycle();
-    let mut tally = Tally::new(window);
+    let mut counts = Counts::new();
     while clock::now() < window.end && !interrupt::is_set() {
         let began = clock::now();
         let record = NewRecord {
@@ -140,19 +129,16 @@ fn commit_until_end(
             }
         }
         producer.end_transaction(TransactionResult::Commit)?;
-        tally.count(volume, began, clock::now());
+        counts.count(window, volume, began, clock::now());
         // The commit has checked the outcomes.
         while producer.next_outcome().is_some() {}
     }
-    Ok(tally)
+    Ok(counts)
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.work)?;
-        if let Some(label) = &self.label {
-            write!(f, " [{label}]")?;
-        }
+        write!(f, "{}", self.header)?;
         writeln!(
             f,
             ": {:.0} commits/s, {:.0} records/s; {} commits in {:.2} s",

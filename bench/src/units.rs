@@ -5,14 +5,15 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
-use types::ByteCount;
+use types::{ByteCount, quantity};
 
-/// A size such as `64KiB`, `10GiB` or `900`. It is serialized as a number of bytes.
+/// A size as in the broker's configuration, such as `64KiB`, `1MB` or `900`. A single letter, as in
+/// `64K`, is a binary unit. It is serialized as a number of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Size(pub(crate) ByteCount);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected a number with an optional unit: B, KiB, MiB, GiB or TiB")]
+#[error("expected a number with an optional unit, such as 900, 64KiB or 1MB")]
 pub(crate) struct InvalidSize;
 
 impl Size {
@@ -25,19 +26,13 @@ impl FromStr for Size {
     type Err = InvalidSize;
 
     fn from_str(text: &str) -> Result<Self, InvalidSize> {
-        let digits_end = text.find(|c: char| !c.is_ascii_digit());
-        let (digits, unit) = text.split_at(digits_end.unwrap_or(text.len()));
-        let factor_bits = match unit.trim() {
-            "" | "B" => 0,
-            "KiB" | "K" | "k" => 10,
-            "MiB" | "M" => 20,
-            "GiB" | "G" => 30,
-            "TiB" | "T" => 40,
-            _ => return Err(InvalidSize),
+        let bytes = match text.trim_end() {
+            text if text.ends_with(['K', 'k', 'M', 'G', 'T']) => {
+                quantity::size(&format!("{text}iB"))
+            }
+            text => text.parse().ok().or_else(|| quantity::size(text)),
         };
-        let count: u64 = digits.parse().map_err(|_| InvalidSize)?;
-        let bytes = count.checked_mul(1 << factor_bits).ok_or(InvalidSize)?;
-        Ok(Self(ByteCount(bytes)))
+        bytes.map(|it| Self(ByteCount(it))).ok_or(InvalidSize)
     }
 }
 
@@ -109,7 +104,10 @@ mod tests {
         assert_eq!(bytes("64KiB"), Ok(65_536));
         assert_eq!(bytes("64 KiB"), Ok(65_536));
         assert_eq!(bytes("10GiB"), Ok(10 << 30));
-        for wrong in ["", "KiB", "1.5GiB", "-1", "64kb", "99999999999TiB"] {
+        assert_eq!(bytes("1.5GiB"), Ok(3 << 29));
+        assert_eq!(["64k", "1 M"].map(bytes), [Ok(65_536), Ok(1 << 20)]);
+        assert_eq!(["64kb", "1MB"].map(bytes), [Ok(64_000), Ok(1_000_000)]);
+        for wrong in ["", "KiB", "-1", "1.5", "1m", "1Mi", "99999999999TiB"] {
             assert_eq!(bytes(wrong), Err(InvalidSize), "{wrong:?}");
         }
     }

@@ -85,7 +85,8 @@ impl BrokerSample {
     }
 }
 
-fn parsed<T>(path: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Error> {
+/// Reads and parses a file in /proc.
+pub(crate) fn parsed<T>(path: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Error> {
     let error = |source| Error::Process {
         path: path.to_owned(),
         source,

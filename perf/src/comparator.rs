@@ -5,6 +5,8 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
+use perf::statistics::{interval, median};
+
 use crate::args::{self, Setup};
 use crate::builds::{Build, BuildFailure, Builds};
 use crate::cache::Cache;
@@ -18,7 +20,6 @@ use crate::pairs::Side;
 use crate::process::{Interrupt, unix_time};
 use crate::report::{Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario};
 use crate::repository::{Repository, Revision};
-use crate::statistics::{interval, median};
 use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
 
 /// The default numbers of pairs of runs.

@@ -1,8 +1,9 @@
 //! Combines the verdicts on several figures of a scenario, such as CPU time, latency and
 //! throughput, without raising the rate of false alarms.
 
+use perf::statistics::{pairs_min, real};
+
 use crate::pairs::Pairs;
-use crate::statistics::{pairs_min, real};
 use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
 
 /// One figure of a scenario, measured on both revisions.
@@ -57,7 +58,7 @@ pub(crate) fn overall(assessments: &[Assessment]) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statistics::Random;
+    use perf::statistics::Random;
 
     const NAMES: [&str; 4] = [
         "/broker/cpu_s_per_gib",

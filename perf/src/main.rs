@@ -33,7 +33,6 @@ mod pairs;
 mod process;
 mod report;
 mod repository;
-mod statistics;
 mod template;
 mod verdict;
 

@@ -7,13 +7,13 @@ const RESAMPLES: usize = 10_000;
 
 /// An interval of log-ratios.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Interval {
-    pub(crate) low: f64,
-    pub(crate) high: f64,
+pub struct Interval {
+    pub low: f64,
+    pub high: f64,
 }
 
 /// Returns the median, or `None` if there are no values.
-pub(crate) fn median(values: &[f64]) -> Option<f64> {
+pub fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     middle(&sorted)
@@ -21,7 +21,7 @@ pub(crate) fn median(values: &[f64]) -> Option<f64> {
 
 /// Returns the bootstrap confidence interval of the median. It misses the true median with
 /// probability `alpha`.
-pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
+pub fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
     let medians = bootstrap_medians(values, values.len(), |value, _| value)?;
     let tail = alpha / 2.0;
     Some(Interval {
@@ -35,9 +35,9 @@ pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
 ///
 /// `noise` holds log-ratios between runs of the same build. Their signs are arbitrary, so they are
 /// randomized.
-pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
+pub fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
     let medians = bootstrap_medians(noise, count, |value, random| {
-        if random.next() & 1 == 0 {
+        if random.bits() & 1 == 0 {
             value
         } else {
             -value
@@ -50,7 +50,7 @@ pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
 
 /// Returns the minimum number of pairs. With fewer, the probability that all of them fall on the
 /// same side of the true median exceeds `alpha`.
-pub(crate) fn pairs_min(alpha: f64) -> usize {
+pub fn pairs_min(alpha: f64) -> usize {
     let mut pairs = 1;
     let mut both_sides = 1.0;
     while both_sides > alpha && pairs < 64 {
@@ -107,16 +107,16 @@ fn middle(sorted: &[f64]) -> Option<f64> {
 }
 
 /// Converts a count to `f64`, saturating at `u32::MAX`.
-pub(crate) fn real(count: usize) -> f64 {
+pub fn real(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 /// SplitMix64. A fixed seed ensures that the same measurements always give the same verdict.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(pub(crate) u64);
+pub struct Random(pub u64);
 
 impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
+    pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -125,22 +125,20 @@ impl Random {
     }
 
     /// Returns a number in `0..end`. `end` must not be zero.
-    pub(crate) fn below(&mut self, end: usize) -> usize {
+    pub fn below(&mut self, end: usize) -> usize {
         let end = u128::try_from(end).expect("usize has at most 64 bits");
-        let wide = u128::from(self.next()) * end;
+        let wide = u128::from(self.bits()) * end;
         usize::try_from(wide >> 64).expect("the product's upper half is below the factor")
     }
-}
 
-#[cfg(test)]
-impl Random {
     /// Returns a number in [0, 1).
-    pub(crate) fn uniform(&mut self) -> f64 {
-        f64::from(u32::try_from(self.next() >> 32).unwrap()) / 4_294_967_296.0
+    pub fn uniform(&mut self) -> f64 {
+        let upper = u32::try_from(self.bits() >> 32).expect("32 bits are left");
+        f64::from(upper) / 4_294_967_296.0
     }
 
     /// Returns a standard normal sample, using the Box-Muller transform.
-    pub(crate) fn normal(&mut self) -> f64 {
+    pub fn normal(&mut self) -> f64 {
         let radius = (-2.0 * (1.0 - self.uniform()).ln()).sqrt();
         radius * (std::f64::consts::TAU * self.uniform()).cos()
     }

@@ -7,9 +7,8 @@
 //!   inconclusive  anything else; more pairs or a quieter machine would help
 //! ```
 
+use perf::statistics::{Interval, interval, median, pairs_min, visible};
 use serde::{Deserialize, Serialize};
-
-use crate::statistics::{Interval, interval, median, pairs_min, visible};
 
 /// The probability that a comparison of equally fast revisions has any false verdict.
 pub(crate) const ALPHA: f64 = 0.01;
@@ -87,7 +86,7 @@ impl Assessment {
         rule: Rule,
         scenarios: usize,
     ) -> Option<Self> {
-        let alpha = ALPHA / crate::statistics::real(scenarios.max(1));
+        let alpha = ALPHA / perf::statistics::real(scenarios.max(1));
         let middle = median(ratios)?;
         let Interval { low, high } = interval(ratios, alpha)?;
         let thresholds = noise
@@ -119,7 +118,7 @@ impl Assessment {
 mod tests {
     use super::*;
     use crate::pairs::Pairs;
-    use crate::statistics::Random;
+    use perf::statistics::Random;
 
     /// Log-ratios of CPU time between runs of one build, recorded on a machine with ten busy
     /// processes on two cores.

@@ -12,7 +12,6 @@ pub(crate) use groups::{Commit, Groups, Join, Large};
 pub(crate) use lab::{Floor, LoadOptions, MaxRate, Outputs, Report, RunWorkload, Sweep, Versus};
 pub(crate) use perf::ProducerPerf;
 pub(crate) use records::{
-    Capacity, Cold, Fetch, FetchSizes, Idle, OpenLoop, Pace, Produce, Reads, Transactions,
-    Unbatched,
+    Capacity, Cold, Fetch, Idle, OpenLoop, Pace, Produce, Reads, Transactions, Unbatched,
 };
 pub(crate) use shared::{Run, Target, TopicOptions};

@@ -5,15 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use types::ByteCount;
 
-use crate::batches::{Acks, Shape};
 use crate::units::Size;
+use crate::workload::{Acks, Consumer};
 
-use super::shared::{Length, Run, Target, TopicOptions};
-
-/// The time limit for filling a history topic.
-const FILL_SECONDS_MAX: u32 = 3600;
+use super::shared::{Run, Target, TopicOptions};
 
 /// Options of `produce`.
 #[derive(Clone, Debug, Args, Serialize)]
@@ -44,36 +40,6 @@ pub(crate) struct Produce {
     pub(crate) acks: Acks,
 }
 
-impl Produce {
-    /// Returns options that fill a history topic with large batches as fast as possible.
-    pub(crate) fn history(target: &Target, size: Size) -> Self {
-        Self {
-            run: Run {
-                target: target.clone(),
-                topic: TopicOptions::default(),
-                length: Length {
-                    seconds: FILL_SECONDS_MAX,
-                    warm_up: 0,
-                },
-            },
-            bytes: Some(size),
-            batch_size: Size(ByteCount::kib(512)),
-            record_size: Size(ByteCount::kib(1)),
-            connections: NonZeroUsize::MIN,
-            in_flight: NonZeroUsize::MIN.saturating_add(3),
-            batches_per_request: NonZeroUsize::MIN,
-            acks: Acks::All,
-        }
-    }
-
-    pub(crate) fn shape(&self) -> Shape {
-        Shape {
-            batch_size_max: self.batch_size.as_usize(),
-            record_size: self.record_size.as_usize(),
-        }
-    }
-}
-
 /// The assignment of partitions to fetch connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -96,11 +62,13 @@ pub(crate) struct FetchSizes {
 }
 
 impl FetchSizes {
-    /// The limits that tail consumers use.
-    pub(crate) const TAIL: Self = Self {
-        partition_max: Size(ByteCount::mib(1)),
-        answer_max: Size(ByteCount::mib(16)),
-    };
+    pub(crate) fn consumer(&self) -> Consumer {
+        Consumer {
+            partition_max: self.partition_max,
+            fetch_max: self.answer_max,
+            ..Consumer::default()
+        }
+    }
 }
 
 /// Options of `fetch`.
@@ -141,8 +109,7 @@ pub(crate) struct Unbatched {
     /// The number of connections, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value = "64")]
     pub(crate) connections: NonZeroUsize,
-    /// Threads to divide the connections among; each serves its connections round-robin [default:
-    /// one per core]
+    /// Threads to divide the connections among [default: one per core]
     #[arg(long, value_name = "COUNT")]
     pub(crate) threads: Option<NonZeroUsize>,
     /// Size of each record's value

@@ -79,10 +79,10 @@ fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
 pub(crate) struct Length {
     /// Measure for this long
     #[arg(long, default_value_t = 10)]
-    pub(super) seconds: u32,
+    seconds: u32,
     /// Generate load for this long before measuring
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    pub(super) warm_up: u32,
+    warm_up: u32,
 }
 
 impl Length {

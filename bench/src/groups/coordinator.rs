@@ -6,9 +6,11 @@ use types::ErrorCode;
 use wire::api::ApiKey;
 use wire::messages::{delete_groups, describe_groups, find_coordinator};
 
+use super::worker::Worker;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
+use crate::threads;
 
 /// The time to wait for the offsets topic to become available.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -19,24 +21,37 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The first version of FindCoordinator that accepts multiple keys.
 const BATCHED_VERSION: i16 = 4;
 
-/// Returns group IDs that are unique to this run.
-pub(crate) fn names(work: &str, count: usize) -> Vec<String> {
-    let run = clock::wall().0;
-    let name = |index| format!("bench-{work}-{run}-{index}");
-    (0..count).map(name).collect()
+/// Calls `run` with the workers of `count` new groups, whose `size` members are connected but have
+/// not joined. Afterwards, the members leave and the groups are deleted.
+pub(crate) fn with_groups<T>(
+    broker: &str,
+    work: &str,
+    (count, size): (usize, usize),
+    run: impl FnOnce(&mut [Worker]) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let now = clock::wall().0;
+    let names: Vec<_> = (0..count)
+        .map(|it| format!("bench-{work}-{now}-{it}"))
+        .collect();
+    wait_until_ready(&mut Connection::open(broker)?, &names)?;
+    let mut workers = Worker::connect_all(broker, &names, size)?;
+    let result = run(&mut workers)?;
+    threads::run(workers, |mut worker| worker.leave(), || Ok(()))?;
+    delete(&mut Connection::open(broker)?, &names)?;
+    Ok(result)
 }
 
 /// Waits until the broker can coordinate `groups`. On a new broker, this creates the offsets topic.
 ///
 /// Fails with the last error code after two minutes.
-pub(crate) fn wait_until_ready(
-    connection: &mut Connection,
-    groups: &[String],
-) -> Result<(), Error> {
+fn wait_until_ready(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     let deadline = clock::now().after(READY_TIMEOUT);
     loop {
         match probe(connection, groups) {
-            Err(Error::Rejected { code, .. }) if is_retriable(code) && clock::now() < deadline => {
+            Err(Error::Rejected { code, .. })
+                if ErrorCode::from_wire(code).is_some_and(ErrorCode::is_retriable)
+                    && clock::now() < deadline =>
+            {
                 clock::sleep(READY_POLL_INTERVAL);
             }
             outcome => return outcome,
@@ -70,7 +85,7 @@ fn probe(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
 }
 
 /// Deletes groups, which must be empty.
-pub(crate) fn delete(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
+fn delete(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     let response = connection.call(&delete_groups::Request {
         groups_names: groups.to_vec(),
     })?;
@@ -86,15 +101,4 @@ fn check(key: ApiKey, code: i16) -> Result<(), Error> {
         Some(ErrorCode::GroupIdNotFound) => Ok(()),
         _ => Error::check(key, code),
     }
-}
-
-fn is_retriable(code: i16) -> bool {
-    matches!(
-        ErrorCode::from_wire(code),
-        Some(
-            ErrorCode::CoordinatorLoadInProgress
-                | ErrorCode::CoordinatorNotAvailable
-                | ErrorCode::NotCoordinator
-        )
-    )
 }

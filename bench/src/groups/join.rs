@@ -7,44 +7,36 @@
 use std::fmt;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::args;
 use crate::clock;
-use crate::connection::Connection;
 use crate::error::Error;
-use crate::report::{Environment, Since};
+use crate::report::{Header, Since};
 use crate::threads;
 
-use super::coordinator;
+use super::coordinator::with_groups;
 use super::phase::{Phase, RebalanceStats};
-use super::worker::{self, Worker};
+use super::worker::Worker;
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     latency_since: Since,
     #[serde(flatten)]
     phase: Phase,
 }
 
 pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
-    let broker = &options.target.broker;
-    let names = coordinator::names("join", options.groups.get());
-    coordinator::wait_until_ready(&mut Connection::open(broker)?, &names)?;
-    let workers = Worker::connect_all(broker, &names, options.members.get())?;
-    let (workers, phase) = join(workers, &options.target)?;
-    worker::leave_all(workers)?;
-    coordinator::delete(&mut Connection::open(broker)?, &names)?;
+    let (target, sizes) = (
+        &options.target,
+        (options.groups.get(), options.members.get()),
+    );
+    let phase = with_groups(&target.broker, "join", sizes, |workers| {
+        join(workers, target)
+    })?;
     let report = Report {
-        work: "groups-join",
-        label: options.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+        header: options.target.header("groups-join", options)?,
         latency_since: Since::Due,
         phase,
     };
@@ -52,29 +44,21 @@ pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
 }
 
 /// Joins all groups at once, with one thread per worker.
-pub(crate) fn join(
-    workers: Vec<Worker>,
-    target: &args::Target,
-) -> Result<(Vec<Worker>, Phase), Error> {
+pub(crate) fn join(workers: &mut [Worker], target: &args::Target) -> Result<Phase, Error> {
     let probe = target.probe();
     let first = probe.sample()?;
     let due = clock::now();
-    let join = |mut worker: Worker| {
-        let stats = worker.join(due)?;
-        Ok((worker, stats))
-    };
-    let (joined, ()) = threads::run(workers, join, || Ok(()))?;
+    let (stats, ()) = threads::run(workers, |worker| worker.join(due), || Ok(()))?;
     let last = probe.sample()?;
-    let (workers, stats): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
     let mut sum = RebalanceStats::new(due);
     for stats in &stats {
         sum.merge(stats);
     }
-    Ok((workers, sum.phase(&first, &last)))
+    Ok(sum.phase(&first, &last))
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.work, self.phase)
+        write!(f, "{}: {}", self.header.work, self.phase)
     }
 }

@@ -7,27 +7,22 @@
 use std::fmt;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::args;
 use crate::clock;
-use crate::connection::Connection;
 use crate::error::Error;
-use crate::report::{Environment, Since};
+use crate::report::{Header, Since};
 use crate::usage::{Usage, Work};
 
-use super::coordinator;
+use super::coordinator::with_groups;
 use super::join;
-use super::phase::{Phase, RebalanceStats};
-use super::worker::{self, Worker};
+use super::phase::Phase;
+use super::worker::Worker;
 
 #[derive(Debug, Serialize)]
 struct Report {
-    work: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    options: Value,
-    environment: Environment,
+    #[serde(flatten)]
+    header: Header,
     /// The duration of both phases.
     seconds: f64,
     latency_since: Since,
@@ -41,51 +36,39 @@ struct Report {
 }
 
 pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
-    let broker = &options.target.broker;
-    let names = coordinator::names("large", 1);
-    coordinator::wait_until_ready(&mut Connection::open(broker)?, &names)?;
+    let (target, sizes) = (&options.target, (1, options.members.get()));
+    target.print(&with_groups(&target.broker, "large", sizes, |workers| {
+        measure(options, workers)
+    })?)
+}
+
+fn measure(options: &args::Large, workers: &mut [Worker]) -> Result<Report, Error> {
     let probe = options.target.probe();
-    let workers = Worker::connect_all(broker, &names, options.members.get())?;
     let first = probe.sample()?;
-    let (mut workers, join) = join::join(workers, &options.target)?;
-    let mut more = Vec::new();
+    let join = join::join(workers, &options.target)?;
     let before = probe.sample()?;
-    for worker in &mut workers {
-        for _ in 0..options.more.get() {
-            worker.add_member(0, Connection::open(broker)?)?;
-            more.push(worker.join_one_more(clock::now())?);
-        }
+    let mut add_member = || {
+        workers[0].connect_member(&options.target.broker)?;
+        workers[0].join(clock::now())
+    };
+    let mut more = add_member()?;
+    for _ in 1..options.more.get() {
+        more.merge(&add_member()?);
     }
     let last = probe.sample()?;
-    let more = sum(&more).phase(&before, &last);
-    worker::leave_all(workers)?;
-    coordinator::delete(&mut Connection::open(broker)?, &names)?;
-    let report = Report {
-        work: "groups-large",
-        label: options.target.label.clone(),
-        options: serde_json::to_value(options)?,
-        environment: Environment::here(),
+    Ok(Report {
+        header: options.target.header("groups-large", options)?,
         seconds: last.at.since(first.at).as_secs_f64(),
         latency_since: Since::Due,
         join,
-        more,
+        more: more.phase(&before, &last),
         usage: Usage::between(&first, &last, Work::default()),
-    };
-    options.target.print(&report)
-}
-
-/// Sums the statistics of consecutive rebalances.
-fn sum(rebalances: &[RebalanceStats]) -> RebalanceStats {
-    let mut rebalances = rebalances.iter();
-    let first = rebalances.next().expect("at least one member joins later");
-    let mut sum = first.clone();
-    rebalances.for_each(|stats| sum.merge(stats));
-    sum
+    })
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}, all at once: {}", self.work, self.join)?;
-        write!(f, "{}, one more each time: {}", self.work, self.more)
+        writeln!(f, "{}, all at once: {}", self.header.work, self.join)?;
+        write!(f, "{}, one more each time: {}", self.header.work, self.more)
     }
 }

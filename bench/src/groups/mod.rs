@@ -1,6 +1,6 @@
 //! `groups` benchmarks consumer group rebalances and offset commits.
 //!
-//! `group` is the protocol state machine and `worker` drives it over sockets. Every member has its
+//! `group` decides what its members send, and `worker` drives it over sockets. Every member has its
 //! own connection, because a pending JoinGroup blocks the requests behind it. There is one thread
 //! per core, and each group belongs to one thread. Threads wait with epoll, so a latency ends when
 //! the response arrives and not when a round-robin loop reaches it.

@@ -3,13 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use client::group::RequestBody;
 use serde::Serialize;
 use types::Monotonic;
 
 use crate::latency::{Latencies, Percentiles};
 use crate::usage::{Sample, Usage, Work};
-
-use super::group::Request;
 
 /// The number of requests that groups sent until they were stable, by API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -21,12 +20,12 @@ pub(crate) struct RequestCounts {
 }
 
 impl RequestCounts {
-    pub(crate) fn count(&mut self, request: &Request) {
+    pub(crate) fn count(&mut self, request: &RequestBody) {
         match request {
-            Request::Join(_) => self.joins += 1,
-            Request::Sync(_) => self.syncs += 1,
-            Request::Heartbeat(_) => self.heartbeats += 1,
-            Request::Leave(_) => {}
+            RequestBody::JoinGroup(_) => self.joins += 1,
+            RequestBody::SyncGroup(_) => self.syncs += 1,
+            RequestBody::Heartbeat(_) => self.heartbeats += 1,
+            _ => {}
         }
     }
 

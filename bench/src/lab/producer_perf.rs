@@ -10,10 +10,11 @@ use types::ByteCount;
 use super::testbed::{self, Plan, Testbed};
 use crate::args::{self, LoadOptions};
 use crate::error::Error;
-use crate::load::{Counts, Second};
+use crate::load::Second;
 use crate::output::RunResult;
 use crate::report::Throughput;
 use crate::security;
+use crate::tally::Counts;
 use crate::units::{Size, as_f64, mib};
 use crate::workload::{self, Rate, Workload};
 

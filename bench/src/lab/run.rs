@@ -113,10 +113,7 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
 pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     let mut results = Vec::new();
     for path in &options.results {
-        let text = fs::read_to_string(path).map_err(|source| Error::System {
-            action: format!("cannot read {}", path.display()),
-            source,
-        })?;
+        let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
         for (index, line) in text.lines().enumerate() {
             if line.trim().is_empty() {
                 continue;
@@ -191,8 +188,5 @@ fn write_files<R: Serialize>(outputs: &Outputs, results: &[R], csv: &str) -> Res
 }
 
 fn write_file(path: &Path, text: &str) -> Result<(), Error> {
-    fs::write(path, text).map_err(|source| Error::System {
-        action: format!("cannot write {}", path.display()),
-        source,
-    })
+    fs::write(path, text).map_err(Error::file("write", path))
 }

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
 
+use client::admin::NewTopic;
 use client::properties::Properties;
 use types::ErrorCode;
 
@@ -11,9 +12,9 @@ use crate::args::LoadOptions;
 use crate::error::Error;
 use crate::floor::{self, Floor};
 use crate::identity::Software;
-use crate::load::{self, Cluster, Job, Payload, Second, Topology};
+use crate::load::{Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
-use crate::topic::{self, Topic, TopicSpec};
+use crate::topic::{self, Topic};
 use crate::usage::Probe;
 use crate::workload::{self, Driver, Rate, Workload};
 use crate::{capacity, clock, interrupt, security};
@@ -125,15 +126,19 @@ impl<'a> Testbed<'a> {
     pub(crate) fn create(plan: &'a Plan) -> Result<Self, Error> {
         let partitions = i32::try_from(plan.workload.partitions.get()).unwrap_or(i32::MAX);
         let replicas = i16::try_from(plan.workload.replication_factor.get()).unwrap_or(i16::MAX);
-        Self::create_with_size(plan, partitions, replicas)
+        Self::create_with_size(plan, Some(partitions), Some(replicas))
     }
 
     /// Like [`Self::create`], but with the broker's default partition count and replication factor.
     pub(crate) fn create_with_defaults(plan: &'a Plan) -> Result<Self, Error> {
-        Self::create_with_size(plan, -1, -1)
+        Self::create_with_size(plan, None, None)
     }
 
-    fn create_with_size(plan: &'a Plan, partitions: i32, replicas: i16) -> Result<Self, Error> {
+    fn create_with_size(
+        plan: &'a Plan,
+        partitions: Option<i32>,
+        replication: Option<i16>,
+    ) -> Result<Self, Error> {
         let Plan {
             options,
             workload,
@@ -177,23 +182,20 @@ impl<'a> Testbed<'a> {
             }
         };
         let names: Vec<String> = (0..count).map(name).collect();
-        let configs: Vec<_> = workload.topic_config.clone().into_iter().collect();
         for name in &names {
             interrupt::check()?;
-            topic::create(
-                &mut connection,
-                &TopicSpec {
-                    name,
-                    partitions,
-                    replicas,
-                    configs: &configs,
-                },
-            )?;
+            let new = NewTopic {
+                name: name.clone(),
+                partitions,
+                replication,
+                configs: workload.topic_config.clone(),
+            };
+            topic::create(&mut connection, new)?;
             testbed
                 .temporary
                 .extend(options.topic.is_none().then(|| name.clone()));
         }
-        let (topics, topology) = load::wait_for_topics(&mut connection, &names)?;
+        let (topics, topology) = testbed.cluster.wait_for_topics(&mut connection, &names)?;
         testbed.topics = topics;
         testbed.cluster.add_brokers(&topology);
         Ok(testbed)
@@ -263,10 +265,11 @@ impl<'a> Testbed<'a> {
         interrupt::check()?;
         let topology = self
             .cluster
-            .retry(RETRY_TIMEOUT, |it| Topology::fetch(it, &self.topics))?;
+            .retry(RETRY_TIMEOUT, |it| self.cluster.topology(it, &self.topics))?;
         let job = Job {
             workload,
             records,
+            preset: None,
             cluster: &self.cluster,
             topics: &self.topics,
             topology: &topology,

@@ -1,13 +1,13 @@
 //! A non-blocking connection that buffers partial writes and reassembles response frames.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::net::TcpStream;
 
 use bytes::{Buf, Bytes, BytesMut};
-use types::limits::FRAME_SIZE_MAX;
 use wire::frame::LENGTH_SIZE;
 
+use crate::connection::{self, Connection};
 use crate::error::Error;
-use crate::socket::Socket;
 
 /// The maximum number of bytes per read.
 const READ_SIZE: usize = 4 << 10;
@@ -15,7 +15,7 @@ const READ_SIZE: usize = 4 << 10;
 /// A non-blocking socket with its send and receive buffers.
 #[derive(Debug)]
 pub(crate) struct Channel {
-    socket: Socket,
+    connection: Connection,
     /// The remainder of a partially written request.
     unsent: BytesMut,
     /// Received bytes that have not been returned as a frame yet.
@@ -23,30 +23,38 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Takes over a socket that has no request in flight.
-    pub(crate) fn new(socket: Socket) -> Result<Self, Error> {
-        socket.set_nonblocking()?;
+    /// Takes over a connection that has no request in flight.
+    pub(crate) fn new(mut connection: Connection) -> Result<Self, Error> {
+        connection.socket().set_blocking(false)?;
         Ok(Self {
-            socket,
+            connection,
             unsent: BytesMut::new(),
             received: BytesMut::new(),
         })
     }
 
-    pub(crate) fn socket(&self) -> &Socket {
-        &self.socket
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        self.connection.tcp()
+    }
+
+    /// Blocks until the broker has processed requests that get no response. It handles requests in
+    /// order, so the response to a later one shows that.
+    pub(crate) fn wait_until_processed(mut self) -> Result<(), Error> {
+        self.connection.socket().set_blocking(true)?;
+        self.connection.socket().write_all(&self.unsent)?;
+        let request = client::metadata::request(Some(&[]), false);
+        self.connection.call(&request).map(drop)
     }
 
     /// Writes `pieces` as one request and returns whether all of it was written. Call
     /// [`Self::flush`] to write the remainder.
-    pub(crate) fn send(&mut self, pieces: [&[u8]; 3]) -> io::Result<bool> {
+    pub(crate) fn send(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<bool> {
         assert!(
             self.unsent.is_empty(),
             "the previous request was fully written"
         );
         let size: usize = pieces.iter().map(|piece| piece.len()).sum();
-        let slices = pieces.map(IoSlice::new);
-        let mut written = zero_if_blocked(self.socket.write_vectored(&slices))?;
+        let mut written = zero_if_blocked(self.connection.socket().write_vectored(pieces))?;
         if written == size {
             return self.flush();
         }
@@ -61,25 +69,25 @@ impl Channel {
     /// Writes buffered bytes and returns whether the buffer is now empty.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
         while !self.unsent.is_empty() {
-            match zero_if_blocked(self.socket.write(&self.unsent))? {
+            match zero_if_blocked(self.connection.socket().write(&self.unsent))? {
                 0 => return Ok(false),
                 written => self.unsent.advance(written),
             }
         }
-        Ok(zero_if_blocked(self.socket.flush().map(|()| 1))? > 0)
+        Ok(zero_if_blocked(self.connection.socket().flush().map(|()| 1))? > 0)
     }
 
     /// Reads available bytes into the receive buffer.
     pub(crate) fn receive(&mut self) -> Result<(), Error> {
         let mut buffer = [0; READ_SIZE];
         loop {
-            match self.socket.read(&mut buffer) {
+            match self.connection.socket().read(&mut buffer) {
                 Ok(0) => return Err(Error::Disconnected),
                 Ok(count) => self.received.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error.into()),
             }
-            if !self.socket.has_buffered_data() {
+            if !self.connection.has_buffered_data() {
                 return Ok(());
             }
         }
@@ -90,13 +98,7 @@ impl Channel {
         let Some(length) = self.received.first_chunk::<LENGTH_SIZE>() else {
             return Ok(None);
         };
-        let length = i32::from_be_bytes(*length);
-        let size_max = FRAME_SIZE_MAX.as_usize();
-        let size = usize::try_from(length).ok().filter(|&it| it <= size_max);
-        let size = size.ok_or_else(|| Error::FrameTooLarge {
-            size: length.into(),
-            size_max,
-        })?;
+        let size = connection::frame_size(*length)?;
         if self.received.len() < LENGTH_SIZE + size {
             return Ok(None);
         }
@@ -115,7 +117,9 @@ fn zero_if_blocked(result: io::Result<usize>) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpListener;
+
+    use client::blocking::Socket;
 
     use super::*;
 
@@ -124,9 +128,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut server, _) = listener.accept().unwrap();
-        let mut channel = Channel::new(client.into()).unwrap();
+        let mut channel = Channel::new(Connection::new(Socket::plaintext(client), "")).unwrap();
         let middle = vec![7; 64 << 20];
-        assert!(!channel.send([b"head", &middle, b"tail"]).unwrap());
+        let pieces = [b"head", &middle[..], b"tail"].map(IoSlice::new);
+        assert!(!channel.send(&pieces).unwrap());
         let reader = std::thread::scope(|scope| {
             let reader = scope.spawn(|| {
                 let mut all = vec![0; middle.len() + 8];

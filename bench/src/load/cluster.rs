@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::ErrorCode;
+use types::{ErrorCode, Monotonic};
 use wire::api::ApiKey;
-use wire::messages::{list_offsets, metadata};
+use wire::messages::list_offsets;
 
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::interrupt;
-use crate::topic::{self, Topic};
+use crate::topic::Topic;
 
 /// The time to wait for new topics to become available.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -29,6 +29,8 @@ pub(crate) type PartitionKey = (usize, i32);
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     addresses: Vec<String>,
+    /// Set if every request goes to the first address, whatever the brokers advertise.
+    is_direct: bool,
 }
 
 /// A snapshot of the cluster's brokers and partition leaders.
@@ -46,7 +48,37 @@ impl Cluster {
         let addresses = addresses.split(',').map(|it| it.trim().to_owned());
         Self {
             addresses: addresses.filter(|it| !it.is_empty()).collect(),
+            is_direct: false,
         }
+    }
+
+    /// Returns a cluster of the one broker at `address`, which must lead every partition.
+    pub(crate) fn direct(address: &str) -> Self {
+        Self {
+            addresses: vec![address.to_owned()],
+            is_direct: true,
+        }
+    }
+
+    /// Requests the metadata of `topics` from one broker. A direct cluster fails with
+    /// [`Error::MultipleLeaders`] unless all partitions have the same leader.
+    pub(crate) fn topology(
+        &self,
+        connection: &mut Connection,
+        topics: &[Topic],
+    ) -> Result<Topology, Error> {
+        let mut topology = Topology::fetch(connection, topics)?;
+        if self.is_direct {
+            let first = topology.leaders.values().next();
+            let other = topology.leaders.iter().find(|it| Some(it.1) != first);
+            if let Some((&(_, partition), &leader)) = other {
+                return Err(Error::MultipleLeaders { partition, leader });
+            }
+            for address in topology.nodes.values_mut() {
+                address.clone_from(&self.addresses[0]);
+            }
+        }
+        Ok(topology)
     }
 
     /// Connects to the first reachable broker. If there is none, fails with the last broker's
@@ -92,7 +124,7 @@ impl Cluster {
         loop {
             let topology = self
                 .try_connect()
-                .and_then(|mut it| Topology::fetch(&mut it, &[]).ok());
+                .and_then(|mut it| self.topology(&mut it, &[]).ok());
             let found = topology.map_or(0, |it| it.nodes.len());
             if found >= count {
                 return Ok(());
@@ -114,12 +146,53 @@ impl Cluster {
         limit: Duration,
     ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
         self.retry(limit, |connection| {
-            let topology = Topology::fetch(connection, topics)?;
+            let topology = self.topology(connection, topics)?;
             if topology.leaders.len() < partition_count(topics) {
                 Error::check(ApiKey::Metadata, ErrorCode::LeaderNotAvailable.code())?;
             }
             topology.ends(topics)
         })
+    }
+
+    /// Waits until the leader of every partition of the named topics serves requests.
+    ///
+    /// Fails with [`Error::NotReady`] after two minutes.
+    pub(crate) fn wait_for_topics(
+        &self,
+        connection: &mut Connection,
+        names: &[String],
+    ) -> Result<(Vec<Topic>, Topology), Error> {
+        let deadline = clock::now().after(READY_TIMEOUT);
+        let mut topics = Vec::new();
+        for name in names {
+            topics.push(describe(connection, name, deadline)?);
+        }
+        loop {
+            let topology = self.topology(connection, &topics)?;
+            // Metadata can name a leader before that broker serves the partition.
+            let code = if topology.leaders.len() < partition_count(&topics) {
+                ErrorCode::LeaderNotAvailable.code()
+            } else {
+                match topology.ends(&topics) {
+                    Ok(_) => return Ok((topics, topology)),
+                    Err(Error::Rejected { code, .. }) => code,
+                    Err(error) if is_retriable(&error) => ErrorCode::LeaderNotAvailable.code(),
+                    Err(error) => return Err(error),
+                }
+            };
+            back_off(&topics[0].name, code, deadline)?;
+        }
+    }
+
+    /// Looks up an existing topic, without the long wait for a new one.
+    pub(crate) fn find_topic(
+        &self,
+        connection: &mut Connection,
+        name: &str,
+    ) -> Result<Topic, Error> {
+        let topic = describe(connection, name, clock::now().after(RETRY_INTERVAL))?;
+        self.topology(connection, std::slice::from_ref(&topic))?;
+        Ok(topic)
     }
 
     /// Adds the brokers in `topology`, in case the bootstrap brokers fail.
@@ -133,17 +206,9 @@ impl Cluster {
 }
 
 impl Topology {
-    /// Requests the metadata of `topics` from one broker.
-    pub(crate) fn fetch(connection: &mut Connection, topics: &[Topic]) -> Result<Self, Error> {
-        let name = |topic: &Topic| metadata::RequestTopic {
-            name: Some(topic.name.clone()),
-            ..Default::default()
-        };
-        let response = connection.call(&metadata::Request {
-            topics: Some(topics.iter().map(name).collect()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        })?;
+    fn fetch(connection: &mut Connection, topics: &[Topic]) -> Result<Self, Error> {
+        let names: Vec<&str> = topics.iter().map(|it| it.name.as_str()).collect();
+        let response = connection.call(&client::metadata::request(Some(&names), false))?;
         let mut topology = Self::default();
         for broker in response.brokers {
             topology
@@ -195,40 +260,11 @@ impl Topology {
 }
 
 /// Joins a host and a port. IPv6 addresses need brackets.
-pub(crate) fn address(host: &str, port: i32) -> String {
+fn address(host: &str, port: i32) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")
-    }
-}
-
-/// Waits until the leader of every partition of the named topics serves requests.
-///
-/// Fails with [`Error::NotReady`] after two minutes.
-pub(crate) fn wait_for_topics(
-    connection: &mut Connection,
-    names: &[String],
-) -> Result<(Vec<Topic>, Topology), Error> {
-    let deadline = clock::now().after(READY_TIMEOUT);
-    let mut topics = Vec::new();
-    for name in names {
-        topics.push(describe(connection, name, deadline)?);
-    }
-    loop {
-        let topology = Topology::fetch(connection, &topics)?;
-        // Metadata can name a leader before that broker serves the partition.
-        let code = if topology.leaders.len() < partition_count(&topics) {
-            ErrorCode::LeaderNotAvailable.code()
-        } else {
-            match topology.ends(&topics) {
-                Ok(_) => return Ok((topics, topology)),
-                Err(Error::Rejected { code, .. }) => code,
-                Err(error) if is_retriable(&error) => ErrorCode::LeaderNotAvailable.code(),
-                Err(error) => return Err(error),
-            }
-        };
-        topic::back_off(&topics[0].name, code, deadline)?;
     }
 }
 
@@ -240,12 +276,8 @@ fn partition_count(topics: &[Topic]) -> usize {
 }
 
 /// Polls Metadata until the broker knows the topic and its partitions.
-fn describe(
-    connection: &mut Connection,
-    name: &str,
-    deadline: types::Monotonic,
-) -> Result<Topic, Error> {
-    let request = topic::metadata_request(name);
+fn describe(connection: &mut Connection, name: &str, deadline: Monotonic) -> Result<Topic, Error> {
+    let request = client::metadata::request(Some(&[name]), false);
     loop {
         let response = connection.call(&request)?;
         let topic = response.topics.into_iter().next();
@@ -258,8 +290,19 @@ fn describe(
             });
         }
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
-        topic::back_off(name, code.unwrap_or(unknown), deadline)?;
+        back_off(name, code.unwrap_or(unknown), deadline)?;
     }
+}
+
+/// Pauses before another attempt, or fails with the topic's last error code after `deadline`.
+fn back_off(topic: &str, code: i16, deadline: Monotonic) -> Result<(), Error> {
+    interrupt::check()?;
+    if clock::now() >= deadline {
+        let topic = topic.to_owned();
+        return Err(Error::NotReady { topic, code });
+    }
+    clock::sleep(RETRY_INTERVAL);
+    Ok(())
 }
 
 /// Returns whether a retry, possibly on another broker, can succeed.
@@ -270,14 +313,5 @@ pub(crate) fn is_retriable(error: &Error) -> bool {
         }
         Error::Connect { .. } | Error::Connection(_) | Error::Disconnected => true,
         _ => false,
-    }
-}
-
-/// Returns `true` for success and `false` for a retriable error code. Fails on any other code.
-pub(crate) fn check(code: i16) -> Result<bool, Error> {
-    match Error::check(ApiKey::Produce, code) {
-        Ok(()) => Ok(true),
-        Err(error) if is_retriable(&error) => Ok(false),
-        Err(error) => Err(error),
     }
 }

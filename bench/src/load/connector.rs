@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::cluster::{Cluster, PartitionKey, Topology};
 use crate::clock;
 use crate::connection::Connection;
-use crate::error::Error;
 use crate::topic::Topic;
 
 /// The interval between Metadata requests.
@@ -71,7 +70,7 @@ impl Connector {
                 }
             }
             if let Some(topology) = self.fetch_topology(&mut control) {
-                pending = Self::resolve(pending, &topology, |thread, route| {
+                pending = Self::resolve(pending, &topology, Self::connect, |thread, route| {
                     // This fails only if the sender thread has exited.
                     drop(routes[thread].send(route));
                 });
@@ -85,7 +84,7 @@ impl Connector {
         if control.is_none() {
             *control = self.cluster.try_connect();
         }
-        let topology = Topology::fetch(control.as_mut()?, &self.topics);
+        let topology = self.cluster.topology(control.as_mut()?, &self.topics);
         if let Ok(topology) = &topology {
             self.cluster.add_brokers(topology);
         } else {
@@ -99,6 +98,7 @@ impl Connector {
     pub(crate) fn resolve(
         lookups: Vec<Lookup>,
         topology: &Topology,
+        mut connect: impl FnMut(&str) -> Option<Connection>,
         mut deliver: impl FnMut(usize, Route),
     ) -> Vec<Lookup> {
         let mut connected = BTreeSet::new();
@@ -114,7 +114,7 @@ impl Connector {
             let mut connection = None;
             if !is_connected {
                 if !unreachable.contains(&node) {
-                    connection = Self::connect(&topology.nodes[&node]).ok();
+                    connection = connect(&topology.nodes[&node]);
                 }
                 if connection.is_none() {
                     unreachable.insert(node);
@@ -136,7 +136,7 @@ impl Connector {
         remaining
     }
 
-    fn connect(address: &str) -> Result<Connection, Error> {
-        Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)
+    pub(crate) fn connect(address: &str) -> Option<Connection> {
+        Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT).ok()
     }
 }

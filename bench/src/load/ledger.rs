@@ -19,7 +19,7 @@ use types::Monotonic;
 use super::cluster::PartitionKey;
 
 /// The ledgers of all partitions of a run, shared by the sender threads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ledger(BTreeMap<PartitionKey, Mutex<Partition>>);
 
 #[derive(Debug, Default)]

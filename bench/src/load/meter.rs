@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use types::Monotonic;
 
-use crate::latency::Latencies;
-use crate::tally::{Volume, Window};
+use crate::tally::{Counts, Volume, Window};
 
 /// The reporting interval.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,34 +25,6 @@ pub(crate) enum Kind {
     Acked,
     /// The time until a consumer receives the record.
     EndToEnd,
-}
-
-/// Latencies and totals for a period of time.
-#[derive(Clone, Debug)]
-pub(crate) struct Counts {
-    pub(crate) latencies: Latencies,
-    pub(crate) requests: u64,
-    pub(crate) volume: Volume,
-    /// The time at which the last request was counted.
-    pub(crate) last: Monotonic,
-}
-
-impl Counts {
-    pub(crate) fn new() -> Self {
-        Self {
-            latencies: Latencies::new(),
-            requests: 0,
-            volume: Volume::default(),
-            last: Monotonic::ZERO,
-        }
-    }
-
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.latencies.merge(&other.latencies);
-        self.requests += other.requests;
-        self.volume.add(other.volume);
-        self.last = self.last.max(other.last);
-    }
 }
 
 /// One thread's counts for one second.

@@ -13,6 +13,8 @@ mod dispatcher;
 mod ledger;
 mod meter;
 mod payload;
+mod preset;
+mod reader;
 mod sender;
 mod session;
 #[cfg(test)]
@@ -21,8 +23,10 @@ mod subscriptions;
 mod tail;
 mod template;
 
-pub(crate) use cluster::{Cluster, Topology, wait_for_topics};
+pub(crate) use cluster::Cluster;
 pub(crate) use control::Drained;
-pub(crate) use meter::{Counts, INTERVAL, Second};
+pub(crate) use meter::{INTERVAL, Second};
 pub(crate) use payload::Payload;
+pub(crate) use preset::Preset;
+pub(crate) use reader::Reader;
 pub(crate) use session::{Job, Outage, Outcome};

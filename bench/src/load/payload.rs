@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::Read;
 
+use perf::statistics::Random;
+
 use crate::error::Error;
-use crate::statistics::Random;
 use crate::units::{as_f64, count};
 use crate::workload::Workload;
 
@@ -36,10 +37,7 @@ impl Payload {
         };
         let (size, mut bytes) = (workload.record_size.0.0, Vec::new());
         let read = File::open(path).and_then(|it| it.take(size + 1).read_to_end(&mut bytes));
-        read.map_err(|source| Error::System {
-            action: format!("cannot read the payload file {}", path.display()),
-            source,
-        })?;
+        read.map_err(Error::file("read the payload file", path))?;
         if count(bytes.len()) != size {
             return Err(Error::Invalid(format!(
                 "the payload file {} does not have the message size of {size} bytes",
@@ -55,11 +53,11 @@ impl Payload {
             Self::Fixed(bytes) => return value.copy_from_slice(bytes),
             Self::Random { ratio, pool } => (*ratio, *pool),
         };
-        let mut random = Random(Random(index.checked_rem(pool).unwrap_or(index)).next());
+        let mut random = Random(Random(index.checked_rem(pool).unwrap_or(index)).bits());
         let length = as_f64(count(value.len())) * ratio;
         for (at, eight) in (0..).step_by(8).zip(value.chunks_mut(8)) {
             let noise = if as_f64(at) < length {
-                random.next()
+                random.bits()
             } else {
                 0
             };

@@ -1,6 +1,7 @@
 //! A sender thread. It drives the connections of its producers, and sleeps until a batch is due or
 //! a response arrives.
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
@@ -18,10 +19,10 @@ use super::control::Control;
 use super::dispatcher::{Dispatcher, LoopMode, PendingBatch, Sent};
 use super::ledger::{Ack, Ledger};
 use super::meter::Meter;
+use super::preset::Preset;
 use super::template::{BatchTemplate, Contents, Envelope, Key, Sequenced};
-use crate::batches::Acks;
 use crate::clock;
-use crate::connection::Connection;
+use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
 use crate::interrupt;
 use crate::pacer::Slips;
@@ -29,6 +30,7 @@ use crate::poller::Poller;
 use crate::tally::{Volume, Window};
 use crate::topic::Topic;
 use crate::units;
+use crate::workload::Acks;
 
 /// The maximum number of requests to send before polling for responses.
 const BURST_MAX: usize = 64;
@@ -55,6 +57,8 @@ const STALL_MAX: Duration = Duration::from_mins(2);
 pub(crate) struct Flow {
     pub(crate) producer: usize,
     pub(crate) partition: PartitionKey,
+    /// The partitions that get a batch in each request. Only a preset has more than `partition`.
+    pub(crate) partitions: Vec<i32>,
     /// The keys that map to this partition. Empty if records have no keys.
     pub(crate) keys: Vec<Key>,
     /// Encoded for the leader's Produce version once the flow has a route.
@@ -97,6 +101,7 @@ struct Link {
 pub(crate) struct RunContext<'a> {
     pub(crate) topics: &'a [Topic],
     pub(crate) acks: Acks,
+    pub(crate) preset: Option<Preset>,
     pub(crate) control: &'a Control,
     pub(crate) ledger: &'a Ledger,
     /// The due time of the first record.
@@ -151,6 +156,8 @@ pub(crate) struct Sender<'a> {
     meter: Meter,
     connector: ConnectorHandle,
     unrouted_flows: usize,
+    /// The bytes of batches that may still be sent.
+    bytes_left: u64,
     /// The time of the last acknowledgement.
     progress_at: Monotonic,
     outcome: Outcome,
@@ -171,6 +178,7 @@ impl<'a> Sender<'a> {
             mode,
             dispatcher,
             unrouted_flows: flows.len(),
+            bytes_left: context.preset.map_or(u64::MAX, |it| it.bytes_max),
             flows,
             links: Vec::new(),
             template,
@@ -213,17 +221,17 @@ impl<'a> Sender<'a> {
         self.unrouted_flows -= 1;
         let version = self.links[link].as_ref().map_or(0, |it| it.version);
         let it = &mut self.flows[flow];
-        let (topic, partition) = (&self.context.topics[it.partition.0], it.partition.1);
-        it.envelope = Some(Envelope::new(topic, partition, self.context.acks, version)?);
+        let (topic, acks) = (&self.context.topics[it.partition.0], self.context.acks);
+        it.envelope = Some(Envelope::new(topic, &it.partitions, acks, version)?);
         self.dispatcher.attach(flow, link);
         Ok(())
     }
 
     fn open(&mut self, producer: usize, node: i32, connection: Connection) -> Result<usize, Error> {
         let version = connection.version(ApiKey::Produce)?;
-        let channel = Channel::new(connection.outgoing)?;
+        let channel = Channel::new(connection)?;
         let link = self.dispatcher.add_link();
-        self.poller.add(channel.socket(), link)?;
+        self.poller.add(channel.tcp(), link)?;
         self.links.push(Some(Link {
             channel,
             producer,
@@ -251,7 +259,7 @@ impl<'a> Sender<'a> {
             let now = clock::now();
             if now >= self.meter.rotate_at() {
                 self.meter.rotate(now);
-                self.expire_links(now);
+                self.expire_links(now)?;
                 self.check_progress(now)?;
             }
             if self.dispatcher.is_done(now) {
@@ -268,6 +276,10 @@ impl<'a> Sender<'a> {
                     self.disconnect(link, error)?;
                 }
             }
+        }
+        if self.context.preset.is_some() && self.context.acks == Acks::None {
+            let mut links = self.links.into_iter().flatten();
+            links.try_for_each(|it| it.channel.wait_until_processed())?;
         }
         self.meter.finish();
         self.outcome.slips = self.dispatcher.slips;
@@ -292,6 +304,9 @@ impl<'a> Sender<'a> {
     /// Sends a burst of due batches and returns whether more may be due.
     fn send_due(&mut self) -> Result<bool, Error> {
         for _ in 0..BURST_MAX {
+            if self.bytes_left == 0 {
+                self.dispatcher.stop();
+            }
             let Some((link, item)) = self.dispatcher.next(clock::now()) else {
                 return Ok(false);
             };
@@ -306,13 +321,15 @@ impl<'a> Sender<'a> {
             LoopMode::Open(_) => self.dispatcher.first_index(item),
             LoopMode::Closed(_) => nanos(item.since),
         };
+        self.bytes_left = self.bytes_left.saturating_sub(self.volume(item).bytes);
+        let timestamp = self.context.preset.and_then(|it| it.timestamp);
         let batch_records = self.mode.batch_records();
         let flow = &mut self.flows[item.flow];
         let link = self.links[index].as_mut().expect("the link is open");
         let contents = Contents {
             records: item.records,
             stamp,
-            now: clock::wall(),
+            now: timestamp.unwrap_or_else(clock::wall),
             sequenced: flow.sequenced(item.batch, batch_records),
         };
         let skipped = usize::try_from(item.batch.wrapping_mul(batch_records)).unwrap_or_default();
@@ -326,16 +343,14 @@ impl<'a> Sender<'a> {
             .envelope
             .as_mut()
             .expect("a routed flow has an envelope");
-        envelope.prepare(link.sent, batch.len());
+        let is_written = link.channel.send(&envelope.wrap(link.sent, batch));
         link.sent = link.sent.wrapping_add(1);
-        let is_written = link.channel.send([&envelope.head, batch, &envelope.tail]);
         let is_blocked = !matches!(is_written, Ok(true));
         self.dispatcher.sent(index, item, now, is_blocked);
         match is_written {
             Ok(true) => {}
             Ok(false) => {
-                let socket = link.channel.socket();
-                self.poller.watch_writes(socket, index, true)?;
+                self.poller.watch_writes(link.channel.tcp(), index, true)?;
             }
             Err(error) => return self.disconnect(index, error.into()),
         }
@@ -353,8 +368,7 @@ impl<'a> Sender<'a> {
             return Ok(());
         };
         if self.dispatcher.is_blocked(index) && link.channel.flush()? {
-            let socket = link.channel.socket();
-            self.poller.watch_writes(socket, index, false)?;
+            self.poller.watch_writes(link.channel.tcp(), index, false)?;
             self.dispatcher.unblocked(index);
         }
         link.channel.receive()?;
@@ -365,15 +379,19 @@ impl<'a> Sender<'a> {
             let api = ApiKey::Produce.api();
             let (header, body) = ResponseHeader::parse(&frame, api, link.version)?;
             if header.correlation_id != link.received {
-                return Err(Error::CorrelationMismatch {
+                return Err(Error::Client(client::Error::UnexpectedResponse {
                     got: header.correlation_id,
-                    want: link.received,
-                });
+                    want: Some(link.received),
+                }));
             }
             link.received = link.received.wrapping_add(1);
             let response = produce::Response::decode(&body, link.version)?;
-            let topic = response.responses.first();
-            let partition = topic.and_then(|topic| topic.partition_responses.first());
+            let partitions = response
+                .responses
+                .iter()
+                .flat_map(|it| &it.partition_responses);
+            // If a request has several partitions, any error stands for all of them.
+            let partition = partitions.min_by_key(|it| it.error_code == 0);
             let (Some(partition), Some(sent)) = (partition, self.dispatcher.oldest(index)) else {
                 return Err(Error::Usage("the broker sent an unexpected response"));
             };
@@ -418,7 +436,24 @@ impl<'a> Sender<'a> {
                 flow.epoch_start = item.batch;
                 Ok(false)
             }
-            _ => cluster::check(code),
+            _ => match Error::check(ApiKey::Produce, code) {
+                Err(error) if self.can_resend(&error) => Ok(false),
+                result => result.map(|()| true),
+            },
+        }
+    }
+
+    fn can_resend(&self, error: &Error) -> bool {
+        self.context.preset.is_none() && cluster::is_retriable(error)
+    }
+
+    /// Returns the size of the request that carries `item`.
+    fn volume(&self, item: PendingBatch) -> Volume {
+        let batches = units::count(self.flows[item.flow].partitions.len());
+        Volume {
+            batches,
+            records: batches * item.records,
+            bytes: batches * units::count(self.template.size(item.records)),
         }
     }
 
@@ -426,16 +461,11 @@ impl<'a> Sender<'a> {
     fn count(&mut self, sent: Sent, now: Monotonic) {
         self.progress_at = now;
         let window = &self.context.window;
-        let records = sent.item.records;
-        let volume = Volume {
-            batches: 1,
-            records,
-            bytes: units::count(self.template.size(records)),
-        };
+        let volume = self.volume(sent.item);
         self.context
             .control
             .acked
-            .fetch_add(records, Ordering::Relaxed);
+            .fetch_add(volume.records, Ordering::Relaxed);
         let first = self.dispatcher.first_index(sent.item);
         let from = match &self.mode {
             LoopMode::Open(batching) => batching.due(first, 0),
@@ -446,9 +476,9 @@ impl<'a> Sender<'a> {
         }
         self.meter.count(volume, now);
         if self.context.acks != Acks::None {
-            let meter = &mut self.meter;
+            let (meter, is_per_request) = (&mut self.meter, self.context.preset.is_some());
             self.mode.latencies(first, &sent, now, |latency, records| {
-                meter.record(latency, records);
+                meter.record(latency, if is_per_request { 1 } else { records });
             });
         }
     }
@@ -467,7 +497,7 @@ impl<'a> Sender<'a> {
     /// Closes a broken connection and looks up the leaders of its partitions. Fails if `error` is
     /// not retriable.
     fn disconnect(&mut self, link: usize, error: Error) -> Result<(), Error> {
-        if !cluster::is_retriable(&error) {
+        if !self.can_resend(&error) {
             return Err(error);
         }
         self.links[link] = None;
@@ -490,14 +520,18 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn expire_links(&mut self, now: Monotonic) {
+    fn expire_links(&mut self, now: Monotonic) -> Result<(), Error> {
+        let limit = self
+            .context
+            .preset
+            .map_or(REQUEST_TIMEOUT, |_| RESPONSE_TIMEOUT);
         for link in 0..self.links.len() {
             let oldest = self.dispatcher.oldest(link);
-            if oldest.is_some_and(|sent| now.since(sent.at) > REQUEST_TIMEOUT) {
-                let result = self.disconnect(link, Error::Disconnected);
-                result.expect("a disconnect is retriable");
+            if oldest.is_some_and(|sent| now.since(sent.at) > limit) {
+                self.disconnect(link, Error::Connection(ErrorKind::TimedOut.into()))?;
             }
         }
+        Ok(())
     }
 
     /// Records unacknowledged batches with the time that they have waited so far. Omitting them
@@ -548,6 +582,6 @@ impl<'a> Sender<'a> {
 }
 
 /// Converts a send time to the stamp used in a closed loop.
-pub(crate) fn nanos(at: Monotonic) -> u64 {
+fn nanos(at: Monotonic) -> u64 {
     u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,6 @@
 //! One run of a workload. Sets up the threads, starts them together and merges their results.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -11,28 +10,29 @@ use types::Monotonic;
 use wire::api::ApiKey;
 use wire::messages::init_producer_id;
 
-use super::batching::{Batching, Partitioning};
+use super::batching::{Batching, FlowSchedule, Partitioning};
 use super::cluster::{Cluster, PartitionKey, Topology};
 use super::connector::{Connector, Lookup, Route};
 use super::control::{Backlog, Control, Drained};
 use super::dispatcher::{Adaptive, Closed, Dispatcher, LoopMode};
 use super::ledger::{Balance, Ledger};
-use super::meter::{Collector, Counts, Kind, Meter, Second, ThreadSample};
+use super::meter::{Collector, Kind, Meter, Second, ThreadSample};
 use super::payload::Payload;
+use super::preset::Preset;
 use super::sender::{self, ConnectorHandle, DRAIN_TIMEOUT, Flow, RunContext, Sender};
-use super::subscriptions::{self, Groups, Progress};
+use super::subscriptions::{Groups, Progress};
 use super::tail::{Assignment, Tail};
-use super::template::{self, BatchTemplate, Key, RecordShape};
-use crate::batches::Acks;
+use super::template::{self, BatchTemplate, RecordShape};
 use crate::clock;
+use crate::connection::Connection;
 use crate::error::Error;
 use crate::interrupt;
 use crate::pacer::{Schedule, Slips};
-use crate::tally::Window;
+use crate::tally::{Counts, Window};
 use crate::threads;
 use crate::topic::{OffsetRange, Topic};
 use crate::usage::{Probe, Sample};
-use crate::workload::{Rate, Workload};
+use crate::workload::{Acks, Rate, Workload};
 
 /// The time limit for the requests before and after a run, which may meet a leader change.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,6 +54,8 @@ pub(crate) struct Job<'a> {
     pub(crate) workload: &'a Workload,
     /// If set, the run ends after this many records instead of after its duration.
     pub(crate) records: Option<u64>,
+    /// If set, it replaces the workload's producer count, warm-up and duration.
+    pub(crate) preset: Option<Preset>,
     pub(crate) cluster: &'a Cluster,
     pub(crate) topics: &'a [Topic],
     pub(crate) topology: &'a Topology,
@@ -131,8 +133,6 @@ struct Timing {
     start: Monotonic,
     mode: LoopMode,
     window: Window,
-    /// The number of records in a full batch.
-    full: u64,
 }
 
 impl Job<'_> {
@@ -142,15 +142,18 @@ impl Job<'_> {
         mut on_second: impl FnMut(&Second) -> Result<(), Error>,
     ) -> Result<Outcome, Error> {
         let workload = self.workload;
-        let shape = RecordShape {
-            value_size: workload.record_size.as_usize(),
-            keyed: workload.keys > 0,
-        };
-        let full = BatchTemplate::records_within(shape, workload.batch_size.as_usize())?;
+        let (shape, full) = self.batch_shape()?;
         let payload = Payload::of(workload)?;
-        let thread_count = threads::cores().min(self.producers());
+        let thread_count = self
+            .preset
+            .map_or_else(threads::cores, |it| it.threads)
+            .min(self.producers());
         let starts = self.cluster.ends(self.topics, SETUP_TIMEOUT)?;
-        let (control, ledger) = (Control::default(), Ledger::new(&starts));
+        // A preset resends nothing, so it saves the work of a ledger.
+        let ledger = self
+            .preset
+            .map_or_else(|| Ledger::new(&starts), |_| Ledger::default());
+        let control = Control::default();
         control.producing.store(thread_count, Ordering::Release);
         let identities = self.identities()?;
         let (commits, progress) = mpsc::channel();
@@ -160,23 +163,26 @@ impl Job<'_> {
             let groups = Groups::join(self.cluster, self.topics, workload)?;
             workers.push(Worker::Groups(Box::new(groups), progress));
         }
-        let (flow_count, routes) = self.initial_routes(thread_count)?;
-        let usual = self.timing(full, flow_count).mode.batch_records();
+        let usual = self.timing(full, 0).mode.batch_records();
+        let flows = self.flows(full, usual, &identities);
+        let routes = self.initial_routes(&flows, thread_count)?;
         let sizes = (usual, if workload.adaptive { full } else { usual });
         let template = BatchTemplate::new(shape, sizes, &payload, workload.compression)?;
-        let timing = self.timing(full, flow_count);
+        let timing = self.timing(full, flows.len());
         let (mode, window) = (timing.mode, timing.window);
+        let drain = self.preset.map_or(DRAIN_TIMEOUT, |_| FOREVER);
         let context = RunContext {
             topics: self.topics,
             acks: workload.acks,
+            preset: self.preset,
             control: &control,
             ledger: &ledger,
             start: timing.start,
             window,
-            deadline: window.end.after(DRAIN_TIMEOUT),
+            deadline: window.end.after(drain),
         };
         let (sample_sender, samples) = mpsc::channel();
-        let plans = self.sender_plans(thread_count, &timing, &identities);
+        let plans = self.sender_plans(flows, thread_count, &timing, full);
         workers.extend(self.senders((context, mode), plans, routes, &template, &sample_sender)?);
         let mut meters = thread_count;
         for assignments in self.consumers(&starts) {
@@ -196,6 +202,20 @@ impl Job<'_> {
             },
         )?;
         self.summarize(results, totals, last, &context)
+    }
+
+    /// Returns the layout of the records, and their number in a full batch.
+    fn batch_shape(&self) -> Result<(RecordShape, u64), Error> {
+        let shape = RecordShape {
+            value_size: self.workload.record_size.as_usize(),
+            keyed: self.workload.keys > 0,
+        };
+        let batch_size = self.workload.batch_size.as_usize();
+        let full = match self.preset {
+            Some(_) => Preset::batch_records(shape, batch_size)?,
+            None => BatchTemplate::records_within(shape, batch_size)?.max(1),
+        };
+        Ok((shape, full))
     }
 
     /// Creates the sender threads' state, and the connector that serves them.
@@ -266,16 +286,18 @@ impl Job<'_> {
         Ok(identities)
     }
 
-    /// Samples resource usage. The brokers' usage is left out once one of them has exited.
+    /// Samples resource usage. Once a broker has exited, a workload leaves out the brokers' usage.
     fn sample(&self) -> Result<Sample, Error> {
-        self.probe
-            .sample()
-            .or_else(|_| Probe { brokers: &[] }.sample())
+        match self.probe.sample() {
+            Err(_) if self.preset.is_none() => Probe { brokers: &[] }.sample(),
+            result => result,
+        }
     }
 
     /// Returns the total number of producers, across all topics.
     fn producers(&self) -> usize {
-        self.topics.len() * usize::from(self.workload.producers.get())
+        let per_topic = usize::from(self.workload.producers.get());
+        self.topics.len() * self.preset.map_or(per_topic, |it| it.producers)
     }
 
     fn partitions(&self) -> usize {
@@ -297,12 +319,11 @@ impl Job<'_> {
         let workload = self.workload;
         let flows = u32::try_from(flows).unwrap_or(u32::MAX);
         let start = clock::now().after(START_DELAY + START_DELAY_PER_FLOW * flows);
-        let duration = if workload.has_backlog() {
-            FOREVER
-        } else {
-            workload.duration()
+        let mut window = match self.preset {
+            Some(preset) => Window::new(start, preset.warm_up, preset.duration),
+            None if workload.has_backlog() => Window::new(start, workload.warm_up(), FOREVER),
+            None => Window::new(start, workload.warm_up(), workload.duration()),
         };
-        let mut window = Window::new(start, workload.warm_up(), duration);
         let mode = match workload.rate {
             Rate::PerSecond(rate_per_second) => {
                 let schedule = Schedule {
@@ -337,100 +358,106 @@ impl Job<'_> {
             start,
             mode,
             window,
-            full,
         }
     }
 
-    /// Lists the producer and partition of every flow. Partitions that no key maps to are skipped.
-    fn flow_keys(&self) -> Vec<(usize, (usize, i32))> {
-        let keys = self.keys();
+    /// Lists every flow with its schedule. Partitions that no key maps to are skipped. A batch has
+    /// `usual` records, and at most `full`.
+    fn flows(&self, full: u64, usual: u64, identities: &[(i64, i16)]) -> Vec<(Flow, FlowSchedule)> {
+        let keys = template::keys_by_partition(self.workload.keys, self.partitions());
         let mut flows = Vec::new();
         for producer in 0..self.producers() {
-            let topic = producer % self.topics.len();
-            for partition in 0..self.partitions() {
-                if keys.as_ref().is_none_or(|keys| !keys[partition].is_empty()) {
-                    let partition = i32::try_from(partition).unwrap_or(i32::MAX);
-                    flows.push((producer, (topic, partition)));
+            let index = producer % self.topics.len();
+            let topic = &self.topics[index];
+            let requests: Vec<Vec<i32>> = match &self.preset {
+                Some(preset) => preset.requests(topic, producer),
+                None => (0..self.topics[0].partitions).map(|it| vec![it]).collect(),
+            };
+            let partitioning = Partitioning {
+                partitions: requests.len(),
+                ..self.partitioning(full)
+            };
+            for (turn, (partitions, keys)) in requests.into_iter().zip(&keys).enumerate() {
+                if partitioning.keyed && keys.is_empty() {
+                    continue;
                 }
+                let flow = Flow {
+                    producer,
+                    partition: (index, partitions[0]),
+                    partitions,
+                    keys: keys.clone(),
+                    envelope: None,
+                    identity: identities.get(producer).copied(),
+                    epoch_start: 0,
+                };
+                flows.push((flow, partitioning.flow_schedule(producer, turn, usual)));
             }
         }
         flows
     }
 
-    fn keys(&self) -> Option<Vec<Vec<Key>>> {
-        let count = NonZeroU32::new(self.workload.keys)?;
-        Some(template::keys_by_partition(count.get(), self.partitions()))
-    }
-
     /// Connects every producer to the leaders of its partitions.
-    fn initial_routes(&self, threads: usize) -> Result<(usize, Vec<(usize, Route)>), Error> {
-        let mut flows = vec![0; threads];
-        let lookup = |(producer, partition)| {
-            let thread = producer % threads;
-            flows[thread] += 1;
+    fn initial_routes(
+        &self,
+        flows: &[(Flow, FlowSchedule)],
+        threads: usize,
+    ) -> Result<Vec<(usize, Route)>, Error> {
+        let mut counts = vec![0; threads];
+        let lookup = |(flow, _): &(Flow, _)| {
+            let thread = flow.producer % threads;
+            counts[thread] += 1;
             Lookup {
                 thread,
-                flow: flows[thread] - 1,
-                producer,
-                partition,
+                flow: counts[thread] - 1,
+                producer: flow.producer,
+                partition: flow.partition,
                 connected: Vec::new(),
             }
         };
-        let lookups: Vec<Lookup> = self.flow_keys().into_iter().map(lookup).collect();
-        let mut routes = Vec::new();
-        let count = lookups.len();
-        let left = Connector::resolve(lookups, self.topology, |thread, route| {
+        let lookups = flows.iter().map(lookup).collect();
+        let (mut routes, mut failure) = (Vec::new(), None);
+        let connect = |address: &str| match self.preset {
+            Some(_) => Connection::open(address)
+                .map_err(|it| failure = Some(it))
+                .ok(),
+            None => Connector::connect(address),
+        };
+        let left = Connector::resolve(lookups, self.topology, connect, |thread, route| {
             routes.push((thread, route));
         });
         match left.first() {
-            None => Ok((count, routes)),
-            Some(lookup) => Err(Error::NoLeader {
+            None => Ok(routes),
+            Some(lookup) => Err(failure.unwrap_or_else(|| Error::NoLeader {
                 partition: lookup.partition.1,
                 topic: self.topics[lookup.partition.0].name.clone(),
-            }),
+            })),
         }
     }
 
     fn sender_plans(
         &self,
+        flows: Vec<(Flow, FlowSchedule)>,
         threads: usize,
         timing: &Timing,
-        identities: &[(i64, i16)],
+        full: u64,
     ) -> Vec<SenderPlan> {
-        let partitioning = self.partitioning(timing.full);
         let adaptive = self.workload.adaptive.then_some(Adaptive {
             in_flight_max: self.workload.in_flight.get(),
-            records_max: timing.full,
-            is_keyed: partitioning.keyed,
+            records_max: full,
+            is_keyed: self.workload.keys > 0,
         });
-        let keys = self.keys();
-        let mut flows: Vec<Vec<Flow>> = Vec::new();
-        flows.resize_with(threads, Vec::new);
-        let mut flow_schedules = vec![Vec::new(); threads];
-        for (producer, key) in self.flow_keys() {
-            let partition = usize::try_from(key.1).unwrap_or_default();
-            let thread = producer % threads;
-            let records = timing.mode.batch_records();
-            flow_schedules[thread].push(partitioning.flow_schedule(producer, partition, records));
-            flows[thread].push(Flow {
-                producer,
-                partition: key,
-                keys: keys
-                    .as_ref()
-                    .map_or_else(Vec::new, |it| it[partition].clone()),
-                envelope: None,
-                identity: identities.get(producer).copied(),
-                epoch_start: 0,
-            });
+        let mut per_thread: Vec<(Vec<Flow>, Vec<FlowSchedule>)> = Vec::new();
+        per_thread.resize_with(threads, Default::default);
+        for flow in flows {
+            per_thread[flow.0.producer % threads].extend([flow]);
         }
-        let sender_plans = flows.into_iter().zip(flow_schedules).enumerate();
         let plan = |(thread, (flows, flow_schedules))| {
             let mode = timing.mode.for_thread(thread, threads);
             let mut dispatcher = Dispatcher::new(mode, timing.window.start, flow_schedules);
             dispatcher.adaptive = adaptive;
             SenderPlan { flows, dispatcher }
         };
-        sender_plans.map(plan).collect()
+        per_thread.into_iter().enumerate().map(plan).collect()
     }
 
     /// Distributes the consumers of all subscriptions over threads.
@@ -445,10 +472,10 @@ impl Job<'_> {
                 start: starts.get(&(topic, partition)).copied().unwrap_or_default(),
                 end: i64::MAX,
             };
-            let partitions =
-                subscriptions::partitions_of(&self.topics[topic], consumers, consumer % consumers);
-            if !partitions.is_empty() {
-                let ranges = partitions.into_iter().map(range).collect();
+            // Consumers beyond the partition count stay idle.
+            let partitions = (0..self.topics[topic].partitions).skip(consumer % consumers);
+            let ranges: Vec<_> = partitions.step_by(consumers).map(range).collect();
+            if !ranges.is_empty() {
                 assignments.push(Assignment {
                     consumer,
                     topic,
@@ -521,7 +548,7 @@ impl Job<'_> {
         last: Sample,
         context: &RunContext<'_>,
     ) -> Result<Outcome, Error> {
-        if totals.acked.requests == 0 {
+        if totals.acked.requests == 0 && self.preset.is_none() {
             interrupt::check()?;
             return Err(Error::NothingMeasured);
         }
@@ -558,7 +585,7 @@ impl Job<'_> {
                 WorkerResult::Read(unread) => outcome.unread += unread,
             }
         }
-        if self.workload.acks != Acks::None {
+        if self.workload.acks != Acks::None && self.preset.is_none() {
             outcome.lost_and_duplicated = self.audit(ledger).map(|it| {
                 // Any surplus beyond the resent records was written by somebody else.
                 (

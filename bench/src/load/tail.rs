@@ -10,18 +10,17 @@ use std::time::Duration;
 use record::{Batch, DECOMPRESSED_SIZE_MAX, Records};
 use types::{ErrorCode, Monotonic};
 
-use super::cluster::{self, Cluster, PartitionKey, Topology};
+use super::cluster::{self, Cluster};
 use super::dispatcher::LoopMode;
 use super::meter::Meter;
+use super::reader::Reader;
 use super::sender::RunContext;
 use super::subscriptions::Progress;
 use super::template::BatchTemplate;
-use crate::args::FetchSizes;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::poller::Poller;
-use crate::reader::Reader;
 use crate::tally::Volume;
 use crate::topic::OffsetRange;
 use crate::units;
@@ -69,8 +68,8 @@ pub(crate) struct Tail<'a> {
     fetchers: Vec<Option<Fetcher>>,
     /// Assignments that need a connection.
     pending: Vec<Assignment>,
-    /// The final end offsets, fetched after all senders have finished.
-    ends: Option<BTreeMap<PartitionKey, i64>>,
+    /// Set once the final end offsets are known, after all senders have finished.
+    has_ends: bool,
     poller: Poller,
     meter: Meter,
 }
@@ -94,7 +93,7 @@ impl<'a> Tail<'a> {
             is_truncated: false,
             fetchers: Vec::new(),
             pending: assignments,
-            ends: None,
+            has_ends: false,
             poller: Poller::new()?,
             meter,
         })
@@ -112,7 +111,7 @@ impl<'a> Tail<'a> {
             let deadline = self.context.deadline.after(GRACE);
             self.connect_pending()?;
             self.resume()?;
-            if self.ends.is_none() && self.context.control.producing.load(Ordering::Acquire) == 0 {
+            if !self.has_ends && self.context.control.producing.load(Ordering::Acquire) == 0 {
                 self.find_ends()?;
             }
             let is_done = self.pending.is_empty() && self.fetchers.iter().all(Option::is_none);
@@ -236,7 +235,7 @@ impl<'a> Tail<'a> {
         }
         let topics = self.context.topics;
         let topology = self.cluster.try_connect();
-        let topology = topology.and_then(|mut it| Topology::fetch(&mut it, topics).ok());
+        let topology = topology.and_then(|mut it| self.cluster.topology(&mut it, topics).ok());
         let Some(topology) = topology else {
             return Ok(());
         };
@@ -278,16 +277,11 @@ impl<'a> Tail<'a> {
         let connection = Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)?;
         let topic = &self.context.topics[assignment.topic];
         let ranges = assignment.ranges.clone();
-        let sizes = FetchSizes {
-            partition_max: self.settings.partition_max,
-            answer_max: self.settings.fetch_max,
-        };
-        let mut reader = Reader::new(connection, topic, &sizes, ranges)?;
-        reader.wait_for(self.settings.fetch_min, self.settings.wait_ms);
+        let mut reader = Reader::new(connection, topic, self.settings, ranges);
         if reader.is_drained() {
             return Ok(());
         }
-        self.poller.add(reader.socket(), self.fetchers.len())?;
+        self.poller.add(reader.tcp(), self.fetchers.len())?;
         reader.send()?;
         self.fetchers.push(Some(Fetcher {
             consumer: assignment.consumer,
@@ -321,7 +315,7 @@ impl<'a> Tail<'a> {
                 range.end = end.copied().unwrap_or(range.end);
             }
         }
-        self.ends = Some(ends);
+        self.has_ends = true;
         Ok(())
     }
 }

@@ -1,6 +1,8 @@
 //! Reusable Produce requests. One batch is patched in place for each send, and each partition has a
 //! pre-encoded envelope around it.
 
+use std::io::IoSlice;
+
 use bytes::Bytes;
 use record::{BATCH_HEADER_SIZE, Batch, BatchBuilder, Compression, LENGTH_END, NewRecord, Records};
 use types::TimestampMs;
@@ -9,15 +11,22 @@ use wire::messages::produce;
 use wire::primitive::Text;
 
 use super::payload::Payload;
-use crate::batches::{Acks, PRODUCE_TIMEOUT_MS};
-use crate::connection::{CLIENT_ID, CORRELATION_AT};
+use crate::connection::CLIENT_ID;
 use crate::error::Error;
+use crate::topic::Topic;
+use crate::workload::Acks;
+
+/// The time that a broker may wait for replicas to acknowledge.
+const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+
+/// The position of the correlation ID in a frame, after the length, API key and version.
+const CORRELATION_AT: std::ops::Range<usize> = 8..12;
 
 /// The length of a key, in decimal digits.
 const KEY_SIZE: usize = 8;
 
 /// The length of the stamp at the start of the first value. The stamp is the record's schedule
-/// index, or its send time in a closed loop.
+/// index, or its send time in a closed loop. A shorter value has no stamp.
 const STAMP_SIZE: usize = 8;
 
 /// The position of the checksum, which covers everything after it. See
@@ -80,7 +89,7 @@ pub(crate) struct BatchTemplate {
     bytes: Vec<u8>,
     /// The position after each record.
     ends: Vec<usize>,
-    stamp_at: usize,
+    stamp_at: Option<usize>,
     keys_at: Vec<usize>,
     suffix_crc: SuffixCrc,
     compression: Compression,
@@ -120,14 +129,14 @@ impl SuffixCrc {
 }
 
 impl BatchTemplate {
-    /// Returns the number of records that fit in `batch_size` bytes, or 1 if none fits.
+    /// Returns the number of records that fit in `batch_size` bytes, which may be 0.
     pub(crate) fn records_within(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
         let mut builder = BatchBuilder::new(Compression::None);
         let value = vec![0; shape.value_size];
         loop {
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
             if builder.uncompressed_size() > batch_size {
-                return Ok(u64::from(builder.record_count()).saturating_sub(1).max(1));
+                return Ok(u64::from(builder.record_count()) - 1);
             }
         }
     }
@@ -139,13 +148,10 @@ impl BatchTemplate {
         payload: &Payload,
         compression: Compression,
     ) -> Result<Self, Error> {
-        if shape.value_size < STAMP_SIZE {
-            return Err(Error::Usage("the record size must be at least 8 bytes"));
-        }
         let (mut ends, mut usual_end) = (Vec::new(), 0);
         let mut value = vec![0; shape.value_size];
         let mut builder = BatchBuilder::new(Compression::None);
-        let (mut stamp_at, mut keys_at) = (0, Vec::new());
+        let (mut stamp_at, mut keys_at) = (None, Vec::new());
         for index in 0..records {
             payload.fill(index, &mut value);
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
@@ -155,8 +161,8 @@ impl BatchTemplate {
             if index < usual {
                 usual_end = builder.uncompressed_size();
             }
-            if index == 0 {
-                stamp_at = value_at;
+            if index == 0 && value.len() >= STAMP_SIZE {
+                stamp_at = Some(value_at);
             }
             if shape.keyed {
                 keys_at.push(value_at - varint_size(value.len()) - KEY_SIZE);
@@ -166,7 +172,7 @@ impl BatchTemplate {
         let changed = if shape.keyed {
             usual_end
         } else {
-            stamp_at + STAMP_SIZE
+            stamp_at.map_or(BATCH_HEADER_SIZE, |at| at + STAMP_SIZE)
         };
         Ok(Self {
             suffix_crc: SuffixCrc::new(&bytes[..usual_end], changed),
@@ -194,8 +200,9 @@ impl BatchTemplate {
         let length = i32::try_from(size - LENGTH_END).expect("the builder limits the size");
         let count = i32::try_from(contents.records).expect("the builder limits the count");
         let bytes = &mut self.bytes[..size];
-        bytes[self.stamp_at..self.stamp_at + STAMP_SIZE]
-            .copy_from_slice(&contents.stamp.to_be_bytes());
+        if let Some(at) = self.stamp_at {
+            bytes[at..at + STAMP_SIZE].copy_from_slice(&contents.stamp.to_be_bytes());
+        }
         for (&at, key) in self.keys_at.iter().take_while(|&&at| at < size).zip(keys) {
             bytes[at..at + KEY_SIZE].copy_from_slice(key);
         }
@@ -284,82 +291,85 @@ pub(crate) fn keys_by_partition(count: u32, partitions: usize) -> Vec<Vec<Key>> 
     keys
 }
 
-/// The bytes before and after the batch in a Produce request for one partition.
+/// The bytes around the batches in a Produce request, which sends the same batch to each of its
+/// partitions.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelope {
     /// Includes the length prefix.
-    pub(crate) head: Vec<u8>,
-    pub(crate) tail: Vec<u8>,
-    /// The position of the batch's length, which ends the head.
-    length_at: usize,
+    head: Vec<u8>,
+    /// The encoded length that precedes each batch.
+    length: Vec<u8>,
+    /// The bytes that follow each batch.
+    tails: Vec<Vec<u8>>,
     is_compact: bool,
 }
 
 impl Envelope {
-    /// Encodes a request with one batch and then removes the batch.
+    /// Encodes a request and then removes its batches.
     pub(crate) fn new(
-        topic: &crate::topic::Topic,
-        partition: i32,
+        topic: &Topic,
+        partitions: &[i32],
         acks: Acks,
         version: i16,
     ) -> Result<Self, Error> {
         const BATCH: &[u8] = b"a placeholder for the batch";
+        let data = |&index| produce::PartitionData {
+            index,
+            records: Some(Bytes::from_static(BATCH)),
+        };
         let request = produce::Request {
             acks: acks.wire(),
             timeout_ms: PRODUCE_TIMEOUT_MS,
             topic_data: vec![produce::TopicData {
                 name: topic.name.clone(),
                 topic_id: topic.id,
-                partition_data: vec![produce::PartitionData {
-                    index: partition,
-                    records: Some(Bytes::from_static(BATCH)),
-                }],
+                partition_data: partitions.iter().map(data).collect(),
             }],
             ..Default::default()
         };
         let client_id = Text::new(Bytes::from_static(CLIENT_ID.as_bytes()));
-        let mut head: Vec<u8> = Vec::new();
-        for piece in frame::request(&request, version, 0, client_id.as_ref())? {
-            head.extend_from_slice(&piece);
-        }
-        // Only empty tagged field sections follow the batch.
-        let end = (0..TAIL_SIZE_MAX)
-            .filter_map(|tail| head.len().checked_sub(tail))
-            .find(|&end| head[..end].ends_with(BATCH))
-            .expect("the batch is near the end of the request");
-        let tail = head.split_off(end);
+        let mut head = frame::request(&request, version, 0, client_id.as_ref())?.concat();
         let is_compact = version >= COMPACT_VERSION;
-        let length_at = end - BATCH.len() - if is_compact { 1 } else { size_of::<i32>() };
+        let mut tails = vec![Vec::new(); partitions.len()];
+        for tail in tails.iter_mut().rev() {
+            let at = head.windows(BATCH.len()).rposition(|it| it == BATCH);
+            let at = at.expect("each partition has a batch");
+            *tail = head.split_off(at + BATCH.len());
+            head.truncate(at - if is_compact { 1 } else { size_of::<i32>() });
+        }
         Ok(Self {
             head,
-            tail,
-            length_at,
+            length: Vec::new(),
+            tails,
             is_compact,
         })
     }
 
-    /// Prepares the head for a request whose batch has `size` bytes.
-    pub(crate) fn prepare(&mut self, correlation_id: i32, size: usize) {
+    /// Returns the pieces of a request that carries `batch`.
+    pub(crate) fn wrap<'a>(&'a mut self, correlation_id: i32, batch: &'a [u8]) -> Vec<IoSlice<'a>> {
         let as_length = |size: usize| i32::try_from(size).unwrap_or(i32::MAX).to_be_bytes();
-        self.head.truncate(self.length_at);
+        self.length.clear();
         if self.is_compact {
-            let mut rest = size + 1;
+            let mut rest = batch.len() + 1;
             while rest > 0 {
                 let more = if rest > 0x7f { 0x80 } else { 0 };
-                self.head.push(rest.to_le_bytes()[0] & 0x7f | more);
+                self.length.push(rest.to_le_bytes()[0] & 0x7f | more);
                 rest >>= 7;
             }
         } else {
-            self.head.extend_from_slice(&as_length(size));
+            self.length.extend_from_slice(&as_length(batch.len()));
         }
-        let length = as_length(self.head.len() - frame::LENGTH_SIZE + size + self.tail.len());
-        self.head[..frame::LENGTH_SIZE].copy_from_slice(&length);
+        let body = self
+            .tails
+            .iter()
+            .flat_map(|tail| [&self.length, batch, tail]);
+        let size = self.head.len() + body.clone().map(<[u8]>::len).sum::<usize>();
+        self.head[..frame::LENGTH_SIZE].copy_from_slice(&as_length(size - frame::LENGTH_SIZE));
         self.head[CORRELATION_AT].copy_from_slice(&correlation_id.to_be_bytes());
+        let pieces = std::iter::once(&self.head[..]).chain(body);
+        pieces.map(IoSlice::new).collect()
     }
 }
-
-/// An upper bound for the number of bytes after the records, in any Produce version.
-const TAIL_SIZE_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -368,7 +378,6 @@ mod tests {
     use wire::header::RequestHeader;
 
     use super::*;
-    use crate::topic::Topic;
     use crate::units;
 
     fn template(shape: RecordShape, records: u64) -> BatchTemplate {
@@ -428,6 +437,24 @@ mod tests {
     }
 
     #[test]
+    fn values_that_are_too_short_for_a_stamp_form_valid_batches() {
+        for value_size in [0, 7] {
+            let mut template = template(
+                RecordShape {
+                    value_size,
+                    keyed: false,
+                },
+                5,
+            );
+            let batch = Batch::parse(template.batch(contents(5), [].iter()).unwrap()).unwrap();
+            batch.check_crc().unwrap();
+            let sizes = Records::new(batch.header(), batch.body())
+                .map(|it| it.unwrap().value.unwrap().len());
+            assert!(sizes.eq([value_size; 5]));
+        }
+    }
+
+    #[test]
     fn batches_fill_up_to_the_size_limit() {
         let shape = RecordShape {
             value_size: 100,
@@ -438,7 +465,7 @@ mod tests {
             let size = |records| template(shape, records).size(records);
             assert!(size(records) <= batch_size && size(records + 1) > batch_size);
         }
-        assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 1);
+        assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 0);
     }
 
     #[test]
@@ -453,21 +480,30 @@ mod tests {
             keyed: false,
         };
         let mut template = template(shape, 400);
-        for (version, records) in [(3, 1), (8, 400), (9, 1), (9, 2), (13, 400)] {
-            let mut envelope = Envelope::new(&topic, 7, Acks::All, version).unwrap();
+        for (version, records, partitions, correlation_id) in [
+            (3, 1, &[7][..], 99),
+            (8, 400, &[7, 2, 8], -2),
+            (9, 1, &[7], 1),
+            (9, 2, &[0, 1], i32::MAX),
+            (13, 400, &[7], 99),
+        ] {
+            let mut envelope = Envelope::new(&topic, partitions, Acks::All, version).unwrap();
             let batch = template.batch(contents(records), [].iter()).unwrap();
-            envelope.prepare(99, batch.len());
-            let frame = [&envelope.head, batch, &envelope.tail].concat();
+            let pieces = envelope.wrap(correlation_id, batch);
+            let frame: Vec<u8> = pieces.iter().flat_map(|it| it.to_vec()).collect();
             let (length, frame) = frame.split_at(4);
             let length = i32::from_be_bytes(length.try_into().unwrap());
             assert_eq!(usize::try_from(length), Ok(frame.len()));
             let frame = Bytes::copy_from_slice(frame);
             let (header, body) = RequestHeader::parse(&frame).unwrap();
-            assert_eq!((header.correlation_id, header.version), (99, version));
+            assert_eq!(
+                (header.correlation_id, header.version),
+                (correlation_id, version)
+            );
             let request = produce::Request::decode(&body, version).unwrap();
-            let data = &request.topic_data[0].partition_data[0];
-            assert_eq!(data.index, 7);
-            assert_eq!(data.records.as_deref(), Some(batch));
+            let data = &request.topic_data[0].partition_data;
+            assert!(data.iter().map(|it| &it.index).eq(partitions));
+            assert!(data.iter().all(|it| it.records.as_deref() == Some(batch)));
         }
     }
 

@@ -5,15 +5,13 @@
 //! the tag `end-to-end`.
 
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
-use hdrhistogram::serialization::interval_log::{
-    IntervalLogWriterBuilder, IntervalLogWriterError, Tag,
-};
+use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
 use crate::clock;
 use crate::error::Error;
@@ -32,7 +30,7 @@ pub(crate) struct HistogramLog {
 impl HistogramLog {
     /// Creates the file and writes its header.
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
-        let file = File::create(path).map_err(|source| failed(path, source))?;
+        let file = File::create(path).map_err(Error::file("write", path))?;
         let mut log = Self {
             path: path.to_owned(),
             file: BufWriter::new(file),
@@ -67,23 +65,17 @@ impl HistogramLog {
         histogram: &Histogram<u64>,
         tag: Option<Tag<'_>>,
     ) -> Result<(), Error> {
-        let path = &self.path;
-        let failed = |error: IntervalLogWriterError<_>| match error {
-            IntervalLogWriterError::IoError(source) => failed(path, source),
-            IntervalLogWriterError::SerializeError(error) => {
-                failed(path, std::io::Error::other(format!("{error:?}")))
-            }
-        };
+        let failed = Error::file("write", &self.path);
         let mut text = Vec::new();
         let mut serializer = V2DeflateSerializer::new();
         let mut builder = IntervalLogWriterBuilder::new();
         builder.with_max_value_divisor(MAX_DIVISOR);
         let mut writer = builder
             .begin_log_with(&mut text, &mut serializer)
-            .map_err(|source| failed(source.into()))?;
+            .map_err(failed)?;
         writer
             .write_histogram(histogram, Duration::from_secs(second), INTERVAL, tag)
-            .map_err(failed)?;
+            .map_err(|error| failed(io::Error::other(error)))?;
         let text = String::from_utf8_lossy(&text);
         // The writer emits a new header each time, so keep only the last line, which is the
         // interval.
@@ -93,21 +85,12 @@ impl HistogramLog {
 
     /// Flushes the file.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
-        self.file
-            .flush()
-            .map_err(|source| failed(&self.path, source))
+        self.file.flush().map_err(Error::file("write", &self.path))
     }
 
     fn write(&mut self, text: &str) -> Result<(), Error> {
         self.file
             .write_all(text.as_bytes())
-            .map_err(|source| failed(&self.path, source))
-    }
-}
-
-fn failed(path: &Path, source: std::io::Error) -> Error {
-    Error::System {
-        action: format!("cannot write {}", path.display()),
-        source,
+            .map_err(Error::file("write", &self.path))
     }
 }

@@ -149,7 +149,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn of(second: &Second) -> Self {
-        let throughput = Throughput::within(0, second.acked.volume, INTERVAL);
+        let throughput = Throughput::of(&second.acked, INTERVAL);
         let percentiles =
             |it: &crate::latency::Latencies| (it.count() > 0).then(|| it.percentiles());
         Self {
@@ -165,7 +165,7 @@ impl Row {
 impl RunResult {
     pub(crate) fn new(heading: Heading, outcome: &Outcome, series: Vec<Row>) -> Self {
         let (rate, acked) = (heading.workload.rate, &outcome.acked);
-        let throughput = Throughput::within(acked.requests, acked.volume, outcome.elapsed);
+        let throughput = Throughput::of(acked, outcome.elapsed);
         let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
         let work = Work {
             requests: throughput.requests,
@@ -249,10 +249,7 @@ impl fmt::Display for RunResult {
             mib(throughput.bytes),
             self.seconds
         )?;
-        let since = match self.latency_since {
-            Since::Sent => "since sent",
-            Since::Due => "since due",
-        };
+        let since = self.latency_since;
         if let Some(latency) = &self.latency {
             writeln!(f, "  latency    {latency} ({since})")?;
         }

@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use client::properties::Properties;
 
+use super::acks::Acks;
 use super::model::Workload;
-use crate::batches::Acks;
 use crate::error::Error;
 
 /// The defaults of Kafka 4's clients.

@@ -3,12 +3,14 @@
 //! `model` is the workload itself, and `file` reads it from TOML. `open_messaging` and
 //! `client_properties` translate the files of the OpenMessaging Benchmark and of Kafka's clients.
 
+mod acks;
 mod client_properties;
 mod file;
 mod model;
 mod open_messaging;
 mod yaml;
 
+pub(crate) use acks::Acks;
 pub(crate) use client_properties::apply_producer;
 pub(crate) use file::load;
 pub(crate) use model::{Consumer, Rate, Workload};

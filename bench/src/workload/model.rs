@@ -12,7 +12,7 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::ByteCount;
 
-use crate::batches::Acks;
+use super::acks::Acks;
 use crate::error::Error;
 use crate::units::Size;
 

@@ -20,10 +20,7 @@ pub(super) type ParseError = (usize, String);
 pub(super) fn read_text(path: &Path) -> Result<String, Error> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|it| it.take(FILE_SIZE_MAX + 1).read_to_end(&mut bytes));
-    let size = read.map_err(|source| Error::System {
-        action: format!("cannot read {}", path.display()),
-        source,
-    })?;
+    let size = read.map_err(Error::file("read", path))?;
     let invalid = |problem| Error::Invalid(format!("{} {problem}", path.display()));
     if crate::units::count(size) > FILE_SIZE_MAX {
         return Err(invalid("is larger than 1 MiB"));

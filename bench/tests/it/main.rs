@@ -11,6 +11,7 @@
 
 mod broker;
 mod faults;
+mod presets;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -151,14 +152,26 @@ fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/benchmarking.md")
 }
 
-/// Returns the names in the first column of the table between two `mark` comments.
+/// Returns the names in the first column of the tables between two `mark` comments. If a table's
+/// header names objects, each of them has all of its fields.
 fn documented(page: &str, mark: &str) -> BTreeSet<String> {
     let mark = format!("<!-- {mark} -->");
     let table = page.split(&mark).nth(1);
     let table = table.unwrap_or_else(|| panic!("a table between two {mark}"));
-    let cells = table.lines().filter_map(|line| line.split('|').nth(1));
-    let names = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
-    names.map(str::to_owned).collect()
+    let (mut objects, mut found) = (Vec::new(), BTreeSet::new());
+    for cell in table.lines().filter_map(|line| line.split('|').nth(1)) {
+        let names = cell.split('`').skip(1).step_by(2);
+        if cell.starts_with(" field ") {
+            objects = names.collect();
+        } else if objects.is_empty() {
+            found.extend(names.map(str::to_owned));
+        } else {
+            found.extend(
+                names.flat_map(|name| objects.iter().map(move |it| format!("{it}.{name}"))),
+            );
+        }
+    }
+    found
 }
 
 /// Collects the paths of all leaf values. The workload and the curves each count as one field.

@@ -1,9 +1,10 @@
 //! Basic types shared by all of riverrun: identifiers, offsets, times, sizes, limits and error
 //! codes.
 //!
-//! The crate has no dependencies, no `unsafe`, no clock and no I/O. Numbers with different meanings
-//! get different types, so the compiler catches mix-ups.
+//! The crate depends only on `bytes`, and has no `unsafe`, no clock and no I/O. Numbers with
+//! different meanings get different types, so the compiler catches mix-ups.
 
+pub mod cipher;
 pub mod error_code;
 pub mod identity;
 pub mod ids;
@@ -13,6 +14,7 @@ pub mod marker;
 pub mod mutants;
 pub mod name;
 pub mod offset;
+pub mod quantity;
 pub mod quorum;
 pub mod size;
 pub mod time;

@@ -3,11 +3,11 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use runtime::Cipher;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use types::cipher::Cipher;
 
 use crate::certificate::now;
 use crate::cipher;
@@ -80,7 +80,7 @@ impl ClientTls {
         Ok(StreamOwned::new(connection, socket))
     }
 
-    /// Starts a session with `host`, for [`runtime::handshake`].
+    /// Starts a session with `host`, for the runtime's handshake.
     pub fn cipher(&self, host: &str) -> io::Result<Box<dyn Cipher>> {
         cipher::client(&self.0, server_name(host)?)
     }

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
-use runtime::Cipher;
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
+use types::cipher::Cipher;
 
 use crate::certificate::Certificate;
 use crate::cipher;

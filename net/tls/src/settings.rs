@@ -124,18 +124,9 @@ impl Settings {
         })
     }
 
-    pub fn has_keystore(&self) -> bool {
-        self.keystore.is_some()
-    }
-
     /// Returns the property of the key store, followed by its path if it is a file.
     pub fn keystore_name(&self) -> Option<String> {
         self.keystore.as_ref().map(ToString::to_string)
-    }
-
-    /// Returns the property of the trust store, followed by its path if it is a file.
-    pub fn truststore_name(&self) -> Option<String> {
-        self.truststore.as_ref().map(ToString::to_string)
     }
 
     /// Returns the provider, limited to the configured cipher suites.

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::Command;
 
 use proptest::prelude::*;
-use runtime::{Cipher, Records};
 use tls::rustls::pki_types::CertificateDer;
 use tls::rustls::pki_types::pem::PemObject as _;
 use tls::{
     Authority, Certificate, ClientAuth, ClientTls, HttpClient, Issued, NodeKey, ServerTls,
     Settings, StoreContents, now,
 };
+use types::cipher::{Cipher, Records};
 
 type Properties = BTreeMap<&'static str, String>;
 

@@ -3,7 +3,7 @@
 //!
 //! See B. Jackson et al., "An algorithm for optimal partitioning of data on an interval", 2005.
 
-use crate::statistics::{median, real};
+use perf::statistics::{median, real};
 
 /// The penalty for a split is `PENALTY + PENALTY_PER_LOG * ln(length)`, in units of the noise
 /// variance. It is tuned so that fewer than 1 in 50 constant series are split.
@@ -80,7 +80,7 @@ impl Sums {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statistics::Random;
+    use perf::statistics::Random;
 
     fn series(random: &mut Random, levels: &[(usize, f64)]) -> Vec<f64> {
         let levels = levels.iter();

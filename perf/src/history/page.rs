@@ -1,8 +1,9 @@
 //! Renders the history as a self-contained HTML page without scripts or external resources.
 
+use perf::statistics::real;
+
 use super::series::{Change, Point, Series};
 use crate::report::{number, percent, title};
-use crate::statistics::real;
 
 /// The size of a chart in SVG units. The chart is stretched to the width of the page.
 const WIDTH: f64 = 1000.0;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use perf::statistics::{median, real};
+
 use super::changes::changes;
 use crate::error::Error;
 use crate::report::{Comparison, Kind};
 use crate::repository::Revision;
-use crate::statistics::{median, real};
 
 /// The minimum number of results that establish a new level in a load scenario.
 const LEVEL_MIN: usize = 3;

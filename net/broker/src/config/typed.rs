@@ -1,9 +1,11 @@
 //! Lenient parsing of values from a file or the command line, which accepts `7d`, `256MiB`,
 //! `268_435_456`, and keywords in any case. Values in Kafka requests are parsed strictly.
 
+use types::quantity;
+
 use super::key::Key;
 use super::kind::{InvalidValue, Kind, Unit};
-use super::{broker_keys, node, quantity, topic_keys};
+use super::{broker_keys, node, topic_keys};
 
 impl Key {
     /// Validates a user's input and converts it to Kafka's text format.

@@ -1,7 +1,8 @@
-//! A blocking TCP socket with optional TLS, which one thread can read while another writes.
+//! A TCP socket with optional TLS, which one thread can read while another writes.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,16 +11,19 @@ use rustls::ClientConnection;
 use crate::error::Error;
 use crate::security::Security;
 
-/// The number of encrypted bytes that are read from the kernel at once.
-const READ_SIZE: usize = 64 * 1024;
+/// The number of encrypted bytes that are exchanged with the kernel at once.
+const BUFFER_SIZE: usize = 64 * 1024;
 
 /// A connected socket. The TLS state is locked only to encrypt or decrypt, never while waiting.
 pub struct Socket {
     tcp: TcpStream,
     tls: Option<Arc<Mutex<ClientConnection>>>,
-    /// Received bytes that have not been decrypted yet.
-    received: io::Cursor<Vec<u8>>,
-    to_send: Vec<u8>,
+    received: Vec<u8>,
+    /// The part of `received` that has not been decrypted yet.
+    undecrypted: Range<usize>,
+    /// Encrypted bytes that the kernel has not accepted yet.
+    unsent: Vec<u8>,
+    is_blocking: bool,
 }
 
 impl Socket {
@@ -57,8 +61,10 @@ impl Socket {
         Self {
             tcp,
             tls,
-            received: io::Cursor::default(),
-            to_send: Vec::new(),
+            received: Vec::new(),
+            undecrypted: 0..0,
+            unsent: Vec::new(),
+            is_blocking: true,
         }
     }
 
@@ -70,6 +76,21 @@ impl Socket {
     /// Returns the underlying socket, for its options and for shutting it down.
     pub fn tcp(&self) -> &TcpStream {
         &self.tcp
+    }
+
+    /// Switches between blocking and non-blocking I/O. With TLS, a non-blocking write accepts all
+    /// of its bytes, and `flush` fails with `WouldBlock` until the kernel has them.
+    pub fn set_blocking(&mut self, is_blocking: bool) -> io::Result<()> {
+        self.is_blocking = is_blocking;
+        if let Some(tls) = &self.tls {
+            lock(tls).set_buffer_limit(is_blocking.then_some(BUFFER_SIZE));
+        }
+        self.tcp.set_nonblocking(!is_blocking)
+    }
+
+    /// Returns whether a read has left bytes behind, which epoll does not report.
+    pub fn has_buffered_data(&self) -> bool {
+        !self.undecrypted.is_empty() || self.tls.as_ref().is_some_and(|it| !lock(it).wants_read())
     }
 }
 
@@ -84,44 +105,61 @@ impl Read for Socket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
             }
-            if self.received.position() < self.received.get_ref().len() as u64 {
-                connection.read_tls(&mut self.received)?;
+            if !self.undecrypted.is_empty() {
+                let mut bytes = &self.received[self.undecrypted.clone()];
+                self.undecrypted.start += connection.read_tls(&mut bytes)?;
                 let processed = connection.process_new_packets();
                 processed.map_err(|error| tls::explain(io::Error::other(error)))?;
                 continue;
             }
             drop(connection);
-            let mut bytes = std::mem::take(&mut self.received).into_inner();
-            bytes.resize(READ_SIZE, 0);
-            let count = self.tcp.read(&mut bytes)?;
+            self.received.resize(BUFFER_SIZE, 0);
+            let count = self.tcp.read(&mut self.received)?;
             if count == 0 {
                 // Frames have lengths, so a missing close_notify cannot hide a truncation.
                 return Ok(0);
             }
-            bytes.truncate(count);
-            self.received = io::Cursor::new(bytes);
+            self.undecrypted = 0..count;
         }
     }
 }
 
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.tls {
+            Some(_) => self.write_vectored(&[IoSlice::new(bytes)]),
+            None => self.tcp.write(bytes),
+        }
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tls) = &self.tls else {
-            return self.tcp.write(bytes);
+            return self.tcp.write_vectored(slices);
         };
-        self.to_send.clear();
         let mut connection = lock(tls);
-        let count = connection.writer().write(bytes)?;
+        let count = connection.writer().write_vectored(slices)?;
         while connection.wants_write() {
-            connection.write_tls(&mut self.to_send)?;
+            connection.write_tls(&mut self.unsent)?;
         }
         drop(connection);
-        self.tcp.write_all(&self.to_send)?;
-        Ok(count)
+        match self.flush() {
+            Err(error) if self.is_blocking || error.kind() != io::ErrorKind::WouldBlock => {
+                Err(error)
+            }
+            _ => Ok(count),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.tcp.flush()
+        while !self.unsent.is_empty() {
+            match self.tcp.write(&self.unsent) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => drop(self.unsent.drain(..count)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 }
 

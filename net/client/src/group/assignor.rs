@@ -1,4 +1,4 @@
-//! The range assignor, which matches Kafka's `RangeAssignor`.
+//! Divides the partitions of each topic among its subscribers.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,30 @@ use wire::consumer_protocol::{Assignment, TopicPartitions};
 
 use crate::metadata::Metadata;
 
-/// The protocol name that members send in JoinGroup.
-pub(super) const NAME: &str = "range";
+/// A way to divide partitions. Subscribers take their shares in the order of their IDs, and the
+/// first ones get one extra if the partitions do not divide evenly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Assignor {
+    /// Each subscriber gets a contiguous range, as with Kafka's `RangeAssignor`.
+    Range,
+    /// Each of n subscribers gets every n-th partition. For a single topic, this matches Kafka's
+    /// `RoundRobinAssignor`.
+    RoundRobin,
+}
 
-/// Assigns each subscriber of a topic a contiguous range of its partitions. If they do not divide
-/// evenly, the members with the lowest IDs get one extra. Unknown topics are skipped.
+impl Assignor {
+    /// Returns the protocol name that members send in JoinGroup.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Range => "range",
+            Self::RoundRobin => "roundrobin",
+        }
+    }
+}
+
+/// Computes the assignment of every member. Unknown topics are skipped.
 pub(super) fn assign(
+    assignor: Assignor,
     members: &BTreeMap<String, Vec<String>>,
     metadata: &Metadata,
 ) -> BTreeMap<String, Assignment> {
@@ -27,11 +45,20 @@ pub(super) fn assign(
         let Some(known) = metadata.topics.get(topic) else {
             continue;
         };
-        let mut left: Vec<i32> = known.partitions.iter().map(|it| it.index).collect();
+        let mut left = known.partitions.iter().map(|it| it.index);
         for (index, member) in subscribers.iter().enumerate() {
-            // Rounding up gives the larger ranges to the first members.
-            let rest = left.split_off(left.len().div_ceil(subscribers.len() - index));
-            let partitions = std::mem::replace(&mut left, rest);
+            let partitions: Vec<i32> = match assignor {
+                Assignor::Range => {
+                    // Rounding up gives the larger ranges to the first members.
+                    let count = left.len().div_ceil(subscribers.len() - index);
+                    left.by_ref().take(count).collect()
+                }
+                Assignor::RoundRobin => left
+                    .clone()
+                    .skip(index)
+                    .step_by(subscribers.len())
+                    .collect(),
+            };
             if let Some(assignment) = assignments
                 .get_mut(*member)
                 .filter(|_| !partitions.is_empty())
@@ -78,7 +105,7 @@ mod tests {
             ("c".to_owned(), topics(&["t", "u"])),
             ("d".to_owned(), topics(&[])),
         ]);
-        let assignments = assign(&members, &metadata);
+        let assignments = assign(Assignor::Range, &members, &metadata);
         let of = |member: &str| {
             let assignment = &assignments[member].assigned_partitions;
             let assignment = assignment
@@ -90,5 +117,11 @@ mod tests {
         assert_eq!(of("b"), [("t", vec![3, 4]), ("u", vec![1])]);
         assert_eq!(of("c"), [("t", vec![5, 6])]);
         assert_eq!(of("d"), []);
+        let dealt = assign(Assignor::RoundRobin, &members, &metadata);
+        let of_t = |member: &str| dealt[member].assigned_partitions[0].partitions.clone();
+        assert_eq!(
+            ["a", "b", "c"].map(of_t),
+            [vec![0, 3, 6], vec![1, 4], vec![2, 5]]
+        );
     }
 }

@@ -10,8 +10,9 @@ use wire::messages::{
     find_coordinator, heartbeat, join_group, leave_group, offset_commit, offset_fetch, sync_group,
 };
 
-use super::assignor;
+use super::assignor::{self, Assignor};
 use crate::admin::{self, Committed, PartitionKey, PartitionResults};
+use crate::connection::{Connection, Outgoing};
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
 use crate::request::{ClientRequest, RequestId};
@@ -34,6 +35,11 @@ pub struct MemberOptions {
     pub heartbeat_interval: Duration,
     /// The delay before a retry after a retriable error.
     pub retry_backoff: Duration,
+    pub assignor: Assignor,
+    /// The coordinator, if the caller already knows it.
+    pub coordinator: Option<NodeId>,
+    /// Whether to fetch the committed offsets of assigned partitions.
+    pub fetches_offsets: bool,
 }
 
 impl MemberOptions {
@@ -47,6 +53,9 @@ impl MemberOptions {
             rebalance_timeout: Duration::from_mins(1),
             heartbeat_interval: Duration::from_secs(3),
             retry_backoff: Duration::from_millis(100),
+            assignor: Assignor::Range,
+            coordinator: None,
+            fetches_offsets: true,
         }
     }
 }
@@ -103,6 +112,8 @@ pub struct Member {
     pub(super) heartbeat_next: Monotonic,
     /// The error of the last FindCoordinator response.
     pub(super) lookup_refusal: Option<BrokerError>,
+    /// The last error that the member has handled.
+    pub(super) refusal: Option<BrokerError>,
     request_next: u64,
 }
 
@@ -110,9 +121,9 @@ impl Member {
     /// Creates a member that has not joined the group yet.
     pub fn new(options: MemberOptions) -> Self {
         Self {
+            coordinator: options.coordinator,
             options,
             phase: Phase::Joining,
-            coordinator: None,
             id: String::new(),
             generation: GENERATION_NONE,
             protocol: None,
@@ -120,6 +131,7 @@ impl Member {
             commit: None,
             events: VecDeque::new(),
             lookup_refusal: None,
+            refusal: None,
             in_flight: None,
             paused_until: Monotonic::ZERO,
             heartbeat_next: Monotonic::ZERO,
@@ -129,6 +141,16 @@ impl Member {
 
     pub fn next_event(&mut self) -> Option<GroupEvent> {
         self.events.pop_front()
+    }
+
+    /// Returns the member ID and the generation.
+    pub fn membership(&self) -> (&str, i32) {
+        (&self.id, self.generation)
+    }
+
+    /// Takes the last error that the member has handled, for example by retrying or rejoining.
+    pub fn take_refusal(&mut self) -> Option<BrokerError> {
+        self.refusal.take()
     }
 
     /// Returns the partitions currently assigned to this member.
@@ -220,7 +242,8 @@ impl Member {
         Some(match &self.phase {
             Phase::Joining => RequestBody::JoinGroup(self.join_request()),
             Phase::Assigning(members) => {
-                RequestBody::SyncGroup(self.sync_request(assignor::assign(members, metadata)))
+                let assignments = assignor::assign(self.options.assignor, members, metadata);
+                RequestBody::SyncGroup(self.sync_request(assignments))
             }
             Phase::Syncing => RequestBody::SyncGroup(self.sync_request(BTreeMap::new())),
             Phase::FetchingOffsets(partitions) => {
@@ -271,7 +294,7 @@ impl Member {
             group_instance_id: self.options.instance_id.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocols: vec![join_group::Protocol {
-                name: assignor::NAME.to_owned(),
+                name: self.options.assignor.name().to_owned(),
                 metadata,
             }],
             reason: None,
@@ -385,6 +408,20 @@ pub(super) enum RequestKind {
 }
 
 impl RequestBody {
+    /// Encodes the request for a caller that drives its own connection.
+    pub fn encode(&self, connection: &mut Connection) -> Result<Outgoing, Error> {
+        let version_max = self.version_max();
+        match self {
+            Self::FindCoordinator(body) => connection.request_at_most(body, version_max),
+            Self::JoinGroup(body) => connection.request_at_most(body, version_max),
+            Self::SyncGroup(body) => connection.request_at_most(body, version_max),
+            Self::OffsetFetch(body) => connection.request_at_most(body, version_max),
+            Self::OffsetCommit(body) => connection.request_at_most(body, version_max),
+            Self::Heartbeat(body) => connection.request_at_most(body, version_max),
+            Self::LeaveGroup(body) => connection.request_at_most(body, version_max),
+        }
+    }
+
     fn kind(&self) -> RequestKind {
         match self {
             Self::FindCoordinator(_) => RequestKind::FindCoordinator,

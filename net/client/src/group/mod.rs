@@ -10,8 +10,8 @@
 //! ```
 //!
 //! The owner of the sockets sends each request from [`Member::poll`], passes the response back in,
-//! and handles the events. The member uses the classic protocol with eager rebalancing and the
-//! range assignor. New partitions of a topic are picked up at the next rebalance.
+//! and handles the events. The member uses the classic protocol with eager rebalancing. New
+//! partitions of a topic are picked up at the next rebalance.
 //!
 //! Invariants:
 //! 1. At most one request is in flight.
@@ -25,4 +25,5 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
+pub use assignor::Assignor;
 pub use machine::{GroupEvent, GroupRequest, Member, MemberOptions, RequestBody};

@@ -117,6 +117,9 @@ impl Member {
             self.phase = Phase::Stable;
         } else {
             self.phase = Phase::FetchingOffsets(partitions);
+            if !self.options.fetches_offsets {
+                self.handle_offsets(now, offset_fetch::Response::default());
+            }
         }
     }
 
@@ -169,6 +172,7 @@ impl Member {
 
     fn handle_error(&mut self, now: Monotonic, refusal: BrokerError) {
         use ErrorCode as Code;
+        self.refusal = Some(refusal.clone());
         match refusal.known() {
             Some(Code::CoordinatorNotAvailable | Code::NotCoordinator) => {
                 self.rediscover_coordinator(now);

@@ -48,12 +48,12 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Parses a size, rounding down to whole bytes.
-pub(super) fn size(text: &str) -> Option<u64> {
+pub fn size(text: &str) -> Option<u64> {
     sum(text.trim(), SIZES)
 }
 
 /// Parses an integer with an optional sign and optional `_` separators.
-pub(super) fn whole(text: &str) -> Option<i64> {
+pub fn whole(text: &str) -> Option<i64> {
     let text = text.trim();
     let sign = text.len() - text.trim_start_matches(['+', '-']).len();
     let (sign, number) = text.split_at_checked(sign)?;

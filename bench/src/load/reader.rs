@@ -1,5 +1,6 @@
 //! Reads partitions over one connection, using full fetches without a fetch session.
 
+use std::net::TcpStream;
 use std::time::Duration;
 
 use record::{Batch, Batches};
@@ -7,17 +8,13 @@ use types::Monotonic;
 use wire::api::ApiKey;
 use wire::messages::fetch;
 
-use crate::args::FetchSizes;
 use crate::clock;
-use crate::connection::{Connection, EncodedRequest};
+use crate::connection::Connection;
 use crate::error::Error;
-use crate::socket::Socket;
 use crate::tally::Volume;
 use crate::topic::{OffsetRange, Topic};
-use crate::units;
-
-/// The default `max_wait_ms` of each fetch.
-const FETCH_WAIT_MS: i32 = 500;
+use crate::units::{self, Size};
+use crate::workload::Consumer;
 
 /// A reader fails if it receives no records for this long.
 const STALL_MAX: Duration = Duration::from_mins(1);
@@ -26,23 +23,13 @@ const STALL_MAX: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(crate) struct Reader {
     connection: Connection,
-    version: i16,
     topic: Topic,
-    sizes: Sizes,
+    settings: Consumer,
     /// The ranges that are left to read, in the order of the next request.
     positions: Vec<OffsetRange>,
     /// The original ranges, for [`Self::rewind`].
     initial: Vec<OffsetRange>,
-    correlation_id: i32,
     progress_at: Monotonic,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Sizes {
-    partition_max: i32,
-    response_max: i32,
-    response_min: i32,
-    wait_ms: i32,
 }
 
 impl Reader {
@@ -50,33 +37,19 @@ impl Reader {
     pub(crate) fn new(
         connection: Connection,
         topic: &Topic,
-        sizes: &FetchSizes,
+        settings: Consumer,
         ranges: Vec<OffsetRange>,
-    ) -> Result<Self, Error> {
-        let size = |size: units::Size| i32::try_from(size.0.0).unwrap_or(i32::MAX);
+    ) -> Self {
         let mut reader = Self {
-            version: connection.version(ApiKey::Fetch)?,
             connection,
             topic: topic.clone(),
-            sizes: Sizes {
-                partition_max: size(sizes.partition_max),
-                response_max: size(sizes.answer_max),
-                response_min: 1,
-                wait_ms: FETCH_WAIT_MS,
-            },
+            settings,
             positions: Vec::new(),
             initial: ranges,
-            correlation_id: 0,
             progress_at: clock::now(),
         };
         reader.rewind();
-        Ok(reader)
-    }
-
-    /// Lets the broker wait up to `wait_ms` until it has `size` bytes.
-    pub(crate) fn wait_for(&mut self, size: units::Size, wait_ms: u16) {
-        self.sizes.response_min = i32::try_from(size.0.0).unwrap_or(i32::MAX);
-        self.sizes.wait_ms = wait_ms.into();
+        reader
     }
 
     /// Restarts at the beginning of each range.
@@ -87,8 +60,8 @@ impl Reader {
     }
 
     /// Returns the socket, so that it can be polled.
-    pub(crate) fn socket(&self) -> &Socket {
-        &self.connection.outgoing
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        self.connection.tcp()
     }
 
     /// Returns the ranges that are left to read.
@@ -124,9 +97,7 @@ impl Reader {
 
     /// Sends a fetch. Call [`Self::receive`] to read the response.
     pub(crate) fn send(&mut self) -> Result<(), Error> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let mut request = EncodedRequest::of(&self.request(), self.version)?;
-        request.send(&mut self.connection.outgoing, self.correlation_id)
+        self.connection.send(&self.request())
     }
 
     /// Waits for a fetch response and passes each new, complete batch to `on_batch`.
@@ -137,8 +108,8 @@ impl Reader {
         mut on_batch: impl FnMut(&Batch<'_>) -> Result<(), Error>,
     ) -> Result<Volume, Error> {
         let positions = &mut self.positions;
-        let incoming = &mut self.connection.incoming;
-        let handle = |response: fetch::Response| {
+        let volume = self.connection.receive(|response| {
+            let response = response.decode::<fetch::Request>()?;
             Error::check(ApiKey::Fetch, response.error_code)?;
             let mut volume = Volume::default();
             for partition in response
@@ -154,9 +125,7 @@ impl Reader {
                 }
             }
             Ok(volume)
-        };
-        let volume =
-            incoming.receive::<fetch::Request, _>(self.version, self.correlation_id, handle)?;
+        })?;
         self.advance(volume)?;
         Ok(volume)
     }
@@ -184,16 +153,17 @@ impl Reader {
     }
 
     fn request(&self) -> fetch::Request {
+        let size = |size: Size| i32::try_from(size.0.0).unwrap_or(i32::MAX);
         let partition = |position: &OffsetRange| fetch::Partition {
             partition: position.partition,
             fetch_offset: position.start,
-            partition_max_bytes: self.sizes.partition_max,
+            partition_max_bytes: size(self.settings.partition_max),
             ..Default::default()
         };
         fetch::Request {
-            max_wait_ms: self.sizes.wait_ms,
-            min_bytes: self.sizes.response_min,
-            max_bytes: self.sizes.response_max,
+            max_wait_ms: self.settings.wait_ms.into(),
+            min_bytes: size(self.settings.fetch_min),
+            max_bytes: size(self.settings.fetch_max),
             topics: vec![fetch::Topic {
                 topic: self.topic.name.clone(),
                 topic_id: self.topic.id,
@@ -232,23 +202,29 @@ fn read_batches(
 
 #[cfg(test)]
 mod tests {
+    use record::{BatchBuilder, Compression, NewRecord};
+
     use super::*;
-    use crate::batches::Shape;
 
     fn batches(first_offset: u64, count: u64) -> (Vec<u8>, u64) {
-        let shape = Shape {
-            batch_size_max: 1000,
-            record_size: 100,
+        const RECORDS: u64 = 8;
+        let mut builder = BatchBuilder::new(Compression::None);
+        let record = NewRecord {
+            timestamp: types::TimestampMs(0),
+            key: None,
+            value: Some(&[7; 100]),
+            headers: &[],
         };
-        let batch = shape.batch().unwrap();
+        for _ in 0..RECORDS {
+            builder.push(&record).unwrap();
+        }
+        let batch = builder.build().unwrap();
         let mut bytes = Vec::new();
         for index in 0..count {
-            let start = bytes.len();
-            bytes.extend_from_slice(&batch.bytes);
-            let offset = first_offset + index * batch.records;
-            bytes[start..start + 8].copy_from_slice(&offset.to_be_bytes());
+            bytes.extend_from_slice(&(first_offset + index * RECORDS).to_be_bytes());
+            bytes.extend_from_slice(&batch[8..]);
         }
-        (bytes, batch.records)
+        (bytes, RECORDS)
     }
 
     fn read(bytes: &[u8], position: &mut OffsetRange) -> Volume {

@@ -1,0 +1,3 @@
+//! The statistics that `riverrun-perf` shares with `riverrun-bench`.
+
+pub mod statistics;
