@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use record::TimestampType;
 use runtime::FILE_DESCRIPTORS;
-use types::ByteCount;
 use types::size::block_ceil;
+use types::{ByteCount, TimestampMs};
 
-use crate::files::SPARE_FILES;
+use crate::disk::SPARE_FILES;
 
 /// The guarantee that an acknowledgement gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,7 +98,8 @@ pub struct StoreOptions {
     /// log that tracks it.
     pub producers_max: usize,
     /// The period over which the disk is measured to choose between the journal and direct writes.
-    pub write_path_window: Duration,
+    /// With `None`, the size from which writes are direct is fixed.
+    pub write_path_window: Option<Duration>,
 }
 
 impl StoreOptions {
@@ -128,7 +129,7 @@ impl Default for StoreOptions {
             reserve_size: ByteCount::mib(16),
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
-            write_path_window: Duration::from_millis(500),
+            write_path_window: Some(Duration::from_millis(500)),
         }
     }
 }
@@ -155,4 +156,14 @@ fn file_count_max(options: &StoreOptions) -> u64 {
         count += 1;
     }
     count
+}
+
+/// Converts a configured duration to the unit of timestamps.
+pub(crate) fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Returns the timestamp that has the given age at `now`.
+pub(crate) fn before(now: TimestampMs, age: Duration) -> TimestampMs {
+    TimestampMs(now.0.saturating_sub(millis(age)))
 }

@@ -252,3 +252,29 @@ pub enum ReadError {
     #[error("cannot read the segment")]
     Io(#[from] io::Error),
 }
+
+/// The reason why the bytes of a file could not be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DecodeError {
+    /// The data is torn, missing or corrupt.
+    Damaged { position: u64 },
+    /// The file was written by a newer release.
+    NewerFormat { found: u32, supported: u32 },
+}
+
+impl DecodeError {
+    /// The file does not begin with a valid header.
+    pub(crate) const INVALID: Self = Self::Damaged { position: 0 };
+
+    pub(crate) fn in_file(self, path: impl Into<PathBuf>) -> Error {
+        let path = path.into();
+        match self {
+            Self::Damaged { position } => Error::Damaged { path, position },
+            Self::NewerFormat { found, supported } => Error::NewerFormat {
+                path,
+                found,
+                supported,
+            },
+        }
+    }
+}

@@ -13,7 +13,8 @@
 //! ```
 //!
 //! Start reading at [`ShardStore`] and [`Log`]. The write path is `log::append`, `journal::round`,
-//! `segment::write` and `journal::checkpoint`.
+//! `segment::write` and `journal::checkpoint`. `state::offsets` shows what advances each offset of a
+//! log, and `log::delete` when a segment is deleted.
 //!
 //! # Data directories
 //!
@@ -43,66 +44,45 @@
 mod catalog;
 mod compaction;
 mod config;
-mod displaced;
-mod epochs;
+mod damage;
+mod disk;
 mod error;
-mod fault;
-mod files;
-mod frame;
-mod fs_util;
+mod format;
 #[cfg(test)]
 mod golden;
-mod health;
-mod holes;
 mod index;
 mod journal;
-mod known_logs;
-mod layout;
-mod load;
 mod log;
-mod log_core;
-mod log_counts;
-mod log_end;
 mod log_id;
 mod metadata_log;
 mod metrics;
 pub mod mutants;
-mod pace;
-mod positions;
 mod producers;
-mod ranges;
-mod read_buffers;
 mod recovery;
-mod run;
+mod scheduling;
 mod segment;
 mod shared;
-mod snapshot;
-mod space;
+mod state;
 mod store;
-mod tail;
 mod transactions;
-mod write_path;
 
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT};
 pub use compaction::{CompactionLimits, Compactor, FoundBatches, RepairError};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
-pub use epochs::EpochEnd;
+pub use damage::{FaultKind, LogFault};
+pub use disk::{Layout, UNKNOWN_LOGS};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
-pub use fault::{FaultKind, LogFault};
-pub use known_logs::KnownLogs;
-pub use layout::{Layout, UNKNOWN_LOGS};
+pub use format::LogEnd;
 pub use log::{
-    CompactionPause, Log, ProducerTransactions, ReadLimits, ReadResult, TimestampOffset,
+    AppendContext, Appended, CompactionPause, Duplicate, Log, ProducerTransactions, ReadLimits,
+    ReadResult, TimestampOffset,
 };
-pub use log_end::LogEnd;
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, StoreMetrics};
-pub use positions::{
-    AppendContext, Appended, Duplicate, FirstSequence, Positions, Progress, Watermark,
-};
-pub use producers::ActiveProducer;
-pub use recovery::{Replayed, Shutdown, replay_journals};
+pub use producers::{ActiveProducer, FirstSequence};
+pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
 pub use segment::FirstBatch;
+pub use state::{EpochEnd, Positions, Progress, Watermark};
 pub use store::{OpenLog, ShardStore};
 pub use transactions::{AbortedTransaction, OpenTransaction};

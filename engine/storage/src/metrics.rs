@@ -1,6 +1,5 @@
 //! The metrics of a shard's store.
 
-use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -78,27 +77,4 @@ pub struct CompactionMetrics {
     pub uncleanable_logs: u64,
     /// The time of the last scan for logs to compact, if there has been one.
     pub scanned_at: Option<Monotonic>,
-}
-
-/// The live counters of a store.
-#[derive(Debug, Default)]
-pub(crate) struct Counters(RefCell<StoreMetrics>);
-
-impl Counters {
-    pub(crate) fn count(&self, change: impl FnOnce(&mut StoreMetrics)) {
-        change(&mut self.0.borrow_mut());
-    }
-
-    /// Records the duration of one round's sync.
-    pub(crate) fn count_sync(&self, took: Duration) {
-        self.count(|counters| {
-            counters.syncs += 1;
-            counters.sync_latencies.record(took);
-        });
-    }
-
-    /// Returns a snapshot of the counters.
-    pub(crate) fn read(&self) -> StoreMetrics {
-        self.0.borrow().clone()
-    }
 }

@@ -11,23 +11,21 @@ use runtime::{BlockingWork, Queue, Task};
 use types::{BLOCK_SIZE, ByteCount, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
+use crate::disk::{Layout, fs, journal_name};
 use crate::error::{Error, Offline};
-use crate::health;
+use crate::format::LogEnd;
 use crate::journal::{
-    FoundFile, Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_stranded, head_size,
-    is_stranded, make_file, run_checkpoints, run_growth, run_rounds,
+    Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_journal,
+    has_failed_before_checkpoint, head_size, make_file, run_checkpoints, run_growth, run_rounds,
 };
-use crate::layout::{Layout, journal_name};
-use crate::load::load;
-use crate::log::{Log, limit_aborted};
-use crate::log_core::{EXCLUSIVE_PERMITS, LogCore};
-use crate::log_end::LogEnd;
+use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
 use crate::recovery;
 use crate::recovery::with_reserves;
 use crate::segment;
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
+use crate::state::{EXCLUSIVE_PERMITS, LoadState, LogCore};
 
 /// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
@@ -82,15 +80,10 @@ impl ShardStore {
     ) -> Result<Self, Error> {
         runtime::isolate_directory(layout.path());
         let directory = layout.journal(id);
-        let create = async || {
-            let created = runtime::create_dir_all(&directory).await;
-            created.map_err(Error::io("creation", &directory))
-        };
+        let create = async || fs::create_dir_all(&directory).await;
         with_reserves(layout.path(), create).await?;
         // A run that was killed may have left directory entries that are not durable yet.
-        runtime::sync_dir(&directory)
-            .await
-            .map_err(Error::io("sync", &directory))?;
+        fs::sync_dir(&directory).await?;
         let shared = Rc::new(Shared::new(layout.clone(), id, options, blocking_work));
         let handles = add_logs(&shared, logs);
         let open_ring = async || open_ring(&shared).await;
@@ -113,7 +106,9 @@ impl ShardStore {
         reason: String,
     ) -> Self {
         let layout = Layout::new(path.to_path_buf(), 0);
-        let shared = Rc::new(Shared::new_offline(layout, id, options, reason));
+        // Offline logs never run blocking work.
+        let shared = Rc::new(Shared::new(layout, id, options, BlockingWork::new()));
+        shared.take_offline(Offline::Failed, reason);
         let handles = add_logs(&shared, logs);
         Self::new(shared, None, handles)
     }
@@ -143,8 +138,9 @@ impl ShardStore {
 
     /// Updates the compaction metrics.
     pub(crate) fn count_compaction(&self, change: impl FnOnce(&mut CompactionMetrics)) {
-        let counters = &self.0.shared.counters;
-        counters.count(|counters| change(&mut counters.compaction));
+        self.0
+            .shared
+            .count(|counters| change(&mut counters.compaction));
     }
 
     /// Creates an empty log without any I/O. Its files are created by its first write-out. If the
@@ -168,7 +164,7 @@ impl ShardStore {
     pub async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
         let shared = &self.0.shared;
         self.0.logs.borrow_mut().remove(&incarnation);
-        let Some(core) = shared.remove_log(incarnation) else {
+        let Some(core) = shared.logs.remove(incarnation) else {
             return Ok(());
         };
         core.take_offline(Offline::Removed);
@@ -186,17 +182,14 @@ impl ShardStore {
             return Ok(());
         }
         let directory = shared.layout.log(&core.id);
-        let exists = runtime::exists(&directory).await;
-        if !exists.map_err(Error::io("lookup", &directory))? {
+        if !fs::exists(&directory).await? {
             return Ok(());
         }
         let remove = async || runtime::remove_dir_all(&directory).await;
         let removed = shared.space.try_with_reserve(remove).await;
         removed.map_err(Error::io("removal", &directory))?;
         let logs = shared.layout.logs();
-        runtime::sync_dir(&logs)
-            .await
-            .map_err(Error::io("sync", logs))
+        fs::sync_dir(&logs).await
     }
 
     /// Checkpoints all logs, so that the next start has nothing to replay.
@@ -219,11 +212,11 @@ impl ShardStore {
         if let Some(running) = running {
             running.await?;
         }
-        let cores = shared.logs();
+        let cores = shared.logs.all();
         checkpoint_logs(shared, cores.clone()).await?;
-        if cores.iter().any(is_stranded) {
+        if cores.iter().any(has_failed_before_checkpoint) {
             // The next start needs the journal.
-            return Err(fail_stranded(shared).into());
+            return Err(fail_journal(shared).into());
         }
         for core in &cores {
             // The log's last write-out may still be writing index entries.
@@ -232,7 +225,7 @@ impl ShardStore {
                 continue;
             }
             let written = core.state.borrow().written_at.segment;
-            if core.state.borrow().load_state == crate::log_core::LoadState::Loaded {
+            if core.state.borrow().load_state == LoadState::Loaded {
                 segment::flush_index(shared, core, written).await?;
             }
             segment::close_snapshot(shared, core).await?;
@@ -251,7 +244,7 @@ impl ShardStore {
     }
 
     pub fn log_count(&self) -> usize {
-        self.0.shared.log_count()
+        self.0.shared.logs.count()
     }
 
     /// Returns the reason why the store is offline, if it is.
@@ -266,13 +259,13 @@ impl ShardStore {
     /// Returns how long acknowledgements have been waiting for the current disk write, or zero if
     /// there is none.
     pub fn pending_write_age(&self) -> Duration {
-        let since = self.0.shared.waiting_since();
+        let since = self.0.shared.writes.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
     }
 
     /// Waits until a log has a new fault ([`Log::fault`]) or the store goes offline.
     pub fn faults_changed(&self) -> impl Future<Output = u64> {
-        self.0.shared.faults.changed()
+        self.0.shared.faults_changed()
     }
 
     /// Returns a snapshot of the store's metrics.
@@ -280,20 +273,20 @@ impl ShardStore {
         let Inner {
             shared, journal, ..
         } = &*self.0;
-        let mut metrics = shared.counters.read();
+        let mut metrics = shared.counters.borrow().clone();
         metrics.directory = shared.layout.path().to_path_buf();
         if let Some(journal) = journal {
             metrics.journal_size_bytes = journal.sizes().0;
             metrics.journal_live_bytes = journal.live_size();
         }
-        metrics.tail_bytes = shared.tail_size();
-        metrics.tail_memory_bytes = shared.tail_memory();
+        metrics.tail_bytes = shared.tails.size();
+        metrics.tail_memory_bytes = shared.tails.memory();
         metrics.index_cache_bytes = shared.indexes.size();
         metrics.read_buffer_bytes = shared.reads.reserved();
-        metrics.aborted_bytes = shared.aborted.size().0;
+        metrics.aborted_bytes = shared.logs.aborted.size().0;
         metrics.open_files = ByteCount::from(shared.files.count()).0;
-        metrics.producers = ByteCount::from(shared.producer_count()).0;
-        metrics.logs = ByteCount::from(shared.log_count()).0;
+        metrics.producers = ByteCount::from(shared.logs.producer_count()).0;
+        metrics.logs = ByteCount::from(shared.logs.count()).0;
         metrics.is_full = shared.space.is_full();
         metrics.offline = shared.offline_reason();
         metrics
@@ -345,24 +338,27 @@ fn add_logs(shared: &Rc<Shared>, logs: Vec<OpenLog>) -> BTreeMap<Incarnation, Rc
 
 fn add_log(shared: &Rc<Shared>, id: LogId, config: LogConfig, end: LogEnd) -> Rc<Log> {
     let core = Rc::new(LogCore::new(id, config, end));
-    shared.add_log(&core);
+    shared.logs.add(&core);
+    if let Err(why) = shared.check_online() {
+        core.take_offline(why);
+    }
     Rc::new(Log::new(core, Rc::clone(shared)))
 }
 
 /// Writes out the queued logs, one at a time.
 async fn run_write_outs(shared: Rc<Shared>) {
     loop {
-        shared.write_outs.wait().await;
+        shared.queues.write_outs.wait().await;
         if shared.check_online().is_err() {
             return;
         }
-        let Some(core) = shared.write_outs.take() else {
+        let Some(core) = shared.queues.write_outs.take() else {
             continue;
         };
         let until = {
             let mut state = core.state.borrow_mut();
             state.queued.write_out = false;
-            state.durable
+            state.offsets.durable()
         };
         if let Err(why) = segment::write_out(&shared, &core, until).await {
             // The log was removed, or the store is offline and the next iteration returns.
@@ -373,7 +369,7 @@ async fn run_write_outs(shared: Rc<Shared>) {
             // The index stays in memory.
             health::record_read_error(&shared, &core, &error);
         }
-        shared.relieve_pressure();
+        shared.tails.relieve_pressure(&shared.queues);
         runtime::yield_if_due().await;
     }
 }
@@ -387,30 +383,22 @@ async fn open_ring(shared: &Rc<Shared>) -> Result<Journal, Error> {
     let next_index = found.iter().map(|file| file.index + 1).max().unwrap_or(0);
     let smallest = shared.options.journal_file_size.0;
     let chunk_size = chunk_size_max(shared.options.journal_file_size);
-    let least = head_size(shared.log_count()) + chunk_size + BLOCK_SIZE;
+    let least = head_size(shared.logs.count()) + chunk_size + BLOCK_SIZE;
     let run = shared.layout.run();
-    let fits = |file: &FoundFile| file.size >= least;
+    let fits = |file: &JournalFile| file.size >= least;
     let (first, next_index) = if let Some(index) = found.iter().position(fits) {
-        (journal_file(found.remove(index)), next_index)
+        (found.remove(index), next_index)
     } else {
         let path = directory.join(journal_name(next_index));
         let size = types::size::block_ceil(smallest.max(least));
-        let made = make_file(&path, size, run).await;
+        let made = make_file(&path, next_index, size, run).await;
         (made.map_err(Error::io("creation", path))?, next_index + 1)
     };
-    let others = found.into_iter().map(journal_file).collect();
-    let journal = Journal::new(run, first, others, next_index);
+
+    let journal = Journal::new(run, first, found, next_index);
     let begun = journal.begin_file(shared, chunk_size).await;
     let begun = begun.map_err(Error::io("write of the head", directory))?;
     assert!(begun, "the first file was chosen to fit");
     journal.want(smallest * FIRST_FILES);
     Ok(journal)
-}
-
-fn journal_file(found: FoundFile) -> JournalFile {
-    JournalFile {
-        file: found.file,
-        size: found.size,
-        path: found.path,
-    }
 }

@@ -29,6 +29,7 @@ impl Image {
     /// Applies a record. If [`Image::check`] rejects it, the image is left unchanged.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         self.check(record)?;
+        let before = self.counters();
         match record {
             Record::LevelRaised { level } => self.level = *level,
             Record::BrokerRegistered { node, broker } => self.register(*node, broker),
@@ -55,7 +56,26 @@ impl Image {
             Record::GroupConfigsChanged(record) => self.change_group_configs(record),
         }
         self.revision += 1;
+        // A counter that went back would hand out a number twice (invariant 3 of the crate).
+        assert!(
+            before
+                .iter()
+                .zip(self.counters())
+                .all(|(&old, new)| old <= new)
+        );
+        assert_eq!(self.names.len(), self.topics.len());
+        assert_eq!(self.loads.leader_count(), self.partition_count);
         Ok(())
+    }
+
+    fn counters(&self) -> [i128; 5] {
+        [
+            self.level.into(),
+            self.next_incarnation.into(),
+            self.next_broker_epoch.into(),
+            self.next_producer_id.into(),
+            self.first_leader_epoch.get().into(),
+        ]
     }
 
     /// Checks that the record can be applied to this image, in time proportional to the size of the
@@ -212,16 +232,16 @@ impl Image {
         };
         self.names.insert(topic.name.clone(), id);
         if let Some(key) = collision_key(&topic.name) {
-            self.collision_keys.insert(key, id);
+            assert_eq!(self.collision_keys.insert(key, id), None);
         }
         self.topics.insert(id, Arc::new(topic));
     }
 
     fn delete_topic(&mut self, id: TopicId) {
         let topic = self.topics.remove(&id).expect("checked to be there");
-        self.names.remove(&topic.name);
+        assert_eq!(self.names.remove(&topic.name), Some(id));
         if let Some(key) = collision_key(&topic.name) {
-            self.collision_keys.remove(&key);
+            assert_eq!(self.collision_keys.remove(&key), Some(id));
         }
         self.partition_count -= topic.partitions.len();
         for partition in &topic.partitions {

@@ -23,6 +23,11 @@ pub struct FieldError {
     pub field: &'static str,
 }
 
+/// Fails unless a stored field is valid.
+pub(crate) fn ensure(is_valid: bool, field: &'static str) -> Result<(), FieldError> {
+    is_valid.then_some(()).ok_or(FieldError { field })
+}
+
 /// Serializes a value. The root object is at the end of the returned bytes.
 pub(crate) fn write<T>(value: &T) -> AlignedVec
 where
@@ -53,15 +58,12 @@ pub(crate) fn nodes(stored: &[i32], field: &'static str) -> Result<Vec<NodeId>, 
 }
 
 pub(crate) fn node_id(stored: i32, field: &'static str) -> Result<NodeId, FieldError> {
-    if stored >= 0 {
-        Ok(NodeId(stored))
-    } else {
-        Err(FieldError { field })
-    }
+    ensure(stored >= 0, field).map(|()| NodeId(stored))
 }
 
-pub(crate) fn numbers(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().map(|node| node.0).collect()
+pub(crate) fn numbers(assignments: &[Vec<NodeId>]) -> Vec<Vec<i32>> {
+    let numbers = |nodes: &Vec<NodeId>| nodes.iter().map(|node| node.0).collect();
+    assignments.iter().map(numbers).collect()
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -115,9 +117,7 @@ impl TryFrom<QuotaEntityV1> for QuotaEntity {
     fn try_from(stored: QuotaEntityV1) -> Result<Self, FieldError> {
         let count = stored.parts.len();
         let parts: EntityParts = stored.parts.into_iter().collect();
-        if parts.len() != count {
-            return Err(FieldError { field: "entity" });
-        }
+        ensure(parts.len() == count, "entity")?;
         Self::parse(&parts).map_err(|_| FieldError { field: "entity" })
     }
 }

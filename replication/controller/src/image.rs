@@ -389,6 +389,11 @@ impl Loads {
         self.0.values().map(|load| load.replicas).sum()
     }
 
+    /// Returns the number of preferred leaders, of which each partition has one.
+    pub(crate) fn leader_count(&self) -> usize {
+        self.0.values().map(|load| load.leaders).sum()
+    }
+
     pub(crate) fn add(&mut self, partition: &Partition) {
         for (index, replica) in partition.replicas.iter().enumerate() {
             let load = self.0.entry(replica.node).or_default();

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use types::{Monotonic, NodeId};
 
+use crate::decide::brokers::check_epoch;
 use crate::error::DecideError;
 use crate::image::{Broker, BrokerEpoch, Image, LEVEL_CLUSTER};
 use crate::mutants::{self, Mutant};
@@ -191,13 +192,8 @@ impl BrokerLeases {
         heartbeat: &Heartbeat,
     ) -> Result<Option<Request>, DecideError> {
         let node = heartbeat.node;
-        let broker = image.broker(node);
-        let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;
-        let epoch = broker.epoch;
-        if epoch != heartbeat.epoch {
-            let current = Some(epoch);
-            return Err(DecideError::StaleBrokerEpoch { node, current });
-        }
+        let epoch = heartbeat.epoch;
+        let broker = check_epoch(image, node, epoch)?;
         self.track_brokers(image, now);
         let session = self.sessions.get_mut(&node).expect("the broker is tracked");
         session.process = Process::Running;

@@ -102,6 +102,8 @@ impl Image {
                 if partition.replicas.len() > 1 {
                     await_longest_log(partition, &registered, lost);
                 }
+                // This image bypasses `apply`, and an invalid snapshot would stop every start.
+                assert!(partition.check());
             }
         }
         if self.level >= LEVEL_EPOCHS {

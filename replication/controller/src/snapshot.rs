@@ -15,7 +15,7 @@ use types::{Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 use crate::archive::broker::BrokerV2;
 use crate::archive::partition::PartitionV2;
 use crate::archive::security::{self, CredentialChangeV1};
-use crate::archive::{self, FieldError, QuotaEntityV1};
+use crate::archive::{self, FieldError, QuotaEntityV1, ensure};
 use crate::credential::CredentialChange;
 use crate::image::{
     Broker, COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS,
@@ -114,9 +114,7 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
         }
         VERSION_CLUSTER => {
             let stored = archive::read::<ImageV4>(bytes).map_err(SnapshotError::Damaged)?;
-            if stored.level < LEVEL_CLUSTER {
-                return Err(FieldError { field: "level" }.into());
-            }
+            ensure(stored.level >= LEVEL_CLUSTER, "level")?;
             return image(stored);
         }
         _ => return Err(SnapshotError::UnknownVersion { version }),
@@ -143,39 +141,30 @@ fn with_security(base: ImageV5, image: &Image) -> ImageV6 {
 }
 
 fn image_with_security(stored: ImageV6) -> Result<Image, SnapshotError> {
-    let invalid = |field| Err(FieldError { field }.into());
     let mut image = image_with_epoch(stored.base)?;
-    if image.level < LEVEL_SECURITY {
-        return invalid("level");
-    }
+    ensure(image.level >= LEVEL_SECURITY, "level")?;
     let acls = security::acls(stored.acls)?;
-    if !acls.is_sorted_by(|left, right| left < right) {
-        return invalid("acls");
-    }
+    ensure(acls.is_sorted_by(|left, right| left < right), "acls")?;
     image.create_acls(&acls);
     for change in stored.credentials {
         let change = CredentialChange::try_from(change)?;
-        let is_repeated = image.credential(&change.user, change.mechanism).is_some();
-        if is_repeated || change.credential.is_none() || !stored.has_had_credentials {
-            return invalid("credentials");
-        }
+        let is_new = image.credential(&change.user, change.mechanism).is_none();
+        let is_set = change.credential.is_some() && stored.has_had_credentials;
+        ensure(is_new && is_set, "credentials")?;
         image.change_credential(&change);
     }
     image.has_had_credentials = stored.has_had_credentials;
     for (group, set) in stored.group_configs {
         // Image invariant 8.
         let is_valid = image.level >= LEVEL_TRANSACTIONS && !set.is_empty();
-        if !is_valid || image.group_configs.insert(group, configs(set)?).is_some() {
-            return invalid("group_configs");
-        }
+        let is_new = is_valid && image.group_configs.insert(group, configs(set)?).is_none();
+        ensure(is_new, "group_configs")?;
     }
     Ok(image)
 }
 
 fn image_with_epoch(stored: ImageV5) -> Result<Image, SnapshotError> {
-    if stored.base.level < LEVEL_EPOCHS {
-        return Err(FieldError { field: "level" }.into());
-    }
+    ensure(stored.base.level >= LEVEL_EPOCHS, "level")?;
     let mut image = image(stored.base)?;
     let first = LeaderEpoch::new(stored.first_leader_epoch);
     let first = first.filter(|&first| first <= FIRST_LEADER_EPOCH_MAX); // Image invariant 7.
@@ -202,11 +191,8 @@ fn pairs(configs: &Configs) -> Vec<(String, String)> {
 
 fn configs(stored: Vec<(String, String)>) -> Result<Configs, FieldError> {
     let is_sorted = stored.is_sorted_by(|(left, _), (right, _)| left < right);
-    if is_sorted {
-        Ok(stored.into_iter().collect())
-    } else {
-        Err(FieldError { field: "configs" })
-    }
+    ensure(is_sorted, "configs")?;
+    Ok(stored.into_iter().collect())
 }
 
 impl From<&Image> for ImageV4 {
@@ -279,13 +265,8 @@ impl TryFrom<ImageV4> for Image {
         }
         incarnations.sort_unstable();
         let unique = incarnations.is_sorted_by(|left, right| left < right);
-        let mut incarnations = incarnations.into_iter();
-        if !unique || incarnations.any(|it| it.0 >= image.next_incarnation) {
-            // Image invariant 3.
-            return Err(FieldError {
-                field: "incarnation",
-            });
-        }
+        let is_past = incarnations.iter().all(|it| it.0 < image.next_incarnation);
+        ensure(unique && is_past, "incarnation")?; // Image invariant 3.
         for quotas in stored.quotas {
             image.restore_quotas(quotas)?;
         }
@@ -299,43 +280,33 @@ impl Image {
         let reachable = self.next_incarnation < COUNTER_MAX
             && u64::try_from(self.next_broker_epoch).is_ok_and(|next| next < COUNTER_MAX)
             && self.next_producer_id >= 0;
-        if reachable {
-            Ok(())
-        } else {
-            Err(FieldError { field: "counters" })
-        }
+        ensure(reachable, "counters")
     }
 
     fn restore_broker(&mut self, node: i32, stored: BrokerV2) -> Result<(), FieldError> {
         let node = archive::node_id(node, "brokers")?;
         let is_past = stored.epoch < self.next_broker_epoch; // Image invariant 4.
         let broker = Arc::new(Broker::from(stored));
-        if is_past && self.brokers.insert(node, broker).is_none() {
-            Ok(())
-        } else {
-            Err(FieldError { field: "brokers" })
-        }
+        ensure(
+            is_past && self.brokers.insert(node, broker).is_none(),
+            "brokers",
+        )
     }
 
     fn restore_broker_configs(&mut self, node: NodeId, set: Configs) -> Result<(), FieldError> {
         let known = self.brokers.contains_key(&node) && !set.is_empty();
-        if known && self.broker_configs.insert(node, set).is_none() {
-            Ok(())
-        } else {
-            Err(FieldError {
-                field: "broker_configs",
-            })
-        }
+        ensure(
+            known && self.broker_configs.insert(node, set).is_none(),
+            "broker_configs",
+        )
     }
 
     fn restore_skipped(&mut self, stored: Vec<(u64, u64)>) -> Result<(), FieldError> {
         let mut below = 0;
         for (start, end) in stored {
             // Image invariant 6.
-            if start < below || end <= start || end > self.next_incarnation {
-                let field = "skipped_incarnations";
-                return Err(FieldError { field });
-            }
+            let is_valid = below <= start && start < end && end <= self.next_incarnation;
+            ensure(is_valid, "skipped_incarnations")?;
             self.skipped_incarnations.push(start..end);
             below = end;
         }
@@ -351,11 +322,7 @@ impl Image {
         // Image invariant 5.
         let whole = quotas.len() == count && count > 0;
         let earlier = Arc::make_mut(&mut self.quotas).insert(entity, quotas);
-        if whole && earlier.is_none() {
-            Ok(())
-        } else {
-            Err(FieldError { field: "quotas" })
-        }
+        ensure(whole && earlier.is_none(), "quotas")
     }
 
     fn restore_topic(
@@ -364,11 +331,8 @@ impl Image {
         incarnations: &mut Vec<Incarnation>,
     ) -> Result<(), FieldError> {
         let count = stored.partitions.len();
-        if count == 0 || !i32::try_from(count).is_ok_and(|count| count <= TOPIC_PARTITIONS_MAX) {
-            return Err(FieldError {
-                field: "partitions",
-            });
-        }
+        let fits = i32::try_from(count).is_ok_and(|count| count <= TOPIC_PARTITIONS_MAX);
+        ensure(count > 0 && fits, "partitions")?;
         let mut partitions = Vec::with_capacity(count);
         for stored in stored.partitions {
             let partition = Partition::try_from(stored)?;
@@ -392,10 +356,6 @@ impl Image {
         }
         unique &= self.topics.insert(topic.id, Arc::new(topic)).is_none();
         self.partition_count += count;
-        if unique {
-            Ok(())
-        } else {
-            Err(FieldError { field: "topics" })
-        }
+        ensure(unique, "topics")
     }
 }

@@ -4,16 +4,16 @@ use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
-use runtime::{DirLock, LockError};
+use runtime::{DirLock, File, LockError, OpenMode};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
 use super::meta::{self, Meta};
+use crate::disk::{Layout, fs, segment_name};
 use crate::error::Error;
-use crate::known_logs::{Disposition, KnownLogs};
-use crate::layout::Layout;
+use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
-use crate::recovery::{with_reclaim, with_reserves};
+use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
 pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the \
@@ -54,9 +54,7 @@ impl DataDir {
     ) -> Result<Self, Error> {
         let state = probe(path).await?;
         if state == DirState::Empty {
-            runtime::create_dir_all(path)
-                .await
-                .map_err(Error::io("creation", path))?;
+            fs::create_dir_all(path).await?;
             sync_ancestors(path).await?;
         }
         let lock = lock(path).await?;
@@ -89,8 +87,7 @@ impl DataDir {
         let logs = layout.logs();
         let begin_run = async || {
             meta.write(path).await?;
-            let created = runtime::create_dir_all(&logs).await;
-            created.map_err(Error::io("creation", &logs))
+            fs::create_dir_all(&logs).await
         };
         with_reclaim(path, begin_run).await?;
         // Check permissions now. Otherwise the error would surface when the first new log is
@@ -99,9 +96,7 @@ impl DataDir {
             return Err(Error::io("use", logs)(denied.source));
         }
         // A run that was killed may have left directory entries that are not durable yet.
-        runtime::sync_dir(&logs)
-            .await
-            .map_err(Error::io("sync", logs))?;
+        fs::sync_dir(&logs).await?;
         Ok(Self {
             layout,
             meta,
@@ -137,10 +132,7 @@ impl DataDir {
             cluster,
             ..self.meta
         };
-        let path = self.layout.path();
-        with_reclaim(path, async || meta.write(path).await).await?;
-        self.meta = meta;
-        Ok(())
+        self.replace_meta(meta).await
     }
 
     /// Returns the directory ID. A replaced disk gets a new one.
@@ -160,10 +152,7 @@ impl DataDir {
             generation: self.meta.generation.max(generation.saturating_add(1)),
             ..self.meta
         };
-        let path = self.layout.path();
-        with_reclaim(path, async || meta.write(path).await).await?;
-        self.meta = meta;
-        Ok(())
+        self.replace_meta(meta).await
     }
 
     /// Returns the ID of the last run that shut down cleanly as a cluster member, if it is known.
@@ -178,8 +167,7 @@ impl DataDir {
 
     /// Records the ID of this run. Must be called only after all its writes are durable.
     pub(super) async fn write_stopped_run(&self, run: [u8; 16]) -> Result<(), Error> {
-        let path = self.layout.path().join(STOPPED_RUN);
-        with_reclaim(self.layout.path(), async || write(&path, &run).await).await
+        self.write(STOPPED_RUN, &run).await
     }
 
     /// Returns the latest generation that can have registered in a cluster, not counting the current
@@ -199,10 +187,9 @@ impl DataDir {
 
     /// Durably records that the current run is about to register.
     pub async fn record_registration(&self) -> Result<(), Error> {
-        let path = self.layout.path().join(REGISTERED_GENERATION);
         let generation = self.meta.generation;
         let content = [generation, !generation].map(u32::to_le_bytes).concat();
-        with_reclaim(self.layout.path(), async || write(&path, &content).await).await
+        self.write(REGISTERED_GENERATION, &content).await
     }
 
     /// Returns whether the last run shut down cleanly.
@@ -226,10 +213,21 @@ impl DataDir {
             boot: self.boot,
             ..self.meta
         };
+        self.replace_meta(meta).await
+    }
+
+    async fn replace_meta(&mut self, meta: Meta) -> Result<(), Error> {
         let path = self.layout.path();
         with_reclaim(path, async || meta.write(path).await).await?;
         self.meta = meta;
         Ok(())
+    }
+
+    /// Writes a small file in the directory, durably.
+    async fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        let root = self.layout.path();
+        let write = async || fs::write_file_durably(&root.join(name), content).await;
+        with_reclaim(root, write).await
     }
 
     /// Returns whether any run has created journals in the directory at `path`.
@@ -280,8 +278,7 @@ impl DataDir {
     pub async fn scan_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
         let mut newest = None;
         for directory in [self.layout.logs(), self.layout.unknown()] {
-            let exists = runtime::exists(&directory).await;
-            if !exists.map_err(Error::io("lookup", &directory))? {
+            if !fs::exists(&directory).await? {
                 continue;
             }
             for id in list_logs(&directory).await? {
@@ -316,17 +313,15 @@ impl DataDir {
 
     async fn set_aside(&self, unknown: &[LogId], replayed: &Replayed) -> Result<(), Error> {
         let (logs, aside) = (self.layout.logs(), self.layout.unknown());
-        let created = runtime::create_dir_all(&aside).await;
-        created.map_err(Error::io("creation", &aside))?;
+        fs::create_dir_all(&aside).await?;
         for id in unknown {
             let from = self.layout.log(id);
             // An earlier attempt may already have moved it.
-            let exists = runtime::exists(&from).await;
-            if !exists.map_err(Error::io("lookup", &from))? {
+            if !fs::exists(&from).await? {
                 continue;
             }
             if let Some(end) = replayed.end_of(id.incarnation) {
-                let closed = end.seal_last_segment(&from).await;
+                let closed = seal_last_segment(&end, &from).await;
                 closed.map_err(Error::io("closing", &from))?;
             }
             let to = free_name(&aside, id).await?;
@@ -334,8 +329,7 @@ impl DataDir {
             moved.map_err(Error::io("rename", from))?;
         }
         for directory in [aside, logs] {
-            let synced = runtime::sync_dir(&directory).await;
-            synced.map_err(Error::io("sync", directory))?;
+            fs::sync_dir(&directory).await?;
         }
         Ok(())
     }
@@ -357,13 +351,11 @@ impl DataDir {
             .parent()
             .expect("the path is inside the data directory");
         let remove = async || {
-            let exists = runtime::exists(path).await;
-            if exists.map_err(Error::io("lookup", path))? {
+            if fs::exists(path).await? {
                 let removed = runtime::remove_dir_all(path).await;
                 removed.map_err(Error::io("removal", path))?;
             }
-            let synced = runtime::sync_dir(parent).await;
-            synced.map_err(Error::io("sync", parent))
+            fs::sync_dir(parent).await
         };
         with_reserves(self.layout.path(), remove).await
     }
@@ -378,8 +370,7 @@ impl DataDir {
     /// Writes the clean shutdown marker.
     pub async fn close_clean(self) -> Result<(), Error> {
         let marker = clean_marker(self.meta.generation);
-        let path = self.layout.path().join("clean");
-        match with_reclaim(self.layout.path(), async || write(&path, &marker).await).await {
+        match self.write("clean", &marker).await {
             // Without the marker, the next start merely replays empty journals.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,
@@ -398,11 +389,8 @@ pub(super) enum DirState {
 /// Determines the state of `path` without writing anything. Fails with [`Error::NotADataDirectory`]
 /// if it contains unrelated files.
 pub(super) async fn probe(path: &Path) -> Result<DirState, Error> {
-    let listed = match runtime::list_dir(path).await {
-        Ok(listed) => listed,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirState::Empty),
-        Err(error) => return Err(Error::io("listing", path)(error)),
-    };
+    let listed = fs::list_if_there(path).await;
+    let listed = listed.map_err(Error::io("listing", path))?;
     if listed.iter().any(|entry| entry.name == meta::FILE_NAME) {
         return Ok(DirState::Initialized);
     }
@@ -418,9 +406,8 @@ pub(super) async fn probe(path: &Path) -> Result<DirState, Error> {
 }
 
 async fn list_logs(directory: &Path) -> Result<Vec<LogId>, Error> {
-    let listed = runtime::list_dir(directory).await;
     let mut logs = Vec::new();
-    for entry in listed.map_err(Error::io("listing", directory))? {
+    for entry in fs::list_dir(directory).await? {
         let Some(id) = LogId::from_directory_name(&entry.name) else {
             tracing::warn!(
                 name = entry.name,
@@ -439,10 +426,7 @@ async fn free_name(aside: &Path, id: &LogId) -> Result<PathBuf, Error> {
     let name = id.directory_name();
     let mut path = aside.join(&name);
     let mut copies = 0;
-    while runtime::exists(&path)
-        .await
-        .map_err(Error::io("lookup", &path))?
-    {
+    while fs::exists(&path).await? {
         copies += 1;
         path = aside.join(format!("{name}.{copies}"));
     }
@@ -482,12 +466,6 @@ async fn lock(path: &Path) -> Result<DirLock, Error> {
     }
 }
 
-async fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
-    runtime::write_file_durably(path, content)
-        .await
-        .map_err(Error::io("write", path))
-}
-
 /// The marker includes the generation, so that a stale marker that reappears after a crash is
 /// ignored.
 fn clean_marker(generation: u32) -> Vec<u8> {
@@ -496,24 +474,27 @@ fn clean_marker(generation: u32) -> Vec<u8> {
 
 async fn take_clean_marker(root: &Path, generation: u32) -> Result<Shutdown, Error> {
     let path = root.join("clean");
-    let exists = runtime::exists(&path)
-        .await
-        .map_err(Error::io("lookup", &path))?;
-    if !exists {
+    if !fs::exists(&path).await? {
         return Ok(Shutdown::Unclean);
     }
-    let content = runtime::read_file(&path, ByteCount::kib(4))
-        .await
-        .map_err(Error::io("read", &path))?;
-    runtime::remove_file(&path)
-        .await
-        .map_err(Error::io("removal", &path))?;
-    runtime::sync_dir(root)
-        .await
-        .map_err(Error::io("sync", root))?;
+    let content = fs::read_file(&path, ByteCount::kib(4)).await?;
+    fs::remove_file(&path).await?;
+    fs::sync_dir(root).await?;
     Ok(if content == clean_marker(generation) {
         Shutdown::Clean
     } else {
         Shutdown::Unclean
     })
+}
+
+/// Truncates the last segment in `directory` to its exact length, as if it had been rolled.
+async fn seal_last_segment(end: &LogEnd, directory: &Path) -> io::Result<()> {
+    let path = directory.join(segment_name(end.segment));
+    if end.position > 0 && runtime::exists(&path).await? {
+        let file = File::open(&path, OpenMode::Existing).await?;
+        file.set_len(end.position).await?;
+        file.sync_data().await?;
+        file.close().await?;
+    }
+    Ok(())
 }

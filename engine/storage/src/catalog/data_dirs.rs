@@ -15,12 +15,10 @@ use types::{Incarnation, NodeId};
 use super::data_dir::{DataDir, DirState, probe};
 use super::directories;
 use super::meta::Meta;
+use crate::disk::Layout;
 use crate::error::Error;
-use crate::known_logs::KnownLogs;
-use crate::layout::Layout;
 use crate::log_id::Identity;
-use crate::recovery::Replayed;
-use crate::recovery::with_reclaim;
+use crate::recovery::{KnownLogs, Replayed, with_reclaim};
 
 /// The data directories of a node, in configuration order.
 #[derive(Debug)]

@@ -8,93 +8,43 @@
 use std::path::Path;
 
 use types::ByteCount;
-use zerocopy::little_endian::U32;
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::list;
+use crate::disk::fs;
 use crate::error::Error;
 use crate::log_id::Identity;
 
 const FILE_NAME: &str = "directories";
 
-const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"rrdirs\n\0";
 
 /// Far more than the largest configuration needs.
 const FILE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
-#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct RawHeader {
-    magic: [u8; 8],
-    version: U32,
-    count: U32,
-}
-
 /// Reads the IDs of the other directories. Returns `None` if the file was never written or has been
 /// removed.
 pub(super) async fn read(first: &Path) -> Result<Option<Vec<Identity>>, Error> {
     let path = first.join(FILE_NAME);
-    let exists = runtime::exists(&path).await;
-    if !exists.map_err(Error::io("lookup", &path))? {
+    if !fs::exists(&path).await? {
         return Ok(None);
     }
-    let bytes = runtime::read_file(&path, FILE_SIZE_MAX)
-        .await
-        .map_err(Error::io("read", &path))?;
+    let bytes = fs::read_file(&path, FILE_SIZE_MAX).await?;
     parse(&bytes, &path).map(Some)
 }
 
 /// Durably writes the IDs of the other directories.
 pub(super) async fn write(first: &Path, others: &[Identity]) -> Result<(), Error> {
     let path = first.join(FILE_NAME);
-    runtime::write_file_durably(&path, &to_bytes(others))
-        .await
-        .map_err(Error::io("write", path))
+    fs::write_file_durably(&path, &to_bytes(others)).await
 }
 
 fn to_bytes(others: &[Identity]) -> Vec<u8> {
-    let header = RawHeader {
-        magic: MAGIC,
-        version: VERSION.into(),
-        count: u32::try_from(others.len())
-            .expect("a node has few directories")
-            .into(),
-    };
-    let mut bytes = header.as_bytes().to_vec();
-    bytes.extend(others.iter().flat_map(|id| id.0));
-    let crc = crc32c::crc32c(&bytes);
-    bytes.extend(crc.to_le_bytes());
-    bytes
+    let ids: Vec<_> = others.iter().map(|id| id.0).collect();
+    list::encode(MAGIC, &ids)
 }
 
 fn parse(bytes: &[u8], path: &Path) -> Result<Vec<Identity>, Error> {
-    let damaged = |position| Error::Damaged {
-        path: path.into(),
-        position,
-    };
-    let (header, rest) = RawHeader::read_from_prefix(bytes).map_err(|_| damaged(0))?;
-    if header.magic != MAGIC {
-        return Err(damaged(0));
-    }
-    let version = header.version.get();
-    if version > VERSION {
-        return Err(Error::NewerFormat {
-            path: path.into(),
-            found: version,
-            supported: VERSION,
-        });
-    }
-    let (ids, crc) = rest.split_last_chunk::<4>().ok_or_else(|| damaged(12))?;
-    let (covered, _) = bytes
-        .split_at_checked(bytes.len() - crc.len())
-        .ok_or_else(|| damaged(12))?;
-    if crc32c::crc32c(covered) != u32::from_le_bytes(*crc) {
-        return Err(damaged(12));
-    }
-    let (ids, left) = ids.as_chunks::<16>();
-    if !left.is_empty() || u32::try_from(ids.len()) != Ok(header.count.get()) {
-        return Err(damaged(12));
-    }
+    let ids = list::decode(MAGIC, bytes).map_err(|error| error.in_file(path))?;
     Ok(ids.iter().copied().map(Identity).collect())
 }
 

@@ -8,7 +8,9 @@ use types::{ByteCount, NodeId};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::disk::fs;
 use crate::error::Error;
+use crate::format::checksum;
 use crate::log_id::Identity;
 
 /// The format version of the data directory. Version 2 added the journal secret and did not change
@@ -18,7 +20,6 @@ const DATA_VERSION: u32 = 2;
 pub(super) const FILE_NAME: &str = "meta";
 
 const MAGIC: [u8; 8] = *b"rrdata\n\0";
-const META_SIZE: usize = size_of::<RawMeta>();
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -60,9 +61,7 @@ impl Meta {
     /// Reads the file. Fails if it is damaged, has a newer format, or belongs to another node.
     pub(super) async fn read(root: &Path, node: NodeId) -> Result<Self, Error> {
         let path = root.join(FILE_NAME);
-        let bytes = runtime::read_file(&path, ByteCount::kib(4))
-            .await
-            .map_err(Error::io("read", &path))?;
+        let bytes = fs::read_file(&path, ByteCount::kib(4)).await?;
         let meta = parse(&bytes, path)?;
         if meta.node != node {
             return Err(Error::ForeignNode {
@@ -77,9 +76,7 @@ impl Meta {
     /// Writes the file durably.
     pub(super) async fn write(&self, root: &Path) -> Result<(), Error> {
         let path = root.join(FILE_NAME);
-        runtime::write_file_durably(&path, self.to_raw().as_bytes())
-            .await
-            .map_err(Error::io("write", path))
+        fs::write_file_durably(&path, self.to_raw().as_bytes()).await
     }
 
     fn to_raw(self) -> RawMeta {
@@ -91,18 +88,8 @@ impl Meta {
         raw.directory = self.directory.0;
         raw.generation = self.generation.into();
         raw.boot = self.boot.into();
-        raw.crc = raw.checksum().into();
+        raw.crc = checksum(0, &raw, &[]);
         raw
-    }
-}
-
-impl RawMeta {
-    fn checksum(&self) -> u32 {
-        let (covered, _) = self
-            .as_bytes()
-            .split_at_checked(META_SIZE - size_of::<U32>())
-            .expect("the checksum is the last field");
-        crc32c::crc32c(covered)
     }
 }
 
@@ -126,7 +113,7 @@ fn parse(bytes: &[u8], path: PathBuf) -> Result<Meta, Error> {
         });
     }
     let raw = RawMeta::read_from_bytes(bytes).map_err(|_| damaged(12))?;
-    if raw.crc.get() != raw.checksum() {
+    if raw.crc != checksum(0, &raw, &[]) {
         return Err(damaged(12));
     }
     Ok(Meta {

@@ -6,6 +6,7 @@
 mod data_dir;
 mod data_dirs;
 mod directories;
+mod list;
 mod meta;
 mod sole_leaders;
 

@@ -7,27 +7,19 @@
 //! The format is described in docs/formats/data_directory.md.
 
 use types::{ByteCount, Incarnation, PartitionEpoch};
-use zerocopy::little_endian::{I32, U32, U64};
+use zerocopy::little_endian::{I32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::list;
+use crate::disk::{Layout, fs};
 use crate::error::Error;
-use crate::layout::Layout;
 
 const FILE_NAME: &str = "sole-leaders";
 
-const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"rrsole\n\0";
 
 /// Enough for the maximum number of partitions in a cluster.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(64);
-
-#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct RawHeader {
-    magic: [u8; 8],
-    version: U32,
-    count: U32,
-}
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -44,8 +36,7 @@ impl Layout {
         logs: &[(Incarnation, PartitionEpoch)],
     ) -> Result<(), Error> {
         let path = self.path().join(FILE_NAME);
-        let written = runtime::write_file_durably(&path, &to_bytes(logs)).await;
-        written.map_err(Error::io("write", path))
+        fs::write_file_durably(&path, &to_bytes(logs)).await
     }
 
     /// Returns the last recorded list. A missing or invalid file yields an empty list, which is
@@ -60,41 +51,22 @@ impl Layout {
 }
 
 fn to_bytes(logs: &[(Incarnation, PartitionEpoch)]) -> Vec<u8> {
-    let header = RawHeader {
-        magic: MAGIC,
-        version: VERSION.into(),
-        count: u32::try_from(logs.len())
-            .expect("partitions are limited")
-            .into(),
-    };
-    let mut bytes = header.as_bytes().to_vec();
-    for (log, partition_epoch) in logs {
-        let entry = RawEntry {
-            log: log.0.into(),
-            partition_epoch: partition_epoch.0.into(),
-        };
-        bytes.extend_from_slice(entry.as_bytes());
-    }
-    let crc = crc32c::crc32c(&bytes);
-    bytes.extend(crc.to_le_bytes());
-    bytes
+    let entries = logs.iter().map(|(log, partition_epoch)| RawEntry {
+        log: log.0.into(),
+        partition_epoch: partition_epoch.0.into(),
+    });
+    list::encode(MAGIC, &entries.collect::<Vec<_>>())
 }
 
 fn parse(bytes: &[u8]) -> Option<Vec<(Incarnation, PartitionEpoch)>> {
-    let (covered, crc) = bytes.split_last_chunk::<4>()?;
-    let (header, entries) = RawHeader::read_from_prefix(covered).ok()?;
-    let entries = <[RawEntry]>::ref_from_bytes(entries).ok()?;
-    let is_valid = header.magic == MAGIC
-        && header.version.get() == VERSION
-        && u32::try_from(entries.len()) == Ok(header.count.get())
-        && crc32c::crc32c(covered) == u32::from_le_bytes(*crc);
-    let entry = |it: &RawEntry| {
+    let entries = list::decode::<RawEntry>(MAGIC, bytes).ok()?.iter();
+    let entries = entries.map(|it| {
         (
             Incarnation(it.log.get()),
             PartitionEpoch(it.partition_epoch.get()),
         )
-    };
-    is_valid.then(|| entries.iter().map(entry).collect())
+    });
+    Some(entries.collect())
 }
 
 #[cfg(test)]

@@ -13,16 +13,14 @@ use types::Offset;
 
 use super::mark::Mark;
 use super::plan::Segment;
+use crate::disk::{SegmentFile, compacted_name, index_name};
 use crate::error::Offline;
-use crate::files::SegmentFile;
-use crate::frame::Entry;
-use crate::health::is_dispensable;
+use crate::format::Entry;
 use crate::index::{Entry as IndexEntry, IndexKey};
-use crate::layout::{compacted_name, index_name};
-use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::segment::{flush_summaries, forget_transactions, swap_in, write_index};
 use crate::shared::Shared;
+use crate::state::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState, SegmentPosition};
 use crate::transactions::Summary;
 
 /// The result of compacting a group of consecutive segments.
@@ -75,7 +73,7 @@ impl Drop for CommitGuard<'_> {
 }
 
 impl Compacted {
-    fn first(&self) -> Offset {
+    pub(super) fn first(&self) -> Offset {
         self.group.first().map_or(Offset::ZERO, |first| first.base)
     }
 
@@ -105,7 +103,7 @@ impl Compacted {
         state.truncations == self.truncations
             && is_unchanged
             && state.appends == Appends::Open
-            && self.first() >= state.first_segment
+            && self.first() >= state.offsets.first_segment()
             && self.group.iter().all(exists)
     }
 
@@ -161,10 +159,7 @@ impl Compacted {
             let state = &mut *core.state.borrow_mut();
             state.tombstones_before_commit = Some(state.staged_end.tombstones_removed);
         }
-        shared.enqueue_entry(core, entry).await.map_err(|_| {
-            let offline = core.check_online().err();
-            offline.unwrap_or(Offline::Closed)
-        })?;
+        shared.queues.enqueue_entry(core, entry).await?;
         self.replace(shared, core, &file);
         // Wait for any write of the old file's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
@@ -185,13 +180,18 @@ impl Compacted {
         let incarnation = core.id.incarnation;
         let (first, next) = (self.first(), self.next());
         let state = &mut *core.state.borrow_mut();
+        // The group is one range of closed segments.
+        assert!(
+            self.group
+                .is_sorted_by(|left, right| left.next == right.base)
+        );
+        assert!(next <= state.written_at.segment);
         for segment in &self.group {
             state.closed.remove(&segment.base);
             state.verified.remove(&segment.base);
             state.missing.remove(&segment.base);
             state.loss_accepted.remove(&segment.base);
-            shared.files.evict(incarnation, Some(segment.base));
-            shared.indexes.remove(incarnation, segment.base);
+            shared.evict_segment(core, segment.base);
         }
         state.closed.insert(first, self.length);
         state.summaries.retain(|base| base < first || next <= base);
@@ -201,10 +201,7 @@ impl Compacted {
         if let Some(summary) = &self.summary {
             state.summaries.add_unwritten(Rc::clone(summary));
         }
-        let at = SegmentPosition {
-            segment: first,
-            position: 0,
-        };
+        let at = SegmentPosition::new(first, 0);
         state.mark_verified(at, self.length);
         state
             .cursors
@@ -249,11 +246,8 @@ impl Compacted {
         };
         let path = shared.layout.log(&core.id).join(index_name(self.first()));
         let write = async || write_index(&path, key, 0, &self.index).await;
-        match shared.space.try_with_reserve(write).await {
-            Ok(()) => {}
-            Err(error) if is_dispensable(&error) => {}
-            Err(error) => return Err(shared.fail("index write", &error)),
-        }
+        let written = shared.write_optional(write).await;
+        written.map_err(|error| shared.fail("index write", &error))?;
         core.state.borrow_mut().stale_index = None;
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use runtime::LogRateLimiter;
 use types::{ByteCount, Incarnation, Offset, TimestampMs};
@@ -15,13 +14,13 @@ use super::pass::{Outcome, Pass, Stopped};
 use super::plan::{Plan, Segment};
 use super::rules::Rules;
 use super::throttle::Throttle;
-use crate::config::Compaction;
+use crate::config::{Compaction, millis};
 use crate::error::{Error, Offline, ReadError};
 use crate::log::Log;
-use crate::log_core::LogCore;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 use crate::segment::{first_timestamp, index_at};
+use crate::state::LogCore;
 use crate::store::ShardStore;
 
 /// Resource limits for compaction on one shard.
@@ -251,7 +250,8 @@ impl Compactor {
         let (mark, is_known) = {
             let state = log.core.state.borrow();
             let is_valid = |mark: &Mark| {
-                mark.clean <= state.end && state.is_untruncated_below(mark.clean, mark.truncations)
+                mark.clean <= state.offsets.end()
+                    && state.is_untruncated_below(mark.clean, mark.truncations)
             };
             let valid = mark.filter(is_valid);
             let now = Mark {
@@ -270,7 +270,7 @@ impl Compactor {
             // The next start could not determine that the mark survived the truncation.
             self.store_mark(log).await;
         }
-        let clean = mark.clean.max(log.core.state.borrow().start);
+        let clean = mark.clean.max(log.core.state.borrow().offsets.start());
         Ok(Mark { clean, ..mark })
     }
 
@@ -317,7 +317,7 @@ impl Compactor {
         let rules = Rules {
             keys: KeyMap::new(secret, self.limits.keys_size_max),
             mapped: Offset::ZERO,
-            start: core.state.borrow().start,
+            start: core.state.borrow().offsets.start(),
             tombstones_kept_from: skipped.into_iter().chain(for_followers).min(),
             now,
             horizon,
@@ -365,7 +365,7 @@ impl Compactor {
 pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
     let state = core.state.borrow();
     let doubts = state.transactions.doubts().iter();
-    let doubts = doubts.filter(|doubt| doubt.until > state.start);
+    let doubts = doubts.filter(|doubt| doubt.until > state.offsets.start());
     let end = doubts.fold(state.last_stable(), |end, doubt| end.min(doubt.from));
     closed_below(core, end)
 }
@@ -390,10 +390,6 @@ fn anchors(core: &LogCore) -> Vec<Offset> {
     anchors.extend(state.transactions.anchors());
     anchors.sort_unstable();
     anchors
-}
-
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 impl From<Error> for Stopped {

@@ -7,12 +7,12 @@
 use std::io;
 use std::path::Path;
 
-use runtime::{AlignedBuffer, File, OpenMode};
-use types::{BLOCK_SIZE, ByteCount, Offset};
+use types::{ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::fs_util::{remove_if_there, sync_if_there};
+use crate::disk::fs;
+use crate::format::checksum;
 
 const FILE_NAME: &str = "compacted";
 const MAGIC: [u8; 8] = *b"rrcomp\n\0";
@@ -53,7 +53,7 @@ impl Mark {
             flags: FLAG_CHECKED.into(),
             crc: 0.into(),
         };
-        raw.crc = raw.checksum().into();
+        raw.crc = checksum(0, &raw, &[]);
         raw
     }
 
@@ -61,7 +61,7 @@ impl Mark {
         let (raw, _) = RawMark::read_from_prefix(bytes).ok()?;
         let is_ours = raw.magic == MAGIC && raw.version.get() == VERSION;
         let is_checked = raw.flags.get() & FLAG_CHECKED != 0;
-        (is_ours && is_checked && raw.crc.get() == raw.checksum()).then_some(())?;
+        (is_ours && is_checked && raw.crc == checksum(0, &raw, &[])).then_some(())?;
         Some(Self {
             truncations: raw.truncations.get(),
             clean: Offset::new(raw.clean.get())?,
@@ -70,37 +70,19 @@ impl Mark {
 
     /// Writes the mark of a log into its directory.
     pub(super) async fn write(self, directory: &Path) -> io::Result<()> {
-        let file = File::open(&directory.join(FILE_NAME), OpenMode::Create).await?;
-        let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
-        let (dest, _) = buffer.split_at_mut(size_of::<RawMark>());
-        dest.copy_from_slice(self.to_raw().as_bytes());
-        file.write_at(buffer, 0).await?;
-        file.close().await
+        fs::write_unsynced(&directory.join(FILE_NAME), self.to_raw().as_bytes()).await
     }
 
     /// Removes the mark of a log, durably.
     pub(super) async fn remove(directory: &Path) -> io::Result<()> {
-        remove_if_there(&directory.join(FILE_NAME)).await?;
-        sync_if_there(directory).await
+        fs::remove_if_there(&directory.join(FILE_NAME)).await?;
+        fs::sync_if_there(directory).await
     }
 
     /// Reads the mark of a log. Returns `None` if it is missing or invalid.
     pub(super) async fn read(directory: &Path) -> io::Result<Option<Self>> {
-        let read = runtime::read_file(&directory.join(FILE_NAME), ByteCount::kib(64)).await;
-        match read {
-            Ok(bytes) => Ok(Self::from_bytes(&bytes)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-}
-
-impl RawMark {
-    fn checksum(&self) -> u32 {
-        let (covered, _) = self
-            .as_bytes()
-            .split_at(size_of::<Self>() - size_of::<U32>());
-        crc32c::crc32c(covered)
+        let bytes = fs::read_if_there(&directory.join(FILE_NAME), ByteCount::kib(64)).await?;
+        Ok(bytes.and_then(|bytes| Self::from_bytes(&bytes)))
     }
 }
 

@@ -4,11 +4,11 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use runtime::{AlignedBuffer, File, OpenMode};
+use runtime::{File, OpenMode};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
-use crate::fs_util::remove_if_there;
+use crate::disk::fs;
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 
@@ -68,14 +68,9 @@ impl Output {
     }
 
     async fn write_blocks(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let size = ByteCount(block_ceil(ByteCount::of(bytes).0));
-        self.check_free_space(size.0).await?;
-        let buffer = AlignedBuffer::filled(size.as_usize(), |buffer| {
-            let (dest, _) = buffer.split_at_mut(bytes.len());
-            dest.copy_from_slice(bytes);
-            bytes.len()
-        });
-        self.file.write_at(buffer, self.position).await?;
+        self.check_free_space(block_ceil(ByteCount::of(bytes).0))
+            .await?;
+        self.file.write_at(fs::padded(bytes), self.position).await?;
         self.position += block_floor(ByteCount::of(bytes).0);
         Ok(())
     }
@@ -127,7 +122,7 @@ impl Output {
     /// Removes the file, unless a reset of the log has already done so.
     pub(super) async fn discard(self) -> io::Result<()> {
         self.file.close().await?;
-        remove_if_there(&self.path).await
+        fs::remove_if_there(&self.path).await
     }
 }
 

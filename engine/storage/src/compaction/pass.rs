@@ -27,16 +27,13 @@ use super::rules::Rules;
 use super::throttle::Throttle;
 use super::transactions::AbortedBatches;
 use super::work::{Cleaner, Mapper, Step, Walk};
+use crate::disk::{SegmentFile, compacted_name, fs};
 use crate::error::{Offline, ReadError};
-use crate::files::SegmentFile;
-use crate::fs_util::remove_if_there;
-use crate::health;
-use crate::layout::compacted_name;
 use crate::log::Log;
-use crate::log_core::LogCore;
 use crate::mutants::{self, Mutant};
-use crate::segment::{edition, summary_at};
-use crate::shared::Shared;
+use crate::segment::{segments_version, summary_at};
+use crate::shared::{Shared, health};
+use crate::state::LogCore;
 use crate::transactions::Summary;
 
 /// The size of one read, unless a batch is larger. This bounds how long other I/O waits for
@@ -110,9 +107,9 @@ impl Pass<'_> {
         for segment in new {
             rules.mapped = segment.next;
             let aborted = self.aborted_in(segment, rules.start).await?;
-            let mapper = self.map(segment, clean, rules.keys, aborted).await?;
+            let (mapper, is_damaged) = self.map(segment, clean, rules.keys, aborted).await?;
             rules.keys = mapper.keys;
-            if mapper.is_damaged {
+            if is_damaged {
                 damaged.push(segment.base);
                 rules.skip(segment.base);
             }
@@ -179,9 +176,9 @@ impl Pass<'_> {
         if !log.has_transactions() {
             return Ok(Arc::default());
         }
-        let before = edition(self.core);
+        let before = segments_version(self.core);
         let found = log.overlapping(segment.base.max(start), segment.next).await;
-        if edition(self.core) != before {
+        if segments_version(self.core) != before {
             return Err(Stopped::Changed);
         }
         let found = found?;
@@ -192,13 +189,11 @@ impl Pass<'_> {
     }
 
     async fn open(&self, segment: &Segment) -> Result<Pieces, Stopped> {
-        let (shared, id) = (self.shared, &self.core.id);
-        let opened = shared.files.open(&shared.layout, id, segment.base).await;
-        let file = match opened {
+        let file = match self.shared.open_segment(self.core, segment.base).await {
             Ok(file) => file,
             Err(error) => {
                 self.check()?;
-                let is_deleted = segment.base < self.core.state.borrow().first_segment;
+                let is_deleted = segment.base < self.core.state.borrow().offsets.first_segment();
                 return Err(if is_deleted {
                     Stopped::Changed
                 } else {
@@ -228,7 +223,6 @@ impl Pass<'_> {
             .await;
         let piece = read.map_err(ReadError::Io)?.into_bytes();
         self.shared
-            .counters
             .count(|counters| counters.compaction.read_bytes += size);
         self.throttle.spend(size).await;
         // A concurrent truncation must not be mistaken for damage.
@@ -264,13 +258,14 @@ impl Pass<'_> {
         true
     }
 
+    /// Adds the keys of a segment to the map, and also returns whether the segment is damaged.
     async fn map(
         &self,
         segment: &Segment,
         from: Offset,
         keys: KeyMap,
         aborted: Arc<AbortedBatches>,
-    ) -> Result<Mapped, Stopped> {
+    ) -> Result<(Mapper, bool), Stopped> {
         let mut pieces = self.open(segment).await?;
         let has_gaps = self.core.state.borrow().staged_end.has_gaps;
         let mut mapper = Mapper {
@@ -292,15 +287,11 @@ impl Pass<'_> {
             let step;
             (mapper, step) = self.shared.blocking_work.run(work).await;
             let size = mapper.keys.size().0;
-            let counters = &self.shared.counters;
-            counters.count(|counters| counters.compaction.keys_bytes = size);
+            self.shared
+                .count(|counters| counters.compaction.keys_bytes = size);
             is_damaged = self.step(segment, &mut pieces, step);
         }
-        Ok(Mapped {
-            keys: mapper.keys,
-            full_at: mapper.full_at,
-            is_damaged,
-        })
+        Ok((mapper, is_damaged))
     }
 
     /// Writes the retained records of a group of segments to a new file. The pass has cleaned all
@@ -312,7 +303,7 @@ impl Pass<'_> {
         skipped_end: Offset,
     ) -> Result<(Rules, Rewritten), Stopped> {
         let first = group.first().map_or(Offset::ZERO, |first| first.base);
-        let number = self.shared.next_file_number();
+        let number = self.shared.files.next_number(&self.shared.layout);
         let directory = self.shared.layout.log(&self.core.id);
         let path = directory.join(compacted_name(first, number));
         let summary = self.summary(&group, skipped_end).await?;
@@ -457,7 +448,6 @@ impl Pass<'_> {
         written.map_err(|error| self.write_failed(&error))?;
         let size = ByteCount::of(bytes).0;
         self.shared
-            .counters
             .count(|counters| counters.compaction.written_bytes += size);
         self.throttle.spend(size).await;
         Ok(())
@@ -470,14 +460,12 @@ impl Pass<'_> {
         if compacted.commit(self.shared, self.core).await? {
             let removed = size.saturating_sub(compacted.length);
             self.shared
-                .counters
                 .count(|counters| counters.compaction.removed_bytes += removed);
             return Ok(());
         }
-        let first = compacted.group.first().map_or(Offset::ZERO, |it| it.base);
-        let name = compacted_name(first, compacted.number);
+        let name = compacted_name(compacted.first(), compacted.number);
         let path = self.shared.layout.log(&self.core.id).join(name);
-        let removed = remove_if_there(&path).await;
+        let removed = fs::remove_if_there(&path).await;
         removed.map_err(|error| self.write_failed(&error))?;
         self.check()?;
         if mutants::is_on(Mutant::DiscardedGroupIsClean) {
@@ -504,11 +492,4 @@ impl Pass<'_> {
             Ok(()) => self.shared.fail_log(self.core, "compaction", error).into(),
         }
     }
-}
-
-/// The key map after a segment was added to it.
-struct Mapped {
-    keys: KeyMap,
-    full_at: Option<Offset>,
-    is_damaged: bool,
 }

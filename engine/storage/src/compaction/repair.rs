@@ -13,15 +13,14 @@ use super::compactor::closed_below;
 use super::output::Output;
 use super::plan::Segment;
 use super::rewriter::{FoundBatches, Rewriter, Scope, Stop};
+use crate::disk::{compacted_name, fs};
 use crate::error::{Error, Offline, ReadError};
-use crate::fs_util::remove_if_there;
-use crate::health;
 use crate::index::Entry;
-use crate::layout::compacted_name;
 use crate::log::Log;
-use crate::log_core::EXCLUSIVE_PERMITS;
 use crate::producers::Producers;
 use crate::segment::{Marker, put_placeholder, version};
+use crate::shared::health;
+use crate::state::EXCLUSIVE_PERMITS;
 
 /// The reason why a segment was not repaired.
 #[derive(Debug, Error)]
@@ -73,7 +72,7 @@ impl Log {
     pub fn accept_loss(&self) -> usize {
         let damaged = self.damaged_segments();
         self.core.state.borrow_mut().loss_accepted.extend(&damaged);
-        self.shared.faults.update(|count| *count += 1);
+        self.shared.notify_fault();
         damaged.len()
     }
 
@@ -112,7 +111,7 @@ impl Log {
         while next <= base {
             match self.repair_segment(next, find, scope).await {
                 Err(RepairError::Compacted { .. }) if scope == Scope::Damage => {
-                    next = self.core.state.borrow().first_segment;
+                    next = self.core.state.borrow().offsets.first_segment();
                     scope = Scope::Whole { cleared: None };
                 }
                 repaired => (next, scope) = repaired?,
@@ -135,7 +134,7 @@ impl Log {
         self.close_segment(base).await?;
         let (mut revision, truncations) = version(core);
         let mut segment = self.committed_segment(base).ok_or(RepairError::InUse)?;
-        let number = shared.next_file_number();
+        let number = shared.files.next_number(&shared.layout);
         let Rewriter {
             output,
             mut index,
@@ -161,7 +160,7 @@ impl Log {
             Ok(())
         };
         if let Err(error) = finished.await {
-            let removed = remove_if_there(&path).await;
+            let removed = fs::remove_if_there(&path).await;
             return Err(self.write_failed(removed.err().unwrap_or(error)));
         }
         index.close(segment.next, length);
@@ -182,7 +181,7 @@ impl Log {
             },
         };
         if !repaired.commit(shared, core).await? {
-            let removed = remove_if_there(&path).await;
+            let removed = fs::remove_if_there(&path).await;
             removed.map_err(|error| self.write_failed(error))?;
             return Err(RepairError::Changed);
         }
@@ -195,9 +194,9 @@ impl Log {
         let state = self.core.state.borrow();
         // The high watermark may be stuck before records that no follower can fetch.
         let until = if state.loss_accepted.contains(&base) {
-            state.durable
+            state.offsets.durable()
         } else {
-            state.high_watermark()
+            state.offsets.high_watermark()
         };
         let mut segments = closed_below(&self.core, until).into_iter();
         segments.find(|segment| segment.base == base)
@@ -215,7 +214,7 @@ impl Log {
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
         let (shared, core, base) = (&self.shared, &self.core, segment.base);
-        let opened = shared.files.open(&shared.layout, &core.id, base).await;
+        let opened = shared.open_segment(core, base).await;
         let file = opened.map_err(|error| self.record_error(error.into()))?;
         let is_missing = core.state.borrow().missing.contains_key(&base);
         if is_missing
@@ -275,7 +274,7 @@ impl Log {
         {
             let state = core.state.borrow();
             let is_same = (state.truncations, state.revision) == (truncations, revision);
-            if !is_same || segment.base < state.first_segment {
+            if !is_same || segment.base < state.offsets.first_segment() {
                 return Ok(revision);
             }
         }
@@ -321,14 +320,12 @@ impl Log {
                 state.snapshots.expire();
             }
         }
-        shared.recount_producers(core);
+        shared.logs.recount_producers(core);
         health::clear_rewritten(shared, core, segment.base..=segment.base);
         if lost > 0 {
             tracing::warn!(log = %core.id, segment = %segment.base, offsets = lost, "accepted the loss of records that no replica has");
         } else {
-            shared
-                .counters
-                .count(|counters| counters.repaired_segments += 1);
+            shared.count(|counters| counters.repaired_segments += 1);
         }
     }
 }

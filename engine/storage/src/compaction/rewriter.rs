@@ -8,15 +8,14 @@ use record::{
     BATCH_HEADER_SIZE, BatchHeader, Batches, CheckedBatch, Producer, check_stored, empty_batch,
 };
 use runtime::File;
-use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset};
 
 use super::output::Output;
 use super::plan::Segment;
-use crate::epochs::Epochs;
 use crate::index::{IndexTail, Indexed};
-use crate::log_core::LogState;
 use crate::producers::{ProducerBatch, Producers};
 use crate::segment::{Continuity, ScanError, Scanner};
+use crate::state::{Epochs, LogState};
 
 /// Missing segments of a compacted log are restored in files of up to this size. Whether another
 /// replica's version may be used is decided per file, and is more often allowed for the first one.
@@ -109,7 +108,7 @@ impl Rewriter {
         };
         let missing = state.missing.get(&segment.base);
         let origin = Origin {
-            start: state.start,
+            start: state.offsets.start(),
             has_gaps,
             tombstones_removed: state.staged_end.tombstones_removed,
             has_transactions: state.staged_end.has_transactions,
@@ -161,7 +160,7 @@ impl Rewriter {
                         Some(bytes) => bytes,
                         None => scanner.read_again(&found).await?,
                     };
-                    self.put(&bytes, found.indexed(), found.next).await?;
+                    self.put(&bytes, found.epoch, found.next).await?;
                 }
                 Ok(None) => break,
                 Err(ScanError::Io(error)) => return Err(Stop::Read(error)),
@@ -276,16 +275,7 @@ impl Rewriter {
                 }
                 self.restores_transactions |= !header.attributes().is_control();
             }
-            let indexed = Indexed {
-                offset: first,
-                position: self.length,
-                max_timestamp: match header.record_count() {
-                    0 => TimestampMs::NONE,
-                    _ => header.max_timestamp(),
-                },
-                epoch,
-            };
-            self.put(checked.bytes(), indexed, next).await?;
+            self.put(checked.bytes(), epoch, next).await?;
         }
         if !is_usable && !is_same {
             // The other replica has compacted away the whole range, perhaps including a tombstone
@@ -331,33 +321,27 @@ impl Rewriter {
                 .find(|&start| start > first);
             let count = later.map_or(until, |start| start.min(until)).get() - first.get();
             let count = i32::try_from(count).unwrap_or(i32::MAX).cast_unsigned();
-            let indexed = Indexed {
-                offset: first,
-                position: self.length,
-                max_timestamp: TimestampMs::NONE,
-                epoch,
-            };
+
             let bytes = empty_batch(first, count, epoch);
-            self.put(&bytes, indexed, first.advance(count)).await?;
+            self.put(&bytes, epoch, first.advance(count)).await?;
             self.producers.record_gap(self.next);
         }
         Ok(())
     }
 
-    async fn put(&mut self, bytes: &[u8], batch: Indexed, next: Offset) -> Result<(), Stop> {
-        let position = self.length;
-        self.index
-            .record(&Indexed { position, ..batch }, self.origin.interval);
+    async fn put(&mut self, bytes: &[u8], epoch: LeaderEpoch, next: Offset) -> Result<(), Stop> {
+        let header =
+            BatchHeader::read(bytes).map_err(|_| Stop::Read(io::ErrorKind::InvalidData.into()))?;
+        let batch = Indexed::of(header, self.length, epoch);
+        self.index.record(&batch, self.origin.interval);
         self.output.write(bytes).await.map_err(Stop::Write)?;
         self.length += ByteCount::of(bytes).0;
         self.leaves_gaps |= batch.offset > self.next;
         if batch.offset > self.next {
             self.producers.record_gap(batch.offset);
         }
-        (self.next, self.epoch) = (next, batch.epoch);
-        if let Ok(header) = BatchHeader::read(bytes)
-            && let Some(producer) = Producer::of(header)
-        {
+        (self.next, self.epoch) = (next, epoch);
+        if let Some(producer) = Producer::of(header) {
             let newest = header.max_timestamp();
             let batch = ProducerBatch::of(&producer, batch.offset, next, newest);
             self.producers.record(&producer, batch, newest);

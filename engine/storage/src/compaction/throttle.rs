@@ -52,9 +52,9 @@ impl Throttle {
         };
         let us = u128::from(bytes) * 1_000_000 / u128::from(rate);
         let took = Duration::from_micros(u64::try_from(us).unwrap_or(u64::MAX));
-        let paid = self.busy_until.get().max(now).after(took);
-        self.busy_until.set(paid);
-        rested.max(paid)
+        let busy_until = self.busy_until.get().max(now).after(took);
+        self.busy_until.set(busy_until);
+        rested.max(busy_until)
     }
 }
 

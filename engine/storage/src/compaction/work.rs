@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use record::{Batch, CheckedBatch, Malformed, RetainError, check_stored};
 use types::limits::FRAME_SIZE_MAX;
-use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset};
 
 use super::keys::KeyMap;
 use super::rules::{Rules, Verdict, map_batch};
@@ -178,10 +178,10 @@ impl Cleaner {
         let step = walk.run(piece, |batch, is_last| {
             let is_last = is_last && is_last_segment;
             match self.rules.decide(batch, is_last, &mut self.removed)? {
-                Verdict::Keep => self.put(batch.bytes(), batch),
+                Verdict::Keep => self.put(batch.bytes()),
                 Verdict::Replace(bytes) => {
                     self.is_changed = true;
-                    self.put(&bytes, batch);
+                    self.put(&bytes);
                 }
                 Verdict::Discard => self.is_changed = true,
             }
@@ -191,21 +191,12 @@ impl Cleaner {
         step
     }
 
-    fn put(&mut self, bytes: &[u8], old: &CheckedBatch<'_>) {
+    fn put(&mut self, bytes: &[u8]) {
         let new = Batch::parse(bytes).expect("the batch was validated or built by this pass");
         let header = new.header();
-        let max_timestamp = if header.record_count() == 0 {
-            TimestampMs::NONE
-        } else {
-            header.max_timestamp()
-        };
+
         self.epoch = header.leader_epoch().unwrap_or(self.epoch);
-        let indexed = Indexed {
-            offset: old.base_offset(),
-            position: self.length,
-            max_timestamp,
-            epoch: self.epoch,
-        };
+        let indexed = Indexed::of(header, self.length, self.epoch);
         self.index.record(&indexed, self.interval);
         self.output.extend_from_slice(bytes);
         self.length += ByteCount::of(bytes).0;

@@ -6,6 +6,8 @@ use types::{LeaderEpoch, Offset, TimestampMs};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::format::checksum;
+
 pub(crate) const INDEX_VERSION: u32 = 1;
 
 /// The size of an entry, and of the header, in bytes.
@@ -78,7 +80,7 @@ impl IndexKey {
             reserved: 0.into(),
             crc: 0.into(),
         };
-        raw.crc = crc_of(self.crc_seed(), raw.as_bytes()).into();
+        raw.crc = checksum(self.crc_seed(), &raw, &[]);
         zerocopy::transmute!(raw)
     }
 
@@ -127,7 +129,7 @@ impl IndexKey {
 
     fn read_entry(self, bytes: &[u8]) -> Option<Entry> {
         let raw = RawEntry::read_from_bytes(bytes).ok()?;
-        if raw.crc.get() != crc_of(self.crc_seed(), bytes) {
+        if raw.crc != checksum(self.crc_seed(), &raw, &[]) {
             return None;
         }
         Some(Entry {
@@ -147,17 +149,9 @@ impl IndexKey {
             epoch: entry.epoch.get().into(),
             crc: 0.into(),
         };
-        raw.crc = crc_of(self.crc_seed(), raw.as_bytes()).into();
+        raw.crc = checksum(self.crc_seed(), &raw, &[]);
         zerocopy::transmute!(raw)
     }
-}
-
-/// Computes the checksum of a header or entry, excluding the checksum field at its end.
-fn crc_of(seed: u32, bytes: &[u8]) -> u32 {
-    let (covered, _) = bytes
-        .split_at_checked(ENTRY_SIZE - size_of::<U32>())
-        .expect("an entry has 32 bytes");
-    crc32c::crc32c_append(seed, covered)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The newest entries of a segment's index, which are kept in memory until they are written to the
 //! file.
 
+use record::BatchHeader;
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::entry::Entry;
@@ -115,6 +116,22 @@ impl IndexTail {
             max_timestamp: entry.max_timestamp,
             last: Some((entry.position, entry.epoch)),
             ..Self::default()
+        }
+    }
+}
+
+impl Indexed {
+    /// Describes a stored batch. An empty one keeps the timestamp of its removed records, which
+    /// must not count.
+    pub(crate) fn of(header: &BatchHeader, position: u64, epoch: LeaderEpoch) -> Self {
+        Self {
+            offset: header.base_offset(),
+            position,
+            max_timestamp: match header.record_count() {
+                0 => TimestampMs::NONE,
+                _ => header.max_timestamp(),
+            },
+            epoch,
         }
     }
 }

@@ -8,10 +8,10 @@ use runtime::{Queue, TaskGroup};
 
 use super::ring::Journal;
 use crate::error::Offline;
-use crate::log_core::LogCore;
 use crate::mutants::{self, Mutant};
 use crate::segment;
 use crate::shared::Shared;
+use crate::state::LogCore;
 
 /// The number of logs that are written out and synced concurrently.
 const CONCURRENCY: u64 = 8;
@@ -38,17 +38,17 @@ pub(crate) async fn run_checkpoints(
         let needs = |core: &Rc<LogCore>| needs_checkpoint(core, ordinal);
         let logs: Vec<_> = logs.into_iter().filter(needs).collect();
         checkpoint_logs(&shared, logs.clone()).await?;
-        if logs.iter().any(is_stranded) {
+        if logs.iter().any(has_failed_before_checkpoint) {
             let is_grown = journal.sizes().0 >= shared.options.journal_size_max.0;
             if is_grown && !journal.has_free() {
-                return Err(fail_stranded(&shared));
+                return Err(fail_journal(&shared));
             }
             changed.await;
             continue;
         }
         journal.retire_oldest(ordinal);
         let us = runtime::now().since(began).as_micros();
-        shared.counters.count(|counters| {
+        shared.count(|counters| {
             counters.checkpoints += 1;
             let us = u64::try_from(us).unwrap_or(u64::MAX);
             counters.checkpoint_us_max = counters.checkpoint_us_max.max(us);
@@ -84,7 +84,7 @@ pub(crate) async fn checkpoint_logs(
 pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     // A truncation or compaction must be applied to the files before its journal frame is dropped.
     loop {
-        let changed = shared.unblocked.changed();
+        let changed = shared.unblocked();
         core.check_online()?;
         if !core.state.borrow().has_unapplied_change {
             break;
@@ -92,7 +92,7 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
         changed.await;
     }
     // Records that become durable later are left to the next checkpoint.
-    let until = core.state.borrow().durable;
+    let until = core.state.borrow().offsets.durable();
     segment::write_out(shared, core, until).await?;
     if !mutants::is_on(Mutant::CheckpointWithoutSegmentSync) {
         segment::sync(shared, core).await?;
@@ -101,15 +101,15 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
 }
 
 /// Returns whether a log has failed while some of its records exist only in the journal.
-pub(crate) fn is_stranded(core: &Rc<LogCore>) -> bool {
+pub(crate) fn has_failed_before_checkpoint(core: &Rc<LogCore>) -> bool {
     let state = core.state.borrow();
     core.check_online() == Err(Offline::Failed)
-        && (state.has_unapplied_change || state.synced < state.durable)
+        && (state.has_unapplied_change || state.offsets.synced() < state.offsets.durable())
 }
 
 /// Takes the whole store offline, because the journal would otherwise have to overwrite the records
-/// of a stranded log.
-pub(crate) fn fail_stranded(shared: &Shared) -> Offline {
+/// of a failed log.
+pub(crate) fn fail_journal(shared: &Shared) -> Offline {
     let reason = "the journal holds records of a log whose files cannot be used";
     shared.take_offline(Offline::Failed, reason.to_owned())
 }
@@ -121,7 +121,7 @@ fn needs_checkpoint(core: &Rc<LogCore>, ordinal: u64) -> bool {
     if state.has_unapplied_change {
         return true;
     }
-    let synced = state.synced;
+    let synced = state.offsets.synced();
     while let Some((first, end)) = state.journal_files.front().copied() {
         if first > ordinal {
             return false;

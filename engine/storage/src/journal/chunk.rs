@@ -5,8 +5,8 @@
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::format::{Run, Secret, Sequence, checksum};
 use crate::mutants::{self, Mutant};
-use crate::run::{Run, Secret, Sequence};
 
 /// The size of a chunk's header, in bytes.
 pub(crate) const CHUNK_HEADER_SIZE: usize = size_of::<RawChunk>();
@@ -65,7 +65,7 @@ impl ChunkHeader {
             reserved: 0.into(),
             crc: 0.into(),
         };
-        raw.crc = header_crc(self.sequence, &raw).into();
+        raw.crc = checksum(self.sequence.crc_seed(), &raw, &[]);
         let (head, _) = chunk
             .split_at_mut_checked(CHUNK_HEADER_SIZE)
             .expect("a chunk is at least one block");
@@ -85,7 +85,7 @@ impl ChunkHeader {
         let is_secret = Some(Secret(raw.secret)) == run.secret
             || mutants::is_on(Mutant::ChecksumsWithoutSecret);
         let is_ours = is_secret && raw.generation.get() == run.generation;
-        if !is_ours || raw.crc.get() != header_crc(sequence, &raw) {
+        if !is_ours || raw.crc != checksum(sequence.crc_seed(), &raw, &[]) {
             return None;
         }
         let length = raw.length.get();
@@ -102,21 +102,13 @@ impl ChunkHeader {
     }
 }
 
-fn header_crc(sequence: Sequence, raw: &RawChunk) -> u32 {
-    let (covered, _) = raw
-        .as_bytes()
-        .split_at_checked(CHUNK_HEADER_SIZE - size_of::<U32>())
-        .expect("the checksum is the last field");
-    crc32c::crc32c_append(sequence.crc_seed(), covered)
-}
-
 #[cfg(test)]
 mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
     use super::super::read::read_frames;
     use super::*;
-    use crate::frame::{Entry, Extent, Frame, frame_size};
+    use crate::format::{Entry, Extent, Frame, frame_size};
 
     const RUN: Run = Run {
         generation: 1,

@@ -7,9 +7,8 @@ use runtime::Sender;
 use types::Offset;
 
 use crate::config::Durability;
-use crate::frame::{Entry, Extent, Frame, frame_size};
-use crate::log_core::{LogCore, LogState};
-use crate::tail::TailBatch;
+use crate::format::{Entry, Extent, Frame, frame_size};
+use crate::state::{LogCore, LogState, TailBatch};
 
 /// A frame to be written, with its payload.
 #[derive(Debug)]
@@ -79,7 +78,7 @@ pub(crate) fn take(
             let control = state.controls.remove(index).expect("it was just found");
             done.push(control.done);
             (control.entry, Vec::new())
-        } else if state.staged == state.end {
+        } else if state.offsets.staged() == state.offsets.end() {
             assert!(
                 state.controls.is_empty(),
                 "every entry can be staged at the log end"
@@ -108,7 +107,7 @@ pub(crate) fn take(
     record_journal_file(state, ordinal);
     let staged = Staged {
         core: Rc::clone(core),
-        end: state.staged,
+        end: state.offsets.staged(),
         truncations: state.truncations,
         done,
     };
@@ -118,7 +117,7 @@ pub(crate) fn take(
 /// Returns the index of the first control entry that can be staged now.
 fn next_control(state: &LogState) -> Option<usize> {
     let mut controls = state.controls.iter();
-    controls.position(|control| control.entry.needs() <= state.staged)
+    controls.position(|control| control.entry.needs() <= state.offsets.staged())
 }
 
 impl Budget {
@@ -167,7 +166,7 @@ fn goes_direct(state: &LogState, size_min: u64) -> bool {
 /// Returns a direct entry for the next batches, if they are already in their segment.
 fn direct_entry(state: &LogState) -> Option<Entry> {
     let run = state.direct.written.as_ref();
-    let run = run.filter(|run| run.first >= state.staged)?;
+    let run = run.filter(|run| run.first >= state.offsets.staged())?;
     let extent = extent_of(state, run.batches.iter())?;
     Some(Entry::Direct {
         extent,
@@ -209,7 +208,7 @@ fn extent_of<'a>(
         epoch: first.epoch,
         has_producers: first.has_producer,
         has_transactions: false,
-        has_gaps: first.first > state.staged,
+        has_gaps: first.first > state.offsets.staged(),
         replicated_watermark: None,
     };
     for batch in batches {
@@ -232,7 +231,9 @@ fn size_of_extent(size: usize) -> u32 {
 /// Applies an entry to the log's `staged` offset and to its row in the end table.
 fn stage(state: &mut LogState, entry: &Entry) {
     match entry {
-        Entry::Data(extent) | Entry::Direct { extent, .. } => state.staged = extent.next,
+        Entry::Data(extent) | Entry::Direct { extent, .. } => {
+            state.offsets.stage(extent.first..extent.next);
+        }
         Entry::Truncate { .. } | Entry::Begin { .. } | Entry::Compact { .. } => {
             state.has_unapplied_change = true;
         }
@@ -247,7 +248,9 @@ fn stage(state: &mut LogState, entry: &Entry) {
 /// Records that the journal file has this log's frames up to `staged`.
 fn record_journal_file(state: &mut LogState, ordinal: u64) {
     match state.journal_files.back_mut() {
-        Some((last, end)) if *last == ordinal => *end = state.staged,
-        _ => state.journal_files.push_back((ordinal, state.staged)),
+        Some((last, end)) if *last == ordinal => *end = state.offsets.staged(),
+        _ => state
+            .journal_files
+            .push_back((ordinal, state.offsets.staged())),
     }
 }

@@ -13,9 +13,8 @@ use types::size::block_ceil;
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
 use crate::config::{StoreOptions, largest_next};
-use crate::fs_util::remove_if_there;
-use crate::layout::journal_name;
-use crate::run::{Run, Sequence};
+use crate::disk::{fs, journal_name};
+use crate::format::{Run, Sequence};
 use crate::shared::Shared;
 
 /// The size of one write, in bytes.
@@ -39,14 +38,17 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
             continue;
         }
 
-        let path = shared.layout.journal(shared.shard);
-        let path = path.join(journal_name(journal.take_index()));
-        match make_file(&path, next, shared.layout.run()).await {
+        let index = journal.take_index();
+        let path = shared
+            .layout
+            .journal(shared.shard)
+            .join(journal_name(index));
+        match make_file(&path, index, next, shared.layout.run()).await {
             Ok(file) => journal.add_file(file),
             Err(error) if runtime::is_disk_full(&error) => {
                 // The existing ring keeps working, it just wraps around sooner.
                 journal.stop_wanting();
-                remove_if_there(&path).await?;
+                fs::remove_if_there(&path).await?;
                 delete_undersized(journal).await?;
                 shared.space.report_full().await?;
                 // A ring that has no usable file stalls until space is freed.
@@ -61,7 +63,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
 /// crash is simply deleted again.
 async fn delete_undersized(journal: &Journal) -> io::Result<()> {
     while let Some(path) = journal.take_undersized() {
-        remove_if_there(&path).await?;
+        fs::remove_if_there(&path).await?;
     }
     Ok(())
 }
@@ -82,7 +84,12 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
 ///
 /// The file starts with a head that marks it as unused, so a file without a valid head always
 /// indicates a torn write or damage.
-pub(crate) async fn make_file(path: &Path, size: u64, run: Run) -> io::Result<JournalFile> {
+pub(crate) async fn make_file(
+    path: &Path,
+    index: u64,
+    size: u64,
+    run: Run,
+) -> io::Result<JournalFile> {
     let file = File::open(path, OpenMode::Create).await?;
     file.allocate(0, size).await?;
     let mut position = 0;
@@ -107,6 +114,7 @@ pub(crate) async fn make_file(path: &Path, size: u64, run: Run) -> io::Result<Jo
         .expect("a journal file is in its shard's directory");
     runtime::sync_dir(directory).await?;
     Ok(JournalFile {
+        index,
         file,
         path: path.to_owned(),
         size,

@@ -12,10 +12,10 @@ use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::log_end::LogEnd;
-use crate::run::{Run, Secret, Sequence};
+use crate::error::DecodeError;
+use crate::format::{LogEnd, Run, Secret, Sequence, checksum};
 
-pub(crate) const JOURNAL_VERSION: u32 = 2;
+const JOURNAL_VERSION: u32 = 2;
 
 pub(super) const MAGIC: [u8; 8] = *b"rrjourn\n";
 
@@ -79,15 +79,6 @@ pub(crate) struct Head {
     pub(crate) ends: Vec<LogEnd>,
 }
 
-/// The reason why a head could not be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeadError {
-    /// The file was written by a newer release.
-    NewerFormat { found: u32 },
-    /// The head is torn or damaged.
-    Invalid,
-}
-
 /// Returns the size of a head in bytes, rounded up to whole blocks.
 pub(crate) fn head_size(entry_count: usize) -> u64 {
     HEADERS_SIZE + 2 * block_ceil(table_size(entry_count))
@@ -121,7 +112,7 @@ fn headers(bytes: &[u8]) -> impl Iterator<Item = RawHead> {
     copies.filter_map(|copy| {
         let (raw, _) = RawHead::read_from_prefix(copy).ok()?;
         let is_head = raw.magic == MAGIC && raw.version.get() == JOURNAL_VERSION;
-        (is_head && raw.crc.get() == raw.checksum()).then_some(raw)
+        (is_head && raw.crc == checksum(raw.sequence().crc_seed(), &raw, &[])).then_some(raw)
     })
 }
 
@@ -143,13 +134,6 @@ impl RawHead {
     fn version_checksum(&self) -> u32 {
         let (covered, _) = self.as_bytes().split_at(60);
         crc32c::crc32c(covered)
-    }
-
-    fn checksum(&self) -> u32 {
-        let (covered, _) = self
-            .as_bytes()
-            .split_at(size_of::<Self>() - size_of::<U32>());
-        crc32c::crc32c_append(self.sequence().crc_seed(), covered)
     }
 }
 
@@ -173,7 +157,7 @@ impl Head {
         raw.version_crc = raw.version_checksum().into();
         raw.secret = secret;
         raw.table_crc = crc32c::crc32c_append(self.sequence.crc_seed(), table).into();
-        raw.crc = raw.checksum().into();
+        raw.crc = checksum(raw.sequence().crc_seed(), &raw, &[]);
         for copy in 0..2 {
             let start = ByteCount(copy * BLOCK_SIZE).as_usize();
             let header = bytes.get_mut(start..start + size_of::<RawHead>());
@@ -186,9 +170,10 @@ impl Head {
     }
 
     /// Reads the head at the start of `bytes` from whichever copies are intact.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, HeadError> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         if let Some(found) = version(bytes).filter(|&found| found > JOURNAL_VERSION) {
-            return Err(HeadError::NewerFormat { found });
+            let supported = JOURNAL_VERSION;
+            return Err(DecodeError::NewerFormat { found, supported });
         }
         let mut headers: Vec<RawHead> = headers(bytes).collect();
         headers.sort_by_key(|raw| std::cmp::Reverse((raw.generation.get(), raw.counter.get())));
@@ -197,7 +182,7 @@ impl Head {
             let mut tables = copies.filter_map(|table| read_table(raw, table));
             Some((raw, tables.next()?))
         });
-        let (raw, ends) = found.ok_or(HeadError::Invalid)?;
+        let (raw, ends) = found.ok_or(DecodeError::INVALID)?;
         Ok(Self {
             sequence: raw.sequence(),
             live_from: raw.live_from.get(),
@@ -342,13 +327,13 @@ mod tests {
                 let mut bytes = written(&head());
                 bytes[first + bit / 8] ^= 1 << (bit % 8);
                 bytes[second + bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(Head::read(&bytes), Err(HeadError::Invalid), "bit {bit}");
+                assert_eq!(Head::read(&bytes), Err(DecodeError::INVALID), "bit {bit}");
             }
         }
         let bytes = written(&head());
         for length in 0..bytes.len() {
             let read = Head::read(&bytes[..length]);
-            assert!(read == Err(HeadError::Invalid) || read == Ok(head()));
+            assert!(read == Err(DecodeError::INVALID) || read == Ok(head()));
         }
     }
 
@@ -368,7 +353,9 @@ mod tests {
             }
             let read = Head::read(&torn);
             assert!(
-                read == Ok(head()) || read == Ok(newer.clone()) || read == Err(HeadError::Invalid),
+                read == Ok(head())
+                    || read == Ok(newer.clone())
+                    || read == Err(DecodeError::INVALID),
                 "{sectors:b}: {read:?}"
             );
         }
@@ -381,7 +368,13 @@ mod tests {
         raw.version = 3.into();
         raw.version_crc = raw.version_checksum().into();
         bytes[..size_of::<RawHead>()].copy_from_slice(raw.as_bytes());
-        assert_eq!(Head::read(&bytes), Err(HeadError::NewerFormat { found: 3 }));
+        assert_eq!(
+            Head::read(&bytes),
+            Err(DecodeError::NewerFormat {
+                found: 3,
+                supported: 2
+            })
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! metadata to write. The rules, with the modules that enforce them:
 //!
 //! 1. Every head and chunk carries the next sequence number and the secret of its run. The journal
-//!    ends at the first one that does not (`run`, `frame`, `chunk`, recovery).
+//!    ends at the first one that does not (`format::run`, `chunk`, recovery).
 //! 2. A head is written on its own, after everything before it is synced, and is synced before
 //!    anything follows it (`ring`). Only the newest file can therefore have a torn tail.
 //! 3. A file is overwritten only after its frames are in synced segments (`checkpoint`), and a
@@ -30,14 +30,14 @@ mod round;
 mod version_1;
 
 pub(crate) use checkpoint::{
-    checkpoint_log, checkpoint_logs, fail_stranded, is_stranded, run_checkpoints,
+    checkpoint_log, checkpoint_logs, fail_journal, has_failed_before_checkpoint, run_checkpoints,
 };
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use grow::{make_file, run_growth};
-pub(crate) use head::{HEADERS_SIZE, Head, HeadError, JOURNAL_VERSION, head_size};
+pub(crate) use head::{HEADERS_SIZE, Head, head_size};
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,
     read_frames, read_head,
 };
-pub(crate) use ring::{FoundFile, Journal, JournalFile};
+pub(crate) use ring::{Journal, JournalFile};
 pub(crate) use round::{chunk_size_max, run_rounds};

@@ -4,10 +4,10 @@ use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
-use super::head::{self, Head, HeadError};
+use super::head::{self, Head};
 use super::version_1;
-use crate::frame::Frame;
-use crate::run::Run;
+use crate::error::DecodeError;
+use crate::format::{Frame, Run};
 
 /// Returns the size of the head whose first [`head::HEADERS_SIZE`] bytes are given.
 pub(crate) fn announced_head_size(bytes: &[u8]) -> Option<u64> {
@@ -15,9 +15,9 @@ pub(crate) fn announced_head_size(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Reads the head at the start of `bytes`.
-pub(crate) fn read_head(bytes: &[u8]) -> Result<Head, HeadError> {
+pub(crate) fn read_head(bytes: &[u8]) -> Result<Head, DecodeError> {
     match Head::read(bytes) {
-        Err(HeadError::Invalid) => version_1::read_head(bytes),
+        Err(DecodeError::INVALID) => version_1::read_head(bytes),
         other => other,
     }
 }
@@ -82,8 +82,8 @@ mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
     use super::*;
-    use crate::frame::{Entry, Extent, frame_size};
-    use crate::run::{Secret, Sequence};
+    use crate::format::{Entry, Extent, frame_size};
+    use crate::format::{Secret, Sequence};
 
     fn run(secret: u8) -> Run {
         Run {

@@ -10,26 +10,19 @@ use runtime::{AlignedBuffer, File, Synced, Watch};
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
-use super::chunk::CHUNK_ALIGNMENT;
+use super::chunk::{CHUNK_ALIGNMENT, ChunkHeader};
 use super::head::{Head, head_size};
-use crate::log_core::LogCore;
-use crate::run::{Run, Sequence};
+use crate::format::{LogEnd, Run, Sequence};
 use crate::shared::Shared;
+use crate::state::LogCore;
 
 #[derive(Debug)]
 pub(crate) struct JournalFile {
+    /// The number in the file's name.
+    pub(crate) index: u64,
     pub(crate) file: File,
     pub(crate) path: PathBuf,
     /// The size in bytes. Every block has been written at least once.
-    pub(crate) size: u64,
-}
-
-/// A journal file that was found on disk at startup.
-#[derive(Debug)]
-pub(crate) struct FoundFile {
-    pub(crate) index: u64,
-    pub(crate) path: PathBuf,
-    pub(crate) file: File,
     pub(crate) size: u64,
 }
 
@@ -53,6 +46,18 @@ pub(crate) struct Slot {
     pub(crate) sequence: Sequence,
     pub(crate) live_from: u64,
     pub(crate) durable_through: u64,
+}
+
+impl Slot {
+    pub(super) fn header(&self, length: usize, frame_count: usize) -> ChunkHeader {
+        ChunkHeader {
+            sequence: self.sequence,
+            length: u32::try_from(length).expect("a chunk fits its file"),
+            frame_count: u32::try_from(frame_count).expect("the frame count fits in 32 bits"),
+            live_from: self.live_from,
+            durable_through: self.durable_through,
+        }
+    }
 }
 
 /// The start of a chunk relative to the previous one.
@@ -101,13 +106,20 @@ impl State {
         };
         self.position = position + size;
         let live = self.live.back().expect("a ring has a current file");
+        assert!(self.position <= live.file.size);
         Slot {
             file: Rc::clone(&live.file),
             position,
             sequence: self.sequence,
-            live_from: live_from(&self.live),
+            live_from: self.live_from(),
             durable_through: self.durable_through,
         }
+    }
+
+    /// Returns the oldest counter that a replay needs.
+    fn live_from(&self) -> u64 {
+        let oldest = self.live.front();
+        oldest.map_or(self.sequence.counter, |oldest| oldest.first_counter)
     }
 
     /// Returns the size of the live files, counting only the used part of the current one.
@@ -249,6 +261,7 @@ impl Journal {
         let frees = {
             let state = &mut *self.state.borrow_mut();
             assert!(counter >= state.durable_through);
+            assert!(counter <= state.sequence.counter);
             state.durable_through = counter;
             state.free_retired(counter)
         };
@@ -269,7 +282,7 @@ impl Journal {
     /// The caller must have synced every chunk, and must not allocate any meanwhile. Returns
     /// `false` if no file is free, in which case the ring has to grow.
     pub(crate) async fn begin_file(&self, shared: &Shared, chunk_size: u64) -> io::Result<bool> {
-        let logs = shared.logs();
+        let logs = shared.logs.all();
         let ends: Vec<_> = logs.iter().map(|core| core.state.borrow().row()).collect();
         let head_size = head_size(ends.len());
         let needed = head_size + chunk_size + BLOCK_SIZE;
@@ -303,7 +316,7 @@ impl Journal {
         Ok(true)
     }
 
-    fn take_free(&self, ends: Vec<crate::log_end::LogEnd>) -> Option<(Rc<JournalFile>, Head, u64)> {
+    fn take_free(&self, ends: Vec<LogEnd>) -> Option<(Rc<JournalFile>, Head, u64)> {
         let state = &mut *self.state.borrow_mut();
         // Rule 2: everything before the head is synced.
         assert_eq!(state.durable_through, state.sequence.counter);
@@ -311,16 +324,13 @@ impl Journal {
             return None;
         }
         let file = state.free.remove(0);
+        assert!(file.size >= state.needed_file_size);
         state.sequence = state.sequence.next();
         let ordinal = state.next_ordinal;
         state.next_ordinal += 1;
-        let live_from = match state.live.front() {
-            Some(live) => live.first_counter,
-            None => state.sequence.counter,
-        };
         let head = Head {
             sequence: state.sequence,
-            live_from,
+            live_from: state.live_from(),
             ends,
         };
         Some((file, head, ordinal))
@@ -435,8 +445,4 @@ impl Journal {
         let state = self.state.borrow();
         state.live.back().map_or(0, |live| live.logs.len())
     }
-}
-
-fn live_from(live: &VecDeque<LiveFile>) -> u64 {
-    live.front().map_or(0, |oldest| oldest.first_counter)
 }

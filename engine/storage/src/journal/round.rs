@@ -11,16 +11,15 @@ use runtime::{AlignedBuffer, Either, Queue, Synced, Task};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
-use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
+use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE};
 use super::draft::{self, Budget, Draft, Left, Staged};
 use super::ring::{ChunkPosition, Journal, Slot};
 use crate::config::journalled_size_max;
 use crate::error::Offline;
-use crate::frame::frame_size;
+use crate::format::frame_size;
 use crate::mutants::{self, Mutant};
-use crate::pace::{Linger, RoundPacer};
+use crate::scheduling::{Linger, Pass, RoundPacer};
 use crate::shared::Shared;
-use crate::write_path::Pass;
 
 /// The maximum size of a chunk, unless a single batch is larger.
 const CHUNK_SIZE_MAX: usize = 1024 * 1024;
@@ -69,7 +68,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
     loop {
         rounds.wait().await?;
         rounds.shared.check_online()?;
-        if rounds.shared.pending.is_empty() {
+        if rounds.shared.queues.pending.is_empty() {
             rounds.sync_deferred().await?;
             if rounds.shared.is_drained() {
                 return Ok(());
@@ -83,14 +82,6 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
     }
 }
 
-/// Waits for a disk operation that holds up the next acknowledgements, so that a hang is noticed.
-async fn awaited<T>(shared: &Shared, operation: impl Future<Output = T>) -> T {
-    shared.writing_since.set(Some(runtime::now()));
-    let result = operation.await;
-    shared.writing_since.set(None);
-    result
-}
-
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -102,7 +93,7 @@ struct Rounds {
 impl Rounds {
     /// Waits until there is work, a deferred sync completes, or the next deferred sync is due.
     async fn wait(&mut self) -> Result<(), Offline> {
-        let work = self.shared.pending.wait();
+        let work = self.shared.queues.pending.wait();
         if let Some(sync) = &mut self.deferred_sync {
             if let Either::Left(synced) = runtime::race(&mut sync.task, work).await {
                 self.end_deferred_sync(synced)?;
@@ -121,11 +112,11 @@ impl Rounds {
 
     /// On a busy shard, gives more appends time to join the round.
     async fn linger(&self) {
-        let backlog = &self.shared.backlog;
+        let backlog = &self.shared.queues.backlog;
         if self.shared.is_closing() {
             return;
         }
-        if self.shared.expects_direct_frames() && !backlog.has_payload() {
+        if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
             let linger = Linger::for_direct_writes(runtime::now());
             backlog.linger(linger).await;
         } else if let Some(linger) = self.pacer.linger(runtime::now(), backlog.count()) {
@@ -134,10 +125,10 @@ impl Rounds {
     }
 
     async fn round(&mut self) -> Result<(), Offline> {
-        let carried = self.shared.backlog.take();
+        let carried = self.shared.queues.backlog.take();
         let chunk = self.collect();
         if chunk.drafts.is_empty() {
-            if !self.shared.pending.is_empty() {
+            if !self.shared.queues.pending.is_empty() {
                 self.next_file().await?;
             }
             return Ok(());
@@ -147,7 +138,7 @@ impl Rounds {
         let defers = may_defer(&chunk.staged);
         let built = self.build(&chunk.drafts, defers);
         drop(chunk.drafts);
-        self.shared.counters.count(|counters| {
+        self.shared.count(|counters| {
             counters.rounds += 1;
             counters.journal_written_bytes += ByteCount::from(built.buffer.len()).0;
             counters.journal_payload_bytes += payload.0;
@@ -157,31 +148,30 @@ impl Rounds {
         }
         if mutants::is_on(Mutant::AcknowledgeBeforeSync) {
             for staged in &chunk.staged {
-                staged.core.journal_synced(staged.end, staged.truncations);
+                staged
+                    .core
+                    .journaled(staged.end, staged.truncations, Synced::Yes);
             }
         }
         let counter = built.slot.sequence.counter;
         // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
         // with this one.
         self.finish_deferred_sync().await?;
-        let measured = self.shared.measure_write(Pass::OneOfTwo, payload.0);
+        let measured = self.shared.writes.measure(Pass::OneOfTwo, payload.0);
         if self.deferred.is_empty() {
             self.write(&built.slot, built.buffer, Synced::Yes).await?;
         } else {
             self.write(&built.slot, built.buffer, Synced::No).await?;
             let synced = built.slot.file.file.sync_data();
-            self.check(awaited(&self.shared, synced).await)?;
+            self.check(self.shared.writes.awaited(synced).await)?;
             let deferred = self.deferred.take();
             self.complete(deferred);
         }
         measured.finish();
         let ended = runtime::now();
-        let arrived = self.shared.backlog.count();
+        let arrived = self.shared.queues.backlog.count();
         self.pacer.record(began, ended, carried, arrived);
-        self.journal.mark_synced(counter);
-        self.shared.counters.count_sync(ended.since(began));
-        self.complete(chunk.staged);
-        self.shared.relieve_pressure();
+        self.end_sync(counter, ended.since(began), chunk.staged);
         Ok(())
     }
 
@@ -193,14 +183,14 @@ impl Rounds {
         let mut budget = Budget {
             size: remaining.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
             first_size: remaining,
-            direct_size_min: self.shared.direct_size_min(),
+            direct_size_min: self.shared.writes.direct_size_min(&self.shared.options),
         };
         let ordinal = self.journal.ordinal();
         let mut chunk = Chunk {
             drafts: Vec::new(),
             staged: Vec::new(),
         };
-        while let Some(core) = self.shared.pending.take() {
+        while let Some(core) = self.shared.queues.pending.take() {
             let is_new =
                 core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
             let (staged, left) = draft::take(&core, ordinal, &mut budget, &mut chunk.drafts);
@@ -215,7 +205,7 @@ impl Rounds {
                     self.shared.enqueue_direct(&core);
                 }
                 Left::More => {
-                    self.shared.pending.push_front(core);
+                    self.shared.queues.pending.push_front(core);
                     break;
                 }
             }
@@ -232,18 +222,12 @@ impl Rounds {
             .sum();
         let length = CHUNK_HEADER_SIZE + frames;
         let (start, before) = if defers {
-            (self.deferred.next_position(), self.deferred.block())
+            (self.deferred.next_position(), &self.deferred.block[..])
         } else {
             (ChunkPosition::NextBlock, &[][..])
         };
         let slot = self.journal.allocate(ByteCount::from(length).0, start);
-        let header = ChunkHeader {
-            sequence: slot.sequence,
-            length: u32::try_from(length).expect("a chunk fits its file"),
-            frame_count: u32::try_from(drafts.len()).expect("the frame count fits in 32 bits"),
-            live_from: slot.live_from,
-            durable_through: slot.durable_through,
-        };
+        let header = slot.header(length, drafts.len());
         let used = before.len() + length;
         let size = ByteCount(block_ceil(ByteCount::from(used).0)).as_usize();
         let buffer = AlignedBuffer::filled(size, |buffer| {
@@ -277,7 +261,7 @@ impl Rounds {
         let position = block_floor(slot.position);
         let (space, file) = (&self.shared.space, &slot.file.file);
         let written = space.write(should_abort, file, buffer, position, synced);
-        self.check(awaited(&self.shared, written).await)
+        self.check(self.shared.writes.awaited(written).await)
     }
 
     fn check(&self, result: io::Result<()>) -> Result<(), Offline> {
@@ -292,7 +276,9 @@ impl Rounds {
         let size = ByteCount::from(buffer.len()).0;
         self.write(&slot, buffer, Synced::Cached).await?;
         for staged in &staged {
-            staged.core.journal_written(staged.end, staged.truncations);
+            staged
+                .core
+                .journaled(staged.end, staged.truncations, Synced::Cached);
         }
         self.deferred.add(runtime::now(), size, staged, &block);
         Ok(())
@@ -330,20 +316,26 @@ impl Rounds {
         let Some(sync) = &mut self.deferred_sync else {
             return Ok(());
         };
-        let synced = awaited(&self.shared, &mut sync.task).await;
+        let synced = self.shared.writes.awaited(&mut sync.task).await;
         self.end_deferred_sync(synced)
     }
 
     fn end_deferred_sync(&mut self, synced: io::Result<()>) -> Result<(), Offline> {
         let sync = self.deferred_sync.take().expect("a sync is in flight");
         self.check(synced)?;
-        self.journal.mark_synced(sync.counter);
-        self.shared
-            .counters
-            .count_sync(runtime::now().since(sync.began));
-        self.complete(sync.staged);
-        self.shared.relieve_pressure();
+        self.end_sync(sync.counter, runtime::now().since(sync.began), sync.staged);
         Ok(())
+    }
+
+    /// Completes the chunks up to `counter` after a sync.
+    fn end_sync(&self, counter: u64, took: Duration, staged: Vec<Staged>) {
+        self.journal.mark_synced(counter);
+        self.shared.count(|counters| {
+            counters.syncs += 1;
+            counters.sync_latencies.record(took);
+        });
+        self.complete(staged);
+        self.shared.tails.relieve_pressure(&self.shared.queues);
     }
 
     /// Syncs every chunk written so far.
@@ -360,8 +352,10 @@ impl Rounds {
     /// entries.
     fn complete(&self, staged: Vec<Staged>) {
         for staged in staged {
-            staged.core.journal_synced(staged.end, staged.truncations);
-            self.shared.enqueue_by_size(&staged.core);
+            staged
+                .core
+                .journaled(staged.end, staged.truncations, Synced::Yes);
+            self.shared.queues.enqueue_by_size(&staged.core);
             for done in staged.done {
                 if done.send(()).is_err() {
                     tracing::trace!("a control entry has no waiter");
@@ -393,9 +387,7 @@ impl Rounds {
             }
             if !has_stalled {
                 has_stalled = true;
-                self.shared
-                    .counters
-                    .count(|counters| counters.journal_stalls += 1);
+                self.shared.count(|counters| counters.journal_stalls += 1);
                 let (size, _, _) = self.journal.sizes();
                 self.want_up_to(size * 2);
             }
@@ -427,14 +419,7 @@ fn may_defer(staged: &[Staged]) -> bool {
 /// Builds a chunk without frames, whose only purpose is to advance `live_from`.
 fn empty_chunk(slot: &Slot) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
-    let header = ChunkHeader {
-        sequence: slot.sequence,
-        length: u32::try_from(CHUNK_HEADER_SIZE).expect("a header is small"),
-        frame_count: 0,
-        live_from: slot.live_from,
-        durable_through: slot.durable_through,
-    };
-    header.write(&mut buffer);
+    slot.header(CHUNK_HEADER_SIZE, 0).write(&mut buffer);
     buffer
 }
 
@@ -464,7 +449,7 @@ struct Deferred {
     since: Option<Monotonic>,
     size: u64,
     staged: Vec<Staged>,
-    /// The used part of the last block.
+    /// The used part of the last block, which precedes the next chunk.
     block: Vec<u8>,
 }
 
@@ -479,11 +464,6 @@ impl Deferred {
         } else {
             ChunkPosition::Adjacent
         }
-    }
-
-    /// Returns the bytes that precede the next chunk in its block.
-    fn block(&self) -> &[u8] {
-        &self.block
     }
 
     /// Adds a chunk of `size` bytes. `block` is the new content of the last block.

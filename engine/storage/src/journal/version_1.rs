@@ -7,10 +7,9 @@ use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::chunk::ChunkHeader;
-use super::head::{Head, HeadError, MAGIC as HEAD_MAGIC};
-use crate::frame::{Entry, Extent, Frame};
-use crate::log_end::LogEnd;
-use crate::run::{Run, Sequence};
+use super::head::{Head, MAGIC as HEAD_MAGIC};
+use crate::error::DecodeError;
+use crate::format::{Entry, Extent, Frame, LogEnd, Run, Sequence, checksum};
 
 const CHUNK_MAGIC: [u8; 4] = *b"rrch";
 const FRAME_ALIGNMENT: usize = 8;
@@ -81,12 +80,6 @@ struct RawFrame {
 /// The size of a chunk's header, in bytes.
 pub(super) const CHUNK_HEADER_SIZE: usize = size_of::<RawChunk>();
 
-/// Validates a structure whose last field is its checksum.
-fn has_valid_crc<T: IntoBytes + Immutable>(seed: u32, raw: &T, crc: U32) -> bool {
-    let covered = raw.as_bytes().split_last_chunk::<4>();
-    covered.is_some_and(|(covered, _)| crc32c::crc32c_append(seed, covered) == crc.get())
-}
-
 /// Returns the unpadded size of the head that starts with `bytes`.
 pub(super) fn announced_size(bytes: &[u8]) -> Option<u64> {
     let (raw, _) = RawHead::read_from_prefix(bytes).ok()?;
@@ -100,17 +93,14 @@ pub(super) fn head_size(entry_count: usize) -> u64 {
 }
 
 /// Reads the head at the start of `bytes`.
-pub(super) fn read_head(bytes: &[u8]) -> Result<Head, HeadError> {
-    let (raw, rest) = RawHead::read_from_prefix(bytes).map_err(|_| HeadError::Invalid)?;
+pub(super) fn read_head(bytes: &[u8]) -> Result<Head, DecodeError> {
+    let (raw, rest) = RawHead::read_from_prefix(bytes).map_err(|_| DecodeError::INVALID)?;
     let table = usize::try_from(raw.entry_count.get())
         .ok()
         .and_then(|count| rest.get(..count.checked_mul(size_of::<RawEnd>())?))
-        .ok_or(HeadError::Invalid)?;
-    let covered = raw.as_bytes().split_last_chunk::<4>();
-    let (covered, _) = covered.ok_or(HeadError::Invalid)?;
-    let crc = crc32c::crc32c_append(crc32c::crc32c(covered), table);
-    if raw.magic != HEAD_MAGIC || raw.version.get() != 1 || raw.crc.get() != crc {
-        return Err(HeadError::Invalid);
+        .ok_or(DecodeError::INVALID)?;
+    if raw.magic != HEAD_MAGIC || raw.version.get() != 1 || raw.crc != checksum(0, &raw, table) {
+        return Err(DecodeError::INVALID);
     }
     let rows = table.chunks_exact(size_of::<RawEnd>());
     let ends = rows.map(|row| end(&RawEnd::read_from_bytes(row).ok()?));
@@ -120,13 +110,14 @@ pub(super) fn read_head(bytes: &[u8]) -> Result<Head, HeadError> {
             counter: raw.counter.get(),
         },
         live_from: raw.live_from.get(),
-        ends: ends.collect::<Option<Vec<_>>>().ok_or(HeadError::Invalid)?,
+        ends: ends
+            .collect::<Option<Vec<_>>>()
+            .ok_or(DecodeError::INVALID)?,
     })
 }
 
 fn end(raw: &RawEnd) -> Option<LogEnd> {
     Some(LogEnd {
-        incarnation: Incarnation(raw.incarnation.get()),
         start: Offset::new(raw.start.get())?,
         first_segment: Offset::new(raw.first_segment.get())?,
         segment: Offset::new(raw.segment.get())?,
@@ -136,10 +127,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         epoch_start: Offset::new(raw.epoch_start.get())?,
         truncations: raw.truncations.get(),
         has_producers: raw.flags.get() & u32::from(FLAG_PRODUCERS) != 0,
-        has_transactions: false,
-        has_gaps: false,
-        tombstones_removed: Offset::ZERO,
-        replicated_watermark: None,
+        ..LogEnd::empty(Incarnation(raw.incarnation.get()))
     })
 }
 
@@ -148,7 +136,7 @@ pub(super) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
         return None;
     }
     let (raw, _) = RawChunk::read_from_prefix(bytes).ok()?;
-    if raw.generation.get() != run.generation || !has_valid_crc(0, &raw, raw.crc) {
+    if raw.generation.get() != run.generation || raw.crc != checksum(0, &raw, &[]) {
         return None;
     }
     if usize::try_from(raw.length.get()).ok()? < CHUNK_HEADER_SIZE {
@@ -174,7 +162,7 @@ pub(super) fn read_frame(sequence: Sequence, bytes: &[u8]) -> Option<(Frame, &[u
     let (payload, _) = rest.split_at_checked(length)?;
     let size = (size_of::<RawFrame>() + length).next_multiple_of(FRAME_ALIGNMENT);
     let (_, after) = bytes.split_at_checked(size)?;
-    let is_whole = has_valid_crc(sequence.crc_seed(), &raw, raw.crc)
+    let is_whole = raw.crc == checksum(sequence.crc_seed(), &raw, &[])
         && raw.payload_crc.get() == crc32c::crc32c(payload);
     if !is_whole {
         return None;
@@ -265,7 +253,10 @@ mod tests {
         let used = golden_bytes[..208].to_vec();
         assert_eq!(survivors(used, |bytes| read_head(bytes).is_ok()), []);
         for length in 0..208 {
-            assert_eq!(read_head(&golden_bytes[..length]), Err(HeadError::Invalid));
+            assert_eq!(
+                read_head(&golden_bytes[..length]),
+                Err(DecodeError::INVALID)
+            );
         }
     }
 

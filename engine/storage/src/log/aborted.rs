@@ -15,17 +15,17 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Whenever too many aborted transactions are in no file, writes those of the log with the most.
 pub(crate) async fn limit_aborted(shared: Rc<Shared>) -> Infallible {
     loop {
-        let largest = shared.aborted.until_exceeded().await;
+        let largest = shared.logs.aborted.until_exceeded().await;
         if shared.is_closing() || shared.check_online().is_err() {
             return std::future::pending().await;
         }
-        let core = largest.and_then(|log| shared.log(log));
+        let core = largest.and_then(|log| shared.logs.get(log));
         let log = Log::new(core.expect("every counted log exists"), Rc::clone(&shared));
         let before = log.core.state.borrow().pending_aborted();
         if let Err(error) = log.write_aborted().await {
             tracing::debug!(log = %log.core.id, %error, "cannot write the aborted transactions");
         }
-        shared.recount_aborted(&log.core);
+        shared.logs.recount_aborted(&log.core);
         if log.core.state.borrow().pending_aborted() >= before {
             runtime::sleep(RETRY_AFTER).await;
         }
@@ -42,7 +42,7 @@ impl Log {
             // Closed segments come first, because writing their files may be enough.
             let has_closed = state.summaries.unwritten().any(|it| !it.aborted.is_empty());
             state.active.is_full |= !has_closed && !state.transactions.aborted().is_empty();
-            state.end
+            state.offsets.end()
         };
         // Either an append rolls the segment meanwhile, or the log is settled afterwards.
         self.durable_to(end).await?;

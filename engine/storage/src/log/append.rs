@@ -6,15 +6,13 @@ use record::{
     marker_batch,
 };
 use types::limits::FRAME_SIZE_MAX;
-use types::{Marker, Offset, TimestampMs};
+use types::{LeaderEpoch, Marker, Offset, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::AppendError;
-use crate::log_core::LogState;
-use crate::positions::{AppendContext, Appended, Duplicate};
-use crate::producers::SequenceCheck;
-use crate::tail::copy_batch;
+use crate::producers::{FirstSequence, SequenceCheck};
+use crate::state::{LogState, copy_batch};
 use crate::transactions::Event;
 
 impl Log {
@@ -36,9 +34,11 @@ impl Log {
         }
         let (first, next, log_append_time) = self.store(batch, context);
         if batch.producer().is_some() {
-            self.shared.recount_producers(&self.core);
+            self.shared.logs.recount_producers(&self.core);
         }
-        self.shared.enqueue_pending(&self.core, batch.size().0);
+        self.shared
+            .queues
+            .enqueue_pending(&self.core, batch.size().0);
         Ok(Appended {
             first,
             end: next,
@@ -63,16 +63,13 @@ impl Log {
         self.core.check_online()?;
         self.core.state.borrow().check_producers_known()?;
         let appended = self.append(&batch, context)?;
-        self.shared.recount_producers(&self.core);
+        self.shared.logs.recount_producers(&self.core);
         Ok(appended)
     }
 
     /// Performs the checks that do not depend on the producer.
     fn admit(&self, batch: &CheckedBatch<'_>, context: AppendContext) -> Result<(), AppendError> {
-        self.core.check_online()?;
-        if self.shared.is_closing() {
-            return Err(AppendError::Offline(crate::error::Offline::Closed));
-        }
+        self.check_open()?;
         // A marker is accepted, because retention cannot pass an open transaction to free space.
         if self.shared.space.is_full() && !batch.header().attributes().is_control() {
             return Err(AppendError::Full);
@@ -136,7 +133,7 @@ impl Log {
     ) -> (Offset, Offset, Option<TimestampMs>) {
         let (first, timestamp_type) = {
             let state = self.core.state.borrow();
-            (state.end, state.config.timestamp_type)
+            (state.offsets.end(), state.config.timestamp_type)
         };
         let stamps = timestamp_type == TimestampType::LogAppendTime;
         let log_append_time = stamps.then_some(context.now);
@@ -192,4 +189,35 @@ fn check_open_transaction(
         }
         _ => Ok(()),
     }
+}
+
+/// The caller's parameters for an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppendContext {
+    /// The wall clock time, used for log append time, rolling by age and producer expiry.
+    pub now: TimestampMs,
+    /// The appending leader's epoch. See [`crate::Log::start_epoch`].
+    pub leader_epoch: LeaderEpoch,
+    pub first_sequence: FirstSequence,
+}
+
+/// The result of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The offset of the batch's first record.
+    pub first: Offset,
+    /// The offset after the batch's last record.
+    pub end: Offset,
+    /// The assigned timestamp, if the log uses log append time.
+    pub log_append_time: Option<TimestampMs>,
+    pub duplicate: Duplicate,
+}
+
+/// Whether a batch was an idempotent producer's retry of one that the log already has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duplicate {
+    /// The batch was appended by this call.
+    No,
+    /// The batch was appended by an earlier attempt.
+    Yes,
 }

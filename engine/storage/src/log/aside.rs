@@ -7,8 +7,8 @@ use types::{ByteCount, Offset};
 
 use super::handle::Log;
 use super::read::ReadLimits;
+use crate::disk::{fs, segment_name};
 use crate::error::{Error, ReadError};
-use crate::layout::segment_name;
 use crate::segment::{FirstBatch, open_at};
 
 /// The maximum size of one file, which is also the amount held in memory.
@@ -23,7 +23,7 @@ impl Log {
     pub async fn set_aside(&self, from: Offset) -> Result<PathBuf, Error> {
         let (start, end) = {
             let state = self.core.state.borrow();
-            (state.start, state.end)
+            (state.offsets.start(), state.offsets.end())
         };
         let directory = self.create_removed_dir().await?;
         let mut next = from.max(start);
@@ -56,8 +56,7 @@ impl Log {
                 batches.extend_from_slice(&bytes);
             }
             let path = directory.join(segment_name(next));
-            let written = runtime::write_file_durably(&path, &batches).await;
-            written.map_err(Error::io("write", path))?;
+            fs::write_file_durably(&path, &batches).await?;
             next = read.end.unwrap_or(end);
         }
         Ok(directory)
@@ -68,11 +67,9 @@ impl Log {
         let truncations = self.core.state.borrow().truncations;
         let name = format!("{}.{truncations}", self.core.id.directory_name());
         let directory = self.shared.layout.removed().join(name);
-        let created = runtime::create_dir_all(&directory).await;
-        created.map_err(Error::io("creation", &directory))?;
+        fs::create_dir_all(&directory).await?;
         for created_in in directory.ancestors().skip(1).take(2) {
-            let synced = runtime::sync_dir(created_in).await;
-            synced.map_err(Error::io("sync", created_in))?;
+            fs::sync_dir(created_in).await?;
         }
         Ok(directory)
     }
@@ -93,8 +90,7 @@ impl Log {
             let read = open.file.file.read_at(position, size.as_usize()).await;
             let bytes = read.map_err(ReadError::Io)?;
             let path = directory.join(format!("{}.{position}.damaged", segment_name(segment)));
-            let written = runtime::write_file_durably(&path, &bytes).await;
-            written.map_err(Error::io("write", path))?;
+            fs::write_file_durably(&path, &bytes).await?;
         }
         Ok(next)
     }

@@ -1,12 +1,11 @@
 //! Control entries: journal entries without batches, which go into the next round.
 
-use runtime::Receiver;
 use types::{LeaderEpoch, Offset};
 
 use super::handle::Log;
 use crate::error::{Error, Offline};
-use crate::frame::Entry;
-use crate::log_core::Appends;
+use crate::format::Entry;
+use crate::state::Appends;
 
 impl Log {
     /// Durably starts a leader epoch at the log end offset. A known or older epoch changes nothing.
@@ -19,7 +18,7 @@ impl Log {
             self.wait_until_open().await?;
             let latest = {
                 let state = &mut *self.core.state.borrow_mut();
-                state.epochs.record(epoch, state.end);
+                state.epochs.record(epoch, state.offsets.end());
                 state.epochs.latest()
             };
             let is_latest_durable = || self.core.state.borrow().durable_epoch == latest.0;
@@ -45,7 +44,8 @@ impl Log {
         let is_new = {
             let state = &mut *self.core.state.borrow_mut();
             // Records after `start` belong to another epoch, unless they were deleted.
-            let is_reached = start == state.end || (start < state.end && state.start == state.end);
+            let is_reached = start == state.offsets.end()
+                || (start < state.offsets.end() && state.offsets.start() == state.offsets.end());
             let is_new =
                 epoch > state.epochs.latest().0 && is_reached && state.appends == Appends::Open;
             if is_new {
@@ -85,31 +85,23 @@ impl Log {
     /// Puts an entry into the next round and waits until it is synced.
     pub(super) async fn commit_entry(&self, entry: Entry) -> Result<(), Offline> {
         self.check_open()?;
-        match self.enqueue(entry).await {
-            Ok(()) => Ok(()),
-            Err(_) => Err(self.core.check_online().err().unwrap_or(Offline::Closed)),
-        }
+        self.shared.queues.enqueue_entry(&self.core, entry).await
     }
 
     /// Puts an entry into the next round without waiting for it.
     fn submit_entry(&self, entry: Entry) {
         // The entry is dropped if there will be no further round.
         if self.check_open().is_ok() {
-            let _synced = self.enqueue(entry);
+            let _synced = self.shared.queues.enqueue_entry(&self.core, entry);
         }
     }
 
     /// Checks that there will be another round.
-    fn check_open(&self) -> Result<(), Offline> {
+    pub(super) fn check_open(&self) -> Result<(), Offline> {
         self.core.check_online()?;
         if self.shared.is_closing() {
             return Err(Offline::Closed);
         }
         Ok(())
-    }
-
-    /// Puts an entry into the next round. The receiver completes when the entry is synced.
-    fn enqueue(&self, entry: Entry) -> Receiver<()> {
-        self.shared.enqueue_entry(&self.core, entry)
     }
 }

@@ -13,11 +13,10 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
-use crate::error::{CopyError, Offline};
-use crate::frame::Entry;
-use crate::log_core::{LoadState, LogState};
+use crate::error::CopyError;
+use crate::format::Entry;
 use crate::mutants::{self, Mutant};
-use crate::tail::copy_batch;
+use crate::state::{LoadState, LogState, copy_batch};
 use crate::transactions::{Event, end_before_gap};
 
 impl Log {
@@ -34,10 +33,7 @@ impl Log {
     /// journal is not copied, and keeps all of `bytes` in memory until it is written to its
     /// segment.
     pub fn copy(&self, bytes: &Bytes, now: TimestampMs) -> Result<Offset, CopyError> {
-        self.core.check_online()?;
-        if self.shared.is_closing() {
-            return Err(Offline::Closed.into());
-        }
+        self.check_open()?;
         if self.shared.space.is_full() {
             return Err(CopyError::Full);
         }
@@ -51,7 +47,7 @@ impl Log {
             let state = self.core.state.borrow();
             let removed = pending_removal(&state);
             // Gaps and removals also change the producer state, which a later load would replace.
-            if state.needs_load() && (removed.is_some() || has_gap(&checked, state.end)) {
+            if state.needs_load() && (removed.is_some() || has_gap(&checked, state.offsets.end())) {
                 return Err(CopyError::Busy);
             }
             removed
@@ -63,11 +59,12 @@ impl Log {
             }
         }
         if has_producers {
-            self.shared.recount_producers(&self.core);
+            self.shared.logs.recount_producers(&self.core);
         }
         self.shared
+            .queues
             .enqueue_pending(&self.core, ByteCount::of(bytes).0);
-        Ok(self.core.state.borrow().end)
+        Ok(self.core.state.borrow().offsets.end())
     }
 
     /// Checks that the log can accept the batches now.
@@ -95,7 +92,10 @@ impl Log {
         batches: &[Batch<'a>],
     ) -> Result<Vec<(CheckedBatch<'a>, LeaderEpoch)>, CopyError> {
         let state = self.core.state.borrow();
-        let (mut end, mut latest) = (state.end, state.epochs.of_last_record(state.end));
+        let (mut end, mut latest) = (
+            state.offsets.end(),
+            state.epochs.of_last_record(state.offsets.end()),
+        );
         let mut checked = Vec::with_capacity(batches.len());
         for &batch in batches {
             let batch = check_stored(batch)?;
@@ -149,19 +149,15 @@ impl Log {
     /// Takes the batches before the last gap out of the open transactions, as a scan does. Call this
     /// once the log has reached the last marker or tombstone that the leader has removed.
     fn end_compacted_transactions(&self) {
-        let moved = {
-            let state = &mut *self.core.state.borrow_mut();
-            end_before_gap(&mut state.transactions, &mut state.producers);
-            state.progress()
-        };
-        self.core.publish(moved);
-        self.shared.recount_producers(&self.core);
+        self.core
+            .update(|state| end_before_gap(&mut state.transactions, &mut state.producers));
+        self.shared.logs.recount_producers(&self.core);
     }
 
     /// Implements [`Mutant::CopyRestamped`].
     fn restamp(&self, new: &mut NewBatch, offset_count: u32) {
         let state = self.core.state.borrow();
-        (new.first, new.epoch) = (state.end, state.epochs.latest().0);
+        (new.first, new.epoch) = (state.offsets.end(), state.epochs.latest().0);
         new.next = new.first.advance(offset_count);
         let mut bytes = BytesMut::from(&new.bytes[..]);
         stamp(&mut bytes, new.first, new.epoch);
@@ -187,7 +183,7 @@ fn pending_removal(state: &LogState) -> Option<Offset> {
             _ => None,
         });
     let removed = submitted.fold(state.staged_end.tombstones_removed, Offset::max);
-    (removed > state.end).then_some(removed)
+    (removed > state.offsets.end()).then_some(removed)
 }
 
 /// Splits bytes into whole batches.

@@ -1,32 +1,134 @@
-//! Advances the log start offset and deletes the segments below it.
+//! Retention, and the deletion of segments.
 //!
-//! Deletion is how a full disk is freed, so nothing here waits for free space. In particular,
-//! batches of a deleted segment that are still in memory are dropped instead of written.
+//! A segment is deleted once all its records are below the log start offset, and that offset is
+//! synced in the journal. [`Log::delete_prefix`] does both, when one of these asks for it:
+//!
+//! - retention by age or size, which the broker checks periodically ([`Log::apply_retention`]);
+//! - a DeleteRecords request;
+//! - a follower that adopts its leader's log start offset.
+//!
+//! Otherwise, a segment's file disappears only if its records are truncated (`truncate.rs`,
+//! `reset.rs`), if compaction merges it with an earlier one (`compaction/commit.rs`), or with its
+//! whole log ([`crate::ShardStore::remove_log`]).
+//!
+//! Deletion is how a full disk is freed, so nothing here waits for free space. Batches of a deleted
+//! segment that are still in memory are dropped instead of written, and if the journal is stuck,
+//! the files are removed before it is synced.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use runtime::{Either, File, OpenMode, race};
-use types::Offset;
+use types::{Offset, TimestampMs};
 
 use super::handle::Log;
-use crate::error::Error;
-use crate::frame::Entry;
-use crate::fs_util::{remove_if_there, sync_if_there};
-use crate::health::is_dispensable;
+use super::load::load;
+use crate::config::before;
+use crate::disk::{aborted_name, fs, index_name, segment_name, snapshot_name};
+use crate::error::{Error, ReadError};
+use crate::format::Entry;
 use crate::index::IndexTail;
-use crate::layout::{aborted_name, index_name, segment_name};
-use crate::load::load;
-use crate::log_core::{Appends, LogState, SegmentPosition};
 use crate::mutants::{self, Mutant};
-use crate::segment::complete_direct_write;
-use crate::snapshot;
+use crate::segment::{complete_direct_write, index_at};
+use crate::shared::health;
+use crate::state::{Appends, LogState, SegmentPosition, TailBatch};
 
 /// If the disk is full and the journal has not synced an entry after this long, the journal itself
 /// is waiting for free space.
 const JOURNAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Log {
+    /// Deletes the oldest segments according to the retention settings, but none that extends
+    /// beyond the last stable offset. Fails like [`Log::delete_prefix`].
+    pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
+        load(&self.shared, &self.core).await?;
+        let by_age = self.first_not_expired(now).await?;
+        let to = by_age.max(self.first_within_size());
+        let is_due = {
+            let state = self.core.state.borrow();
+            // Earlier releases may have left segments below the log start offset.
+            let has_leftovers = first_kept(&state, to) > state.offsets.first_segment();
+            to > state.offsets.start() || has_leftovers || is_emptied(&state, to)
+        };
+        if is_due {
+            self.delete_prefix(to).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the base offset of the first segment that has an unexpired record. A segment without
+    /// timestamps expires only together with a later one.
+    async fn first_not_expired(&self, now: TimestampMs) -> Result<Offset, ReadError> {
+        let (start, last_stable) = {
+            let state = self.core.state.borrow();
+            (state.offsets.start(), state.last_stable())
+        };
+        let Some(age) = self.config().retention_age else {
+            return Ok(start);
+        };
+        let oldest = before(now, age);
+        let segments = segments(&self.core.state.borrow());
+        let mut kept = start;
+        for Segment { base, next, .. } in segments {
+            if next <= start {
+                continue;
+            }
+            if next > last_stable {
+                break;
+            }
+            let newest = self.max_timestamp_of(base).await?;
+            if newest >= oldest {
+                break;
+            }
+            if newest > TimestampMs::NONE {
+                kept = next;
+            }
+        }
+        Ok(kept)
+    }
+
+    /// Returns the largest timestamp of an open or closed segment, or [`TimestampMs::NONE`] if no
+    /// record has one.
+    async fn max_timestamp_of(&self, segment: Offset) -> Result<TimestampMs, ReadError> {
+        let open = {
+            let state = self.core.state.borrow();
+            state.indexes.get(&segment).map(|index| index.max_timestamp)
+        };
+        if let Some(timestamp) = open {
+            return Ok(timestamp);
+        }
+        let index = index_at(&self.shared, &self.core, segment).await;
+        let index = index.map_err(|error| self.record_error(error))?;
+        let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
+            TimestampMs::NONE
+        } else {
+            // Without a complete index the timestamp is unknown, so keep the segment.
+            TimestampMs(i64::MAX)
+        };
+        Ok(index.max_timestamp().unwrap_or(unknown))
+    }
+
+    /// Returns the base offset of the first segment whose deletion would make the log smaller than
+    /// the retention size.
+    fn first_within_size(&self) -> Offset {
+        let state = self.core.state.borrow();
+        let Some(size_max) = state.config.retention_size else {
+            return state.offsets.start();
+        };
+        let segments = segments(&state);
+        let mut size: u64 = segments.iter().map(|segment| segment.length).sum();
+        let mut kept = state.offsets.start();
+        for segment in segments {
+            size -= segment.length;
+            if size < size_max.0 || segment.is_last || segment.next > state.last_stable() {
+                break;
+            }
+            kept = kept.max(segment.next);
+        }
+        kept
+    }
+
     /// Advances the log start offset to `to`, but not beyond the durable end, and deletes every
     /// segment that is entirely below it, including the active one. Returns the new log start
     /// offset.
@@ -44,19 +146,15 @@ impl Log {
         self.wait_until_open().await?;
         let (segment, first, is_durable) = {
             let mut state = self.core.state.borrow_mut();
-            let first = to.min(state.durable).max(state.start);
+            let first = to.min(state.offsets.durable()).max(state.offsets.start());
             let segment = first_kept(&state, first);
             let known = if mutants::is_on(Mutant::DeletionToldEarly) {
-                state.start
+                state.offsets.start()
             } else {
-                state.durable_start
+                state.offsets.durable_start()
             };
-            let is_durable = first == known && segment == state.first_segment;
-            state.start = first;
-            state.replicated_watermark = state
-                .replicated_watermark
-                .map(|watermark| watermark.max(first));
-            state.first_segment = segment;
+            let is_durable = first == known && segment == state.offsets.first_segment();
+            state.offsets.advance_start(first, segment);
             (segment, first, is_durable)
         };
         // Write the entry even if a concurrent deletion has already written one that is not durable
@@ -71,7 +169,7 @@ impl Log {
     /// Returns whether `offset` is deleted, or is being deleted. Until the deletion is durable, a
     /// read at that offset may return nothing instead of an error.
     pub fn is_deleted(&self, offset: Offset) -> bool {
-        offset < self.core.state.borrow().start
+        offset < self.core.state.borrow().offsets.start()
     }
 
     /// Rolls a new segment at the durable end if everything before it is to be deleted.
@@ -96,8 +194,11 @@ impl Log {
     async fn sync_producer_state(&self, to: Offset) -> Result<(), Error> {
         let segment = {
             let state = self.core.state.borrow();
-            let segment = first_kept(&state, to.min(state.durable).max(state.start));
-            if !state.has_producers || segment == state.first_segment {
+            let segment = first_kept(
+                &state,
+                to.min(state.offsets.durable()).max(state.offsets.start()),
+            );
+            if !state.has_producers || segment == state.offsets.first_segment() {
                 return Ok(());
             }
             segment
@@ -106,20 +207,20 @@ impl Log {
         self.close_segments_below(segment).await?;
         let directory = self.shared.layout.log(&self.core.id);
         for slot in 0..2 {
-            let path = directory.join(snapshot::file_name(slot));
+            let path = directory.join(snapshot_name(slot));
             let synced = async {
                 let file = File::open(&path, OpenMode::Existing).await?;
                 file.sync_data().await?;
                 file.close().await
             };
             match synced.await {
-                Err(error) if !is_dispensable(&error) => {
+                Err(error) if !health::is_dispensable(&error) => {
                     return Err(self.shared.fail("snapshot sync", &error).into());
                 }
                 Ok(()) | Err(_) => {}
             }
         }
-        let synced = sync_if_there(&directory).await;
+        let synced = fs::sync_if_there(&directory).await;
         synced.map_err(Error::io("sync", directory))
     }
 
@@ -146,15 +247,10 @@ impl Log {
 
     /// Publishes the new log start offset to readers, and deletes the segments below `segment`.
     async fn remove_below(&self, segment: Offset, first: Offset) -> Result<(), Error> {
-        let is_unwritten = {
-            let state = &mut *self.core.state.borrow_mut();
-            // A truncation may have lowered the start offset meanwhile.
-            state.durable_start = state.durable_start.max(first).min(state.start);
-            state.written_at.segment < segment
-        };
-        // The last stable offset is at least the log start offset.
-        let moved = self.core.state.borrow().progress();
-        self.core.publish(moved);
+        // This is published, because the last stable offset is at least the log start offset.
+        self.core
+            .update(|state| state.offsets.advance_durable_start(first));
+        let is_unwritten = self.core.state.borrow().written_at.segment < segment;
         // Delete the closed segments first, because a write that holds the `io` permit may be
         // waiting for their space.
         self.remove_closed_below(segment).await?;
@@ -178,26 +274,24 @@ impl Log {
                 return;
             }
             state.closed.insert(old.segment, old.position);
-            state.written_at = SegmentPosition {
-                segment,
-                position: 0,
-            };
+            state.written_at = SegmentPosition::new(segment, 0);
             state.partial = None;
             state.indexes = state.indexes.split_off(&segment);
             state.unsynced = state.unsynced.split_off(&segment);
             let released = state.release_written(segment);
-            state.synced = state.synced.max(segment);
+            state.offsets.advance_synced(segment);
             released
         };
         self.shared.release_tail(released);
         // The log's snapshots now refer to deleted segments, so a new one is due.
-        self.shared.enqueue_write_out(&self.core);
+        self.shared.queues.enqueue_write_out(&self.core);
     }
 
     async fn remove_closed_below(&self, segment: Offset) -> Result<(), Error> {
         let has_transactions = self.has_transactions();
         let gone = {
             let state = &mut *self.core.state.borrow_mut();
+            assert!(segment <= state.offsets.first_segment());
             let kept = state.closed.split_off(&segment);
             let gone = std::mem::replace(&mut state.closed, kept);
             state.verified = state.verified.split_off(&segment);
@@ -207,7 +301,7 @@ impl Log {
             state.summaries.retain(|base| base >= segment);
             gone
         };
-        let (shared, incarnation) = (&self.shared, self.core.id.incarnation);
+        let (shared, core) = (&self.shared, &self.core);
         let directory = shared.layout.log(&self.core.id);
         for &segment in gone.keys() {
             let aborted = has_transactions.then(|| aborted_name(segment));
@@ -217,44 +311,72 @@ impl Log {
             {
                 let path = directory.join(name);
                 // On a copy-on-write file system, a removal needs space before it frees any.
-                let remove = async || remove_if_there(&path).await;
+                let remove = async || fs::remove_if_there(&path).await;
                 let removed = shared.space.try_with_reserve(remove).await;
                 removed.map_err(Error::io("removal", &path))?;
             }
             // Evict only after the removal. Otherwise a reader could reopen the file, and its
             // descriptor would pin the space.
-            shared.files.evict(incarnation, Some(segment));
-            shared.indexes.remove(incarnation, segment);
+            shared.evict_segment(core, segment);
         }
         if gone.is_empty() {
             return Ok(());
         }
-        let synced = sync_if_there(&directory).await;
+        let synced = fs::sync_if_there(&directory).await;
         synced.map_err(Error::io("sync", directory))
     }
 }
 
+/// A segment, which may not be on disk yet.
+#[derive(Clone, Copy, Debug)]
+struct Segment {
+    base: Offset,
+    /// The end offset of its durable records.
+    next: Offset,
+    length: u64,
+    is_last: bool,
+}
+
+/// Lists all segments, oldest first.
+fn segments(state: &LogState) -> Vec<Segment> {
+    let mut lengths: BTreeMap<Offset, u64> = state.closed.clone();
+    for at in [state.written_at, state.active.at] {
+        lengths.insert(at.segment, at.position);
+    }
+    if state.written_at.segment < state.active.at.segment {
+        let unwritten = state.tail.from(state.offsets.written());
+        lengths.extend(unwritten.map(|batch| (batch.segment, batch.position + batch.size())));
+    }
+    let following = lengths.keys().skip(1).copied().map(Some).chain([None]);
+    let segment = |((&base, &length), next): ((&Offset, &u64), Option<Offset>)| Segment {
+        base,
+        next: next
+            .unwrap_or_else(|| state.offsets.end())
+            .min(state.offsets.durable()),
+        length,
+        is_last: next.is_none(),
+    };
+    lengths.iter().zip(following).map(segment).collect()
+}
+
 /// Returns whether a deletion up to `to` removes all journaled batches of the segment that is still
 /// being appended to.
-pub(super) fn is_emptied(state: &LogState, to: Offset) -> bool {
-    to.max(state.start) >= state.durable
-        && state.durable == state.staged
+fn is_emptied(state: &LogState, to: Offset) -> bool {
+    to.max(state.offsets.start()) >= state.offsets.durable()
+        && state.offsets.durable() == state.offsets.staged()
         && first_unstaged(state).position > 0
         && !mutants::is_on(Mutant::EmptiedSegmentKept)
 }
 
 /// Returns the position of the first batch that is not staged yet.
 fn first_unstaged(state: &LogState) -> SegmentPosition {
-    let next = state.tail.from(state.staged).next();
-    next.map_or(state.active.at, |batch| SegmentPosition {
-        segment: batch.segment,
-        position: batch.position,
-    })
+    let next = state.tail.from(state.offsets.staged()).next();
+    next.map_or(state.active.at, TailBatch::at)
 }
 
 /// Ends the segment at `staged`, and moves its later batches to a new segment.
 fn roll_at_staged(state: &mut LogState) {
-    let (old, segment) = (first_unstaged(state), state.staged);
+    let (old, segment) = (first_unstaged(state), state.offsets.staged());
     state.tail.move_to_segment(segment);
     let mut index = IndexTail::default();
     let moved = state.tail.from(segment);
@@ -275,11 +397,13 @@ fn roll_at_staged(state: &mut LogState) {
 }
 
 /// Returns the first segment that may have a record at or after `first`.
-pub(super) fn first_kept(state: &LogState, first: Offset) -> Offset {
+fn first_kept(state: &LogState, first: Offset) -> Offset {
     let closed = state.closed.range(..=first).next_back().map(|it| *it.0);
     let open = state.indexes.range(..=first).next_back().map(|it| *it.0);
     let containing = closed.max(open);
-    containing.map_or(state.first_segment, |base| base.max(state.first_segment))
+    containing
+        .unwrap_or(Offset::ZERO)
+        .max(state.offsets.first_segment())
 }
 
 #[cfg(test)]
@@ -293,7 +417,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::log_core::EXCLUSIVE_PERMITS;
+    use crate::state::EXCLUSIVE_PERMITS;
     use crate::{AppendContext, Layout, LogConfig, LogId, ShardStore, StoreOptions};
 
     async fn open(layout: &Layout) -> ShardStore {

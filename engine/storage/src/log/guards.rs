@@ -5,7 +5,7 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::Offline;
-use crate::log_core::{Appends, EXCLUSIVE_PERMITS};
+use crate::state::{Appends, EXCLUSIVE_PERMITS};
 
 /// Blocks appends until it is dropped, which also happens if the owning future is cancelled.
 pub(super) struct AppendsBlocked<'a> {
@@ -61,7 +61,7 @@ impl Log {
     /// Waits until appends are not blocked. Fails if the log is offline.
     pub(super) async fn wait_until_open(&self) -> Result<(), Offline> {
         loop {
-            let changed = self.shared.unblocked.changed();
+            let changed = self.shared.unblocked();
             self.core.check_online()?;
             if self.core.state.borrow().appends == Appends::Open {
                 return Ok(());

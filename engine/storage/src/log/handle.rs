@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,19 +9,18 @@ use std::time::Duration;
 use runtime::Watch;
 use types::{ByteCount, LeaderEpoch, Offset};
 
+use super::load::load;
 use crate::config::LogConfig;
-use crate::epochs::EpochEnd;
+use crate::damage::{FaultKind, LogFault};
+use crate::disk::fs;
 use crate::error::{Error, Offline, ReadError};
-use crate::fault::{FaultKind, LogFault};
-use crate::fs_util::remove_if_there;
-use crate::health::{self, check_access};
-use crate::load::load;
-use crate::log_core::{Appends, LoadState, LogCore, LogState};
 use crate::log_id::LogId;
-use crate::positions::{Positions, Progress, Watermark};
 use crate::producers::ActiveProducer;
 use crate::segment::load_roll_base;
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
+use crate::state::{
+    Appends, EpochEnd, LoadState, LogCore, LogState, Positions, Progress, Watermark,
+};
 
 /// One incarnation of a partition's log, owned by its shard.
 ///
@@ -65,7 +63,7 @@ impl Log {
 
     /// Returns how long the writes in the log's data directory have made no progress.
     pub fn write_stall(&self) -> Duration {
-        let since = self.shared.waiting_since();
+        let since = self.shared.writes.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::coarse_now().since(since))
     }
 
@@ -73,7 +71,7 @@ impl Log {
     ///
     /// The first append and the first read do this too.
     pub async fn check_access(&self) -> Result<(), Offline> {
-        check_access(&self.shared, &self.core).await
+        health::check_access(&self.shared, &self.core).await
     }
 
     /// Returns the log's current fault, if it has one.
@@ -101,13 +99,13 @@ impl Log {
     /// Returns whether the log had records, and the files of all of them are known to be missing.
     pub fn has_lost_all_records(&self) -> bool {
         let state = self.core.state.borrow();
-        let mut lost_until = state.start;
-        for (base, missing) in state.missing_from(state.start) {
+        let mut lost_until = state.offsets.start();
+        for (base, missing) in state.missing_from(state.offsets.start()) {
             if base <= lost_until {
                 lost_until = missing.next;
             }
         }
-        state.start < state.end && lost_until >= state.end
+        state.offsets.start() < state.offsets.end() && lost_until >= state.offsets.end()
     }
 
     /// Records a read error as the log's fault, and returns it.
@@ -163,8 +161,8 @@ impl Log {
     /// Waits until an append that failed as busy can be retried. Fails if the log is offline.
     pub async fn until_writable(&self) -> Result<(), Offline> {
         loop {
-            let changed = self.shared.unblocked.changed();
-            check_access(&self.shared, &self.core).await?;
+            let changed = self.shared.unblocked();
+            health::check_access(&self.shared, &self.core).await?;
             if self.core.state.borrow().needs_roll_base() {
                 load_roll_base(&self.shared, &self.core).await;
                 // Return without loading, because not every append needs it. The retry fails as
@@ -199,8 +197,8 @@ impl Log {
 
     fn is_writable(&self) -> bool {
         let state = &mut *self.core.state.borrow_mut();
-        let can_append = self.shared.has_tail_memory()
-            && (!state.direct.needs_memory || self.shared.has_direct_memory())
+        let can_append = self.shared.tails.has_memory()
+            && (!state.direct.needs_memory || self.shared.tails.has_direct_memory())
             && state.appends == Appends::Open;
         if can_append {
             state.direct.needs_memory = false;
@@ -226,13 +224,13 @@ impl Log {
     pub async fn last_record_epoch(&self) -> Result<Option<LeaderEpoch>, ReadError> {
         let is_latest = {
             let state = self.core.state.borrow();
-            state.epochs.latest().1 < state.end
+            state.epochs.latest().1 < state.offsets.end()
         };
         if !is_latest {
             self.load().await?;
         }
         let state = self.core.state.borrow();
-        Ok(state.epochs.of_last_record(state.end))
+        Ok(state.epochs.of_last_record(state.offsets.end()))
     }
 
     /// Takes the log offline ahead of [`crate::ShardStore::remove_log`], which has the same
@@ -268,7 +266,7 @@ impl Log {
     /// that function has been called once.
     pub fn known_last_record_epoch(&self) -> Option<LeaderEpoch> {
         let state = self.core.state.borrow();
-        state.epochs.of_last_record(state.end)
+        state.epochs.of_last_record(state.offsets.end())
     }
 
     /// Returns the result of [`Log::epoch_end`] without any I/O, or `None` if that needs a load or
@@ -326,7 +324,7 @@ fn active_producers(state: &LogState) -> Vec<ActiveProducer> {
 }
 
 fn epoch_end(state: &LogState, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {
-    let found = state.epochs.end_of(epoch, state.end);
+    let found = state.epochs.end_of(epoch, state.offsets.end());
     // With a wrong end offset, a follower would keep divergent records or truncate committed ones.
     let hole = found.and_then(|found| state.hole_before(found.end));
     hole.map_or(Ok(found), |hole| Err(hole.error()))
@@ -339,16 +337,8 @@ impl Log {
     /// Switching to [`Watermark::Replicated`] keeps the current value. Switching to
     /// [`Watermark::Local`] moves it to [`crate::Positions::acknowledged`].
     pub fn set_watermark(&self, watermark: Watermark) {
-        let moved = {
-            let state = &mut *self.core.state.borrow_mut();
-            state.replicated_watermark = match watermark {
-                Watermark::Local => None,
-                Watermark::Replicated => Some(state.high_watermark()),
-            };
-            state.check();
-            state.progress()
-        };
-        self.core.publish(moved);
+        self.core
+            .update(|state| state.offsets.set_watermark(watermark));
     }
 
     /// Advances the high watermark to `to`, but not beyond the log end offset. It is persisted with
@@ -356,13 +346,8 @@ impl Log {
     ///
     /// This never lowers the high watermark, and has no effect with [`Watermark::Local`].
     pub fn advance_high_watermark(&self, to: Offset) {
-        let moved = {
-            let state = &mut *self.core.state.borrow_mut();
-            let to = to.min(state.end);
-            state.replicated_watermark = state.replicated_watermark.map(|current| current.max(to));
-            state.progress()
-        };
-        self.core.publish(moved);
+        self.core
+            .update(|state| state.offsets.advance_high_watermark(to));
     }
 }
 
@@ -382,11 +367,8 @@ impl Log {
     pub async fn legacy_state(&self) -> Result<Option<Vec<u8>>, Error> {
         self.core.check_online()?;
         let path = self.state_path();
-        match runtime::read_file(&path, STATE_SIZE_MAX).await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Error::io("read", path)(error)),
-        }
+        let read = fs::read_if_there(&path, STATE_SIZE_MAX).await;
+        read.map_err(Error::io("read", path))
     }
 
     /// Durably removes the `state` file, once the log is complete without it. After an error, the
@@ -396,7 +378,7 @@ impl Log {
         let path = self.state_path();
         let directory = self.shared.layout.log(&self.core.id);
         let remove = async || {
-            remove_if_there(&path).await?;
+            fs::remove_if_there(&path).await?;
             runtime::sync_dir(&directory).await
         };
         // On some file systems, a removal needs space before it frees any.

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use types::Offset;
 
 use super::handle::Log;
+use crate::damage::FaultLifetime;
+use crate::disk::{fs, segment_of};
 use crate::error::ReadError;
-use crate::fault::FaultLifetime;
-use crate::fs_util::list_if_there;
-use crate::health;
-use crate::layout::segment_of;
-use crate::log_core::EXCLUSIVE_PERMITS;
 use crate::segment::{restore_closed, restore_written};
+use crate::shared::health;
+use crate::state::EXCLUSIVE_PERMITS;
 
 impl Log {
     /// Finds segment files that were deleted or truncated externally. Their records count as
@@ -46,7 +45,7 @@ impl Log {
         if known.is_empty() {
             return Ok(0);
         }
-        let listed = list_if_there(&shared.layout.log(&core.id)).await?;
+        let listed = fs::list_if_there(&shared.layout.log(&core.id)).await?;
         let listed = listed.iter().filter_map(|entry| segment_of(&entry.name));
         let listed: BTreeSet<Offset> = listed.collect();
         let is_suspect = |&&(base, length): &&(Offset, u64)| {

@@ -1,4 +1,4 @@
-//! The operations on one partition's log: append, copy, read, truncate and delete.
+//! The operations on one partition's log: load, append, copy, read, truncate and delete.
 //!
 //! ```text
 //!   start          synced      written        durable       end
@@ -17,17 +17,20 @@ mod extend;
 mod guards;
 mod handle;
 mod inspect;
+mod load;
 mod read;
 mod reset;
-mod retention;
 mod rewind;
+mod roll;
 mod time;
 mod transactions;
 mod truncate;
 
 pub(crate) use aborted::limit_aborted;
+pub use append::{AppendContext, Appended, Duplicate};
 pub use guards::CompactionPause;
 pub use handle::Log;
+pub(crate) use load::load;
 pub use read::{ReadLimits, ReadResult};
 pub use time::TimestampOffset;
 pub use transactions::ProducerTransactions;

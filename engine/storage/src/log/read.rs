@@ -8,9 +8,9 @@ use types::{ByteCount, Offset};
 
 use super::handle::Log;
 use crate::error::ReadError;
-use crate::health;
 use crate::segment::{FirstBatch, RangeLimits, RangeRead, read_range};
-use crate::tail::TailBatch;
+use crate::shared::health;
+use crate::state::TailBatch;
 
 /// The longest that a read waits for the tail to reach its segment.
 const WRITE_OUT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ impl Log {
     fn is_in_tail(&self, from: Offset) -> bool {
         let state = self.core.state.borrow();
         let has_tail = state.tail.start().is_some_and(|start| start <= from);
-        has_tail || from >= state.written
+        has_tail || from >= state.offsets.written()
     }
 
     /// Reads whole batches, starting with the one that contains `from` or the next one after it.
@@ -160,7 +160,7 @@ impl Log {
             };
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;
-            if next < self.core.state.borrow().durable_start {
+            if next < self.core.state.borrow().offsets.durable_start() {
                 // The records were deleted meanwhile, and the remaining ones do not continue those
                 // already read.
                 if result.chunks.is_empty() {
@@ -206,8 +206,8 @@ impl Log {
             return;
         }
         while self.is_in_tail(from) && self.core.check_online().is_ok() {
-            let released = self.shared.unblocked.changed();
-            self.shared.enqueue_write_out(&self.core);
+            let released = self.shared.unblocked();
+            self.shared.queues.enqueue_write_out(&self.core);
             released.await;
         }
     }
@@ -215,7 +215,7 @@ impl Log {
     /// Returns the cached run of directly written batches that starts at `from`.
     fn recent(&self, from: Offset) -> Option<Ref<'_, [TailBatch]>> {
         let content = self.core.state.borrow().content();
-        Ref::filter_map(self.shared.recent.borrow(), |it| it.from(content, from)).ok()
+        self.shared.tails.recent(content, from)
     }
 
     fn truncations(&self) -> u32 {
@@ -224,13 +224,13 @@ impl Log {
 
     fn check_range(&self, from: Offset) -> Result<(), ReadError> {
         let state = self.core.state.borrow();
-        if from >= state.durable_start && from <= state.end {
+        if from >= state.offsets.durable_start() && from <= state.offsets.end() {
             return Ok(());
         }
         Err(ReadError::OutOfRange {
             offset: from,
-            start: state.durable_start,
-            end: state.end,
+            start: state.offsets.durable_start(),
+            end: state.offsets.end(),
         })
     }
 }

@@ -8,10 +8,10 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::{Error, Offline};
-use crate::frame::Entry;
-use crate::health::clear_after_reset;
-use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState};
+use crate::format::{Entry, LogEnd};
 use crate::segment::remove_segments;
+use crate::shared::health;
+use crate::state::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState, Offsets};
 
 impl Log {
     /// Durably removes all records and restarts the log at `first`, which may be any offset.
@@ -30,7 +30,7 @@ impl Log {
             if state.is_blank_at(first) {
                 return Ok(());
             }
-            (state.end, state.truncations + 1)
+            (state.offsets.end(), state.truncations + 1)
         };
         // Drain the log, so that no round or pending batch refers to the old content.
         self.durable_to(end).await?;
@@ -57,7 +57,7 @@ impl Log {
             released
         };
         shared.release_tail(released);
-        shared.recount_producers(core);
+        shared.logs.recount_producers(core);
         // Wait for any write of an old index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
         let directory = shared.layout.log(&core.id);
@@ -69,11 +69,9 @@ impl Log {
         // for a new one.
         shared.files.evict(core.id.incarnation, None);
         shared.indexes.remove_all(core.id.incarnation);
-        clear_after_reset(core);
+        health::clear_after_reset(core);
         drop((io, loading));
-        core.state.borrow_mut().has_unapplied_change = false;
-        let moved = core.state.borrow().progress();
-        core.publish(moved);
+        core.update(|state| state.has_unapplied_change = false);
         shared.notify_unblocked();
         Ok(())
     }
@@ -91,7 +89,10 @@ fn reset_state(state: &mut LogState) {
         journal_files,
         revision: state.revision + 1,
         queued: state.queued,
-        replicated_watermark: state.replicated_watermark.map(|_| end.next),
+        offsets: Offsets::new(&LogEnd {
+            replicated_watermark: state.offsets.replicated_watermark().map(|_| end.next),
+            ..end
+        }),
         is_accessible: state.is_accessible,
         // There is nothing to load.
         load_state: LoadState::Loaded,

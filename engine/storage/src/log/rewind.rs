@@ -4,7 +4,7 @@
 //! displaced some that remain. Each affected producer is traced backwards through its state, then
 //! through [`Displaced`], and only then through the log itself.
 //!
-//! [`Displaced`]: crate::displaced::Displaced
+//! [`Displaced`]: crate::producers::Displaced
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,10 +14,10 @@ use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs}
 
 use super::handle::Log;
 use super::read::ReadLimits;
-use crate::displaced::Written;
+use crate::config::millis;
 use crate::error::ReadError;
 use crate::mutants::{self, Mutant};
-use crate::producers::{ProducerBatch, ProducerState};
+use crate::producers::{ProducerBatch, ProducerState, Written};
 use crate::segment::FirstBatch;
 
 /// The log is read backwards in windows of offsets, which double in length between these bounds.
@@ -176,8 +176,7 @@ impl Log {
     }
 
     async fn search(&self, rewind: &mut Rewind) -> Result<(), ReadError> {
-        let expiry = self.shared.options.producer_expiry.as_millis();
-        let expiry = i64::try_from(expiry).unwrap_or(i64::MAX);
+        let expiry = millis(self.shared.options.producer_expiry);
         let (mut searched_from, mut length, mut size) = (self.positions().end, WINDOW_MIN, 0);
         while let Some(latest) = rewind.open_ends().map(|batch| batch.first).max() {
             let (start, until) = (self.positions().start, latest.min(searched_from));

@@ -10,13 +10,13 @@ use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::Log;
+use super::load::load;
+use crate::disk::ReadKind;
 use crate::error::ReadError;
-use crate::load::load;
-use crate::read_buffers::ReadKind;
 use crate::segment::{
     OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, length_at, open_at, version,
 };
-use crate::tail::TailBatch;
+use crate::state::TailBatch;
 
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Log {
     pub async fn max_timestamp(&self, until: Offset) -> Result<Option<TimestampOffset>, ReadError> {
         load(&self.shared, &self.core).await?;
         let mut largest = TimestampMs::NONE;
-        let mut from = self.core.state.borrow().first_segment;
+        let mut from = self.core.state.borrow().offsets.first_segment();
         while is_on_disk(&self.core.state.borrow(), from) {
             let index = index_at(&self.shared, &self.core, from).await?;
             let of_segment = match index.max_timestamp() {
@@ -96,7 +96,7 @@ impl Log {
             let state = self.core.state.borrow();
             let timestamps = state
                 .tail
-                .from(state.first_segment)
+                .from(state.offsets.first_segment())
                 .map(|batch| batch.max_timestamp);
             largest = timestamps.fold(largest, Ord::max);
         }
@@ -104,7 +104,7 @@ impl Log {
             return Ok(None);
         }
         let query = Query {
-            offsets: vec![self.core.state.borrow().first_segment],
+            offsets: vec![self.core.state.borrow().offsets.first_segment()],
             timestamp: largest,
         };
         let found = self.find(&query, until).await;
@@ -118,7 +118,7 @@ impl Log {
         while found.is_empty() && from < until {
             let missing = {
                 let state = self.core.state.borrow();
-                let from = from.max(state.start);
+                let from = from.max(state.offsets.start());
                 let first = state.missing_from(from).next().map(|(segment, _)| segment);
                 first.filter(|&segment| segment <= from)
             };
@@ -130,7 +130,7 @@ impl Log {
             if is_on_disk(&self.core.state.borrow(), from) {
                 let before = version(&self.core);
                 let searched = Box::pin(self.find_on_disk(from, query)).await;
-                let first_segment = self.core.state.borrow().first_segment;
+                let first_segment = self.core.state.borrow().offsets.first_segment();
                 match searched {
                     Ok(searched) => (found, from) = searched,
                     // The segment was deleted or replaced meanwhile.

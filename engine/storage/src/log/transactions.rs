@@ -7,9 +7,9 @@ use types::{ByteCount, EpochOffset, Offset, ProducerEpoch, ProducerId, Sequence}
 use super::handle::Log;
 use super::read::{ReadLimits, ReadResult};
 use crate::error::{AppendError, ReadError};
-use crate::log_core::Appends;
 use crate::mutants::{self, Mutant};
-use crate::segment::{edition, scan_transactions, summary_at};
+use crate::segment::{scan_transactions, segments_version, summary_at};
+use crate::state::Appends;
 use crate::transactions::{Aborted, AbortedTransaction, Doubt, OpenTransaction, Transactions};
 
 /// One producer's transaction state in a log.
@@ -148,11 +148,11 @@ impl Log {
             while self.is_unscanned_from(from) {
                 Box::pin(self.rescan_transactions()).await?;
             }
-            let before = edition(&self.core);
+            let before = segments_version(&self.core);
             limits.until = limits.until.min(self.positions().last_stable);
             let read = self.read_within(from, limits, memory_max).await?;
             // A reset makes the log forget the transactions of the batches that were just read.
-            if edition(&self.core) != before {
+            if segments_version(&self.core) != before {
                 continue;
             }
             let Some(end) = read.end.filter(|_| self.has_transactions()) else {
@@ -160,7 +160,7 @@ impl Log {
             };
             let overlapping = Box::pin(self.overlapping(from, end)).await;
             // The list must match the batches, because compaction removes markers from both.
-            if edition(&self.core) != before {
+            if segments_version(&self.core) != before {
                 continue;
             }
             let overlapping = overlapping.map_err(|error| self.record_error(error))?;
@@ -186,7 +186,7 @@ impl Log {
     }
 
     /// Finds the aborted transactions with a batch below `until` and a marker at or after `from`.
-    /// The result is only valid if the log's edition is the same afterwards.
+    /// The result is only valid if the log's segments_version is the same afterwards.
     pub(crate) async fn overlapping(
         &self,
         from: Offset,
@@ -244,27 +244,25 @@ impl Log {
             let Some(unscanned) = core.state.borrow().summaries.unscanned.clone() else {
                 break;
             };
-            let before = edition(core);
+            let before = segments_version(core);
             let active = core.state.borrow().active.at.segment;
             let scanned = self.scan_again(None, active).await;
             // A truncation in progress would install what it has derived from the old state.
-            if edition(core) != before || core.state.borrow().appends != Appends::Open {
+            if segments_version(core) != before || core.state.borrow().appends != Appends::Open {
                 continue;
             }
             let scanned = scanned.map_err(|error| self.record_error(error))?;
-            let (moved, doubt) = {
-                let state = &mut *core.state.borrow_mut();
+            let doubt = core.update(|state| {
                 state.set_transactions(scanned);
                 state.summaries.retain(|base| base < unscanned.start);
                 state.summaries.unscanned = None;
                 state.snapshots.expire();
                 let mut doubts = state.transactions.doubts().iter().copied();
-                (state.progress(), doubts.find(|it| it.until > state.start))
-            };
-            core.publish(moved);
-            shared.recount_producers(core);
+                doubts.find(|it| it.until > state.offsets.start())
+            });
+            shared.logs.recount_producers(core);
             // This writes the next snapshot.
-            shared.enqueue_write_out(core);
+            shared.queues.enqueue_write_out(core);
             if let Some(doubt) = doubt {
                 // Compaction stops there, so the damage must not wait for a read to find it.
                 self.record_error(doubt.error());
@@ -288,8 +286,8 @@ impl Log {
             prefix.truncate(end, &state.transactions);
         }
         prefix.finish(&mut scanned);
-        let end = until.unwrap_or(state.end);
-        scanned.inherit(&state.transactions, state.first_segment, end);
+        let end = until.unwrap_or_else(|| state.offsets.end());
+        scanned.inherit(&state.transactions, state.offsets.first_segment(), end);
         Ok(scanned)
     }
 }

@@ -13,18 +13,15 @@ use types::size::block_ceil;
 use types::{LeaderEpoch, Offset, ProducerId};
 
 use super::handle::Log;
-use crate::epochs::Epochs;
+use super::load::load;
+use crate::disk::{aborted_name, any_segment_of, fs, index_name, segment_name};
 use crate::error::{Error, Offline, ReadError};
-use crate::frame::Entry;
-use crate::fs_util::{remove_if_there, truncate_file, unless_missing};
-use crate::health;
+use crate::format::Entry;
 use crate::index::IndexTail;
-use crate::layout::{aborted_name, any_segment_of, index_name, segment_name};
-use crate::load::load;
-use crate::log_core::{LogState, SegmentPosition};
 use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, truncation_point};
-use crate::tail::{TailBatch, TailSize};
+use crate::shared::health;
+use crate::state::{Epochs, LogState, SegmentPosition, TailBatch, TailSize};
 use crate::transactions::Transactions;
 
 /// A planned truncation.
@@ -57,7 +54,7 @@ impl Log {
         let mut guard = self.block_appends().await?;
         let (start, end) = {
             let state = self.core.state.borrow();
-            (state.start, state.end)
+            (state.offsets.start(), state.offsets.end())
         };
         let to = to.max(start);
         if to >= end {
@@ -65,9 +62,8 @@ impl Log {
         }
         // Drain the log, so that no round or pending batch has data beyond the truncation point.
         self.durable_to(end).await?;
-        let report_error =
-            |error: &ReadError| health::record_read_error(&self.shared, &self.core, error);
-        let truncation = self.plan_truncation(to).await.inspect_err(report_error)?;
+        let planned = self.plan_truncation(to).await;
+        let truncation = planned.map_err(|error| self.record_error(error))?;
         let (epoch, epoch_start) = truncation.epochs.latest();
         let entry = Entry::Truncate {
             segment: truncation.at.segment,
@@ -123,7 +119,7 @@ impl Log {
         segment::complete_direct_write(&self.shared, &self.core);
         let in_tail = {
             let state = self.core.state.borrow();
-            (to >= state.written).then(|| position_in_tail(&state, to))
+            (to >= state.offsets.written()).then(|| position_in_tail(&state, to))
         };
         let (at, end) = match in_tail {
             Some(found) => found,
@@ -208,12 +204,12 @@ impl Log {
             released
         };
         self.shared.release_tail(released);
-        self.shared.recount_producers(&self.core);
+        self.shared.logs.recount_producers(&self.core);
         health::clear_rewritten(&self.shared, &self.core, segment..);
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
-        let truncate_files = async || unless_missing(self.truncate_files(at).await);
+        let truncate_files = async || fs::unless_missing(self.truncate_files(at).await);
         let (shared, core) = (&self.shared, &self.core);
         // Wait for any write of a removed segment's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
@@ -228,11 +224,9 @@ impl Log {
         } else {
             // All earlier snapshots are now invalid. Without a new one, the next start would scan
             // the whole log.
-            self.shared.enqueue_write_out(&self.core);
+            self.shared.queues.enqueue_write_out(&self.core);
         }
-        self.core.state.borrow_mut().has_unapplied_change = false;
-        let moved = self.core.state.borrow().progress();
-        self.core.publish(moved);
+        core.update(|state| state.has_unapplied_change = false);
         self.shared.notify_unblocked();
         Ok(())
     }
@@ -250,27 +244,23 @@ impl Log {
                 continue;
             };
             if segment > at.segment {
-                remove_if_there(&directory.join(&entry.name)).await?;
+                fs::remove_if_there(&directory.join(&entry.name)).await?;
                 // Evict only after the removal. Otherwise the old file could be reopened and then
                 // mistaken for a new one.
-                shared.files.evict(core.id.incarnation, Some(segment));
-                shared.indexes.remove(core.id.incarnation, segment);
+                shared.evict_segment(core, segment);
             }
         }
-        remove_if_there(&directory.join(index_name(at.segment))).await?;
+        fs::remove_if_there(&directory.join(index_name(at.segment))).await?;
         if self.has_transactions() {
-            remove_if_there(&directory.join(aborted_name(at.segment))).await?;
+            fs::remove_if_there(&directory.join(aborted_name(at.segment))).await?;
         }
         let path = directory.join(segment_name(at.segment));
         if runtime::exists(&path).await? {
             let written = core.state.borrow().written_at;
-            let file = shared
-                .files
-                .open(&shared.layout, &core.id, at.segment)
-                .await?;
+            let file = shared.open_segment(core, at.segment).await?;
             // The file has the log only up to `written`. The rest is in the tail.
             let size = written.position.min(at.position);
-            truncate_file(&file.file, size).await?;
+            fs::truncate_file(&file.file, size).await?;
             file.allocated.set(block_ceil(size));
         }
         runtime::sync_dir(&directory).await
@@ -281,52 +271,26 @@ impl Log {
 /// a segment yet.
 fn position_in_tail(state: &LogState, to: Offset) -> (SegmentPosition, Offset) {
     match state.tail.from(to).next() {
-        Some(batch) => {
-            let (segment, position) = (batch.segment, batch.position);
-            (SegmentPosition { segment, position }, batch.first.min(to))
-        }
+        Some(batch) => (batch.at(), batch.first.min(to)),
         None => (state.active.at, to),
     }
 }
 
 fn truncate_state(state: &mut LogState, truncation: Truncation) {
-    let Truncation {
-        at,
-        end,
-        truncations,
-        epochs,
-        index,
-        producers,
-        transactions,
-    } = truncation;
-    state.truncations = truncations;
+    let (at, end) = (truncation.at, truncation.end);
+    state.truncations = truncation.truncations;
     let lowest_truncation = state
         .lowest_truncation
         .map_or(end, |lowest| lowest.min(end));
     state.lowest_truncation = Some(lowest_truncation);
     state.active.at = at;
     state.active.roll_base = None;
-    if end < state.written {
-        state.written = end;
+    if end < state.offsets.written() {
         state.written_at = at;
         state.partial = None;
     }
-    for mark in [
-        &mut state.synced,
-        &mut state.staged,
-        &mut state.durable,
-        &mut state.acknowledged,
-        &mut state.end,
-        &mut state.transactional_end,
-    ] {
-        *mark = (*mark).min(end);
-    }
-    // The truncation may remove the batch that contains the log start offset.
-    state.start = state.start.min(end);
-    state.durable_start = state.durable_start.min(end);
-    state.replicated_watermark = state
-        .replicated_watermark
-        .map(|watermark| watermark.min(end));
+    state.offsets.truncate(end);
+    state.transactional_end = state.transactional_end.min(end);
     state.closed.retain(|&segment, _| segment < at.segment);
     state.unsynced.retain(|&segment| segment < at.segment);
     state.verified.retain(|&segment, _| segment <= at.segment);
@@ -334,16 +298,16 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         ranges.truncate(at.position);
     }
     state.indexes.retain(|&segment, _| segment < at.segment);
-    state.indexes.insert(at.segment, index);
+    state.indexes.insert(at.segment, truncation.index);
     state.cursors.clear();
-    state.durable_epoch = epochs.latest().0;
-    state.epochs = epochs;
+    state.durable_epoch = truncation.epochs.latest().0;
+    state.epochs = truncation.epochs;
     state.producers.truncate(end);
-    for (id, producer) in producers {
+    for (id, producer) in truncation.producers {
         state.producers.restore(id, producer);
     }
     state.displaced.truncate(end);
-    state.set_transactions(transactions);
+    state.set_transactions(truncation.transactions);
     state.summaries.retain(|segment| segment < at.segment);
     state.holes.truncate(end);
     let remains = |base: Offset| (base, 0) < (at.segment, at.position);
@@ -355,6 +319,6 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         *file_end = (*file_end).min(end);
     }
     // If the tail had only batches after a gap, it may be empty now.
-    let released = state.release_written(state.written);
+    let released = state.release_written(state.offsets.written());
     assert_eq!(released, TailSize::default());
 }

@@ -8,7 +8,9 @@ use types::{ByteCount, VoterId};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::head::{Fault, HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT, read_head, write_head};
+use super::head::{HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT, read_head, write_head};
+use crate::error::DecodeError;
+use crate::format::checksum;
 
 pub(super) const VERSION: u32 = 3;
 
@@ -57,13 +59,6 @@ struct RawEntry {
 const SNAPSHOT_HEADER_SIZE: usize = size_of::<RawSnapshot>();
 const UNIT_HEADER_SIZE: usize = size_of::<RawUnit>();
 
-/// Computes the checksum of a header, excluding its final checksum field, and the body that follows
-/// it.
-fn checksum(header: &[u8], body: &[u8]) -> u32 {
-    let (covered, _) = header.split_at(header.len() - size_of::<U32>());
-    crc32c::crc32c_append(crc32c::crc32c(covered), body)
-}
-
 /// The append position of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct End {
@@ -108,7 +103,7 @@ pub(super) fn write_file(secret: Secret, content: &LogContent) -> (Vec<u8>, End)
     raw.state_length = ByteCount::of(state).0.into();
     let terms_length = u32::try_from(terms.len()).expect("the list's length is limited");
     raw.term_starts_length = terms_length.into();
-    raw.crc = checksum(raw.as_bytes(), &body).into();
+    raw.crc = checksum(0, &raw, &body);
     let version = if terms.is_empty() {
         VERSION
     } else {
@@ -158,23 +153,23 @@ pub(super) fn write_unit<'a>(
     raw.term = state.term.into();
     raw.vote = state.vote.map_or(0, VoterId::get).into();
     raw.commit = state.commit.into();
-    raw.crc = checksum(raw.as_bytes(), body).into();
+    raw.crc = checksum(0, &raw, body);
     header.copy_from_slice(raw.as_bytes());
     bytes.resize(bytes.len().next_multiple_of(UNIT_ALIGNMENT), 0);
     bytes
 }
 
 /// Decodes a file. Returns `None` if it has an earlier version or no valid head.
-pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault> {
+pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, DecodeError> {
     let secret = match read_head(bytes) {
         Some((VERSION | VERSION_TERMS, secret)) => secret,
         Some((found, _)) if found > VERSION_TERMS => {
             let supported = VERSION_TERMS;
-            return Err(Fault::NewerFormat { found, supported });
+            return Err(DecodeError::NewerFormat { found, supported });
         }
         _ => return Ok(None),
     };
-    let damaged = |position: usize| Fault::Damaged {
+    let damaged = |position: usize| DecodeError::Damaged {
         position: ByteCount::from(position).0,
     };
     let at = |position: usize| bytes.get(position..).unwrap_or(&[]);
@@ -219,7 +214,7 @@ fn read_snapshot(bytes: &[u8]) -> Option<(Snapshot, usize)> {
     let terms_length = usize::try_from(raw.term_starts_length.get()).ok()?;
     let length = membership_length.checked_add(state_length)?;
     let (body, _) = rest.split_at_checked(length.checked_add(terms_length)?)?;
-    if raw.crc.get() != checksum(raw.as_bytes(), body) {
+    if raw.crc != checksum(0, &raw, body) {
         return None;
     }
     let (membership, rest) = body.split_at_checked(membership_length)?;
@@ -245,7 +240,7 @@ fn read_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
         return None;
     }
     let body = rest.get(..ByteCount(raw.length.get().into()).as_usize())?;
-    (raw.crc.get() == checksum(raw.as_bytes(), body)).then_some((raw, body))
+    (raw.crc == checksum(0, &raw, body)).then_some((raw, body))
 }
 
 /// Applies a unit to `content`. Returns `None` if the two are inconsistent.
@@ -362,7 +357,7 @@ mod tests {
         (bytes, content)
     }
 
-    fn read(bytes: &[u8]) -> Result<(LogContent, End), Fault> {
+    fn read(bytes: &[u8]) -> Result<(LogContent, End), DecodeError> {
         read_file(bytes).map(|found| found.expect("a file of this version"))
     }
 
@@ -404,7 +399,7 @@ mod tests {
                 // A file without a valid head is passed to the readers for earlier versions, which
                 // report it as damaged.
                 Ok(None) => assert!(position < HEAD_SIZE, "{position}"),
-                Err(Fault::Damaged { position: at }) => {
+                Err(DecodeError::Damaged { position: at }) => {
                     assert!(
                         position < last && at <= ByteCount::from(position).0,
                         "{position}"
@@ -459,7 +454,7 @@ mod tests {
         ] {
             let unit = write_unit(SECRET, 1, &state, &[entry]);
             let found = read(&[&file[..], &unit].concat());
-            assert_eq!(found, Err(Fault::Damaged { position }));
+            assert_eq!(found, Err(DecodeError::Damaged { position }));
         }
     }
 
@@ -491,7 +486,7 @@ mod tests {
     #[test]
     fn a_newer_format_is_reported() {
         let (found, supported) = (VERSION_TERMS + 1, VERSION_TERMS);
-        let fault = Fault::NewerFormat { found, supported };
+        let fault = DecodeError::NewerFormat { found, supported };
         assert_eq!(read_file(&write_head(found, SECRET)), Err(fault));
     }
 

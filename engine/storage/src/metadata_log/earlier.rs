@@ -4,16 +4,16 @@
 //! In those releases, `log-<first index>` held the records, and `snapshot-<index>` replaced all
 //! records below its index.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use types::quorum::{Entry, EntryId, EntryKind, LogContent};
 use types::{ByteCount, VoterId};
 
 use super::content::join_records;
-use super::head::{Fault, read_head};
+use super::head::read_head;
 use super::{version_1, version_2};
-use crate::error::Error;
+use crate::disk::fs;
+use crate::error::{DecodeError, Error};
 
 /// Reads the files of an earlier release from a directory. Returns `None` if there are none.
 pub(super) async fn read(
@@ -26,10 +26,9 @@ pub(super) async fn read(
     let snapshot = found.snapshots.last().copied();
     if let Some(index) = snapshot {
         let path = snapshot_path(directory, index);
-        let bytes = runtime::read_file(&path, size_max).await;
-        let bytes = bytes.map_err(Error::io("read", &path))?;
+        let bytes = fs::read_file(&path, size_max).await?;
         let state = version_2::parse_snapshot(&bytes, index);
-        content.snapshot.state = state.map_err(|fault| fault_at(fault, &path))?;
+        content.snapshot.state = state.map_err(|error| error.in_file(&path))?;
     }
     let index = snapshot.unwrap_or(0);
     let base = found.logs.iter().rev().find(|&&base| base <= index);
@@ -41,9 +40,8 @@ pub(super) async fn read(
         return Err(Error::Damaged { path, position: 0 });
     };
     let path = log_path(directory, base);
-    let bytes = runtime::read_file(&path, size_max).await;
-    let bytes = bytes.map_err(Error::io("read", &path))?;
-    let records = parse(&bytes, base).map_err(|fault| fault_at(fault, &path))?;
+    let bytes = fs::read_file(&path, size_max).await?;
+    let records = parse(&bytes, base).map_err(|error| error.in_file(&path))?;
     let contained = ByteCount(index - base).as_usize();
     // The log must reach at least to the snapshot's index.
     let records = records.get(contained..).ok_or_else(|| Error::Damaged {
@@ -65,13 +63,13 @@ pub(super) async fn read(
     Ok(Some(content))
 }
 
-fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
+fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, DecodeError> {
     match read_head(bytes) {
         Some((version_2::VERSION, secret)) => version_2::parse(bytes, secret, base),
         _ if version_1::is_ours(bytes) => version_1::parse(bytes, base),
         // The file was created but never written.
         _ if bytes.iter().all(|&byte| byte == 0) => Ok(Vec::new()),
-        _ => Err(Fault::Damaged { position: 0 }),
+        _ => Err(DecodeError::Damaged { position: 0 }),
     }
 }
 
@@ -84,16 +82,12 @@ pub(super) async fn remove(directory: &Path, but: &Path) -> Result<(), Error> {
     let paths = logs.chain(snapshots.map(|&index| snapshot_path(directory, index)));
     let mut is_changed = false;
     for path in paths.filter(|path| path != but) {
-        match runtime::remove_file(&path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(Error::io("removal", path)(error));
-            }
-            Ok(()) | Err(_) => is_changed = true,
-        }
+        let removed = fs::remove_if_there(&path).await;
+        removed.map_err(Error::io("removal", path))?;
+        is_changed = true;
     }
     if is_changed {
-        let synced = runtime::sync_dir(directory).await;
-        synced.map_err(Error::io("sync", directory))?;
+        fs::sync_dir(directory).await?;
     }
     Ok(())
 }
@@ -106,9 +100,7 @@ struct Found {
 
 impl Found {
     async fn list(directory: &Path) -> Result<Self, Error> {
-        let listed = runtime::list_dir(directory)
-            .await
-            .map_err(Error::io("listing", directory))?;
+        let listed = fs::list_dir(directory).await?;
         let indexes = |prefix: &str| {
             let digits = listed
                 .iter()
@@ -131,17 +123,4 @@ pub(super) fn log_path(directory: &Path, base: u64) -> PathBuf {
 
 fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}"))
-}
-
-/// Converts a decoding error to an [`Error`] with the file's path.
-pub(super) fn fault_at(fault: Fault, path: &Path) -> Error {
-    let path = path.to_path_buf();
-    match fault {
-        Fault::Damaged { position } => Error::Damaged { path, position },
-        Fault::NewerFormat { found, supported } => Error::NewerFormat {
-            path,
-            found,
-            supported,
-        },
-    }
 }

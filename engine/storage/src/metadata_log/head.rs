@@ -14,15 +14,6 @@ pub(super) const UNIT_ALIGNMENT: usize = 8;
 /// Entries contain text from clients. The secret keeps such text from being mistaken for a unit.
 pub(super) type Secret = [u8; 16];
 
-/// The reason why a file could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    /// Data that had been synced is missing or corrupt.
-    Damaged { position: u64 },
-    /// The file was written by a newer release.
-    NewerFormat { found: u32, supported: u32 },
-}
-
 /// Laid out like a version 1 unit, so that a release that only reads version 1 rejects the file by
 /// its version number. It fits in one sector, so it is written atomically.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]

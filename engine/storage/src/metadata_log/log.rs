@@ -7,18 +7,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use runtime::{AlignedBuffer, File, OpenMode, Semaphore, is_disk_full};
+use runtime::{File, OpenMode, Semaphore, is_disk_full};
 use types::quorum::{Entry, HardState, LogContent};
 use types::size::{block_ceil, block_floor};
 use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
-use super::earlier::{self, fault_at, log_path};
+use super::earlier::{self, log_path};
+use crate::disk::{Layout, RESERVE_NAME, Reserve, fs};
 use crate::error::{Error, Offline};
-use crate::fs_util::truncate_file;
-use crate::layout::{Layout, RESERVE_NAME};
 use crate::recovery::with_reclaim;
-use crate::space::Reserve;
 
 /// The maximum size of the log, for both writing and reading.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
@@ -111,16 +109,12 @@ impl MetadataLog {
         new: LogContent,
     ) -> Result<(Self, LogContent), Error> {
         let directory = layout.metadata();
-        runtime::create_dir_all(&directory)
-            .await
-            .map_err(Error::io("creation", &directory))?;
+        fs::create_dir_all(&directory).await?;
         // Earlier releases look for this name, and reject the file by its version.
         let path = log_path(&directory, 0);
-        let found = match runtime::read_file(&path, FILE_SIZE_MAX).await {
-            Ok(bytes) => read_file(&bytes).map_err(|fault| fault_at(fault, &path))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(Error::io("read", path)(error)),
-        };
+        let bytes = fs::read_if_there(&path, FILE_SIZE_MAX).await;
+        let bytes = bytes.map_err(Error::io("read", &path))?.unwrap_or_default();
+        let found = read_file(&bytes).map_err(|error| error.in_file(&path))?;
         let (content, file, end) = if let Some((content, end)) = found {
             let file = open_at_end(&path, end.position).await;
             (content, file.map_err(Error::io("opening", &path))?, end)
@@ -134,8 +128,7 @@ impl MetadataLog {
         // Always sync, because a run that was killed may have left directory entries that are not
         // durable yet.
         for directory in [directory.as_path(), layout.path()] {
-            let synced = runtime::sync_dir(directory).await;
-            synced.map_err(Error::io("sync", directory))?;
+            fs::sync_dir(directory).await?;
         }
         earlier::remove(&directory, &path).await?;
         let reserve = Reserve::new(directory.join(RESERVE_NAME), ByteCount(ALLOCATION_STEP));
@@ -207,10 +200,10 @@ impl MetadataLog {
                 block_floor(state.end.position),
             )
         };
-        let mut synced = file.write_at_synced(padded(&bytes), floor).await;
+        let mut synced = file.write_at_synced(fs::padded(&bytes), floor).await;
         if synced.as_ref().is_err_and(is_disk_full) {
             self.release_reserve().await?;
-            synced = file.write_at_synced(padded(&bytes), floor).await;
+            synced = file.write_at_synced(fs::padded(&bytes), floor).await;
         }
         if let Err(error) = synced {
             // A write that failed on a full disk is simply overwritten. After any other error the
@@ -334,7 +327,8 @@ async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
         file.set_len(0).await?;
         let pieces = bytes.chunks(PIECE_SIZE.as_usize());
         for (piece, index) in pieces.zip(0..) {
-            file.write_at(padded(piece), index * PIECE_SIZE.0).await?;
+            file.write_at(fs::padded(piece), index * PIECE_SIZE.0)
+                .await?;
         }
         file.sync_data().await?;
         runtime::rename(&temporary, path).await?;
@@ -351,16 +345,6 @@ async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
 /// Opens a log, truncates it at `end`, and syncs it.
 async fn open_at_end(path: &Path, end: u64) -> io::Result<File> {
     let file = File::open(path, OpenMode::Existing).await?;
-    truncate_file(&file, end).await?;
+    fs::truncate_file(&file, end).await?;
     Ok(file)
-}
-
-fn padded(bytes: &[u8]) -> AlignedBuffer {
-    let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
-    AlignedBuffer::filled(size, |buffer| {
-        let dest = buffer.get_mut(..bytes.len());
-        let dest = dest.expect("the buffer was sized for these bytes");
-        dest.copy_from_slice(bytes);
-        bytes.len()
-    })
 }

@@ -7,7 +7,9 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::content::split_records;
-use super::head::{Fault, MAGIC, UNIT_ALIGNMENT};
+use super::head::{MAGIC, UNIT_ALIGNMENT};
+use crate::error::DecodeError;
+use crate::format::checksum;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -23,19 +25,6 @@ struct RawUnit {
 
 const HEADER_SIZE: usize = size_of::<RawUnit>();
 
-impl RawUnit {
-    /// Returns the checksum of the header and the body.
-    fn checksum(&self, body: &[u8]) -> u32 {
-        let (covered, _) = self.as_bytes().split_at(HEADER_SIZE - size_of::<U32>());
-        crc32c::crc32c_append(crc32c::crc32c(covered), body)
-    }
-
-    fn size(&self) -> usize {
-        let length = ByteCount(self.length.get().into()).as_usize();
-        (HEADER_SIZE + length).next_multiple_of(UNIT_ALIGNMENT)
-    }
-}
-
 /// Returns whether a file starts with a version 1 header.
 pub(super) fn is_ours(bytes: &[u8]) -> bool {
     header(bytes).is_some()
@@ -46,33 +35,46 @@ fn header(bytes: &[u8]) -> Option<RawUnit> {
     (raw.magic.get() == MAGIC && raw.version.get() == 1).then_some(raw)
 }
 
-fn whole_unit(bytes: &[u8]) -> Option<(RawUnit, &[u8])> {
+fn whole_unit(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let raw = header(bytes)?;
     let end = HEADER_SIZE + ByteCount(raw.length.get().into()).as_usize();
     let body = bytes.get(HEADER_SIZE..end)?;
-    (raw.crc.get() == raw.checksum(body)).then_some((raw, body))
+    (raw.crc == checksum(0, &raw, body)).then_some((raw.index.get(), body))
 }
 
 /// Reads the records of a file whose first record has index `base`.
-pub(super) fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
+pub(super) fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, DecodeError> {
+    parse_units(bytes, 0, HEADER_SIZE, base, whole_unit)
+}
+
+/// Reads the records of the units from position `start` on, in version 1 or 2. `whole_unit` returns
+/// the index and the body of a valid unit.
+pub(super) fn parse_units<'a>(
+    bytes: &'a [u8],
+    start: usize,
+    header_size: usize,
+    base: u64,
+    whole_unit: impl Fn(&'a [u8]) -> Option<(u64, &'a [u8])>,
+) -> Result<Vec<Vec<u8>>, DecodeError> {
     let mut records: Vec<Vec<u8>> = Vec::new();
-    let mut rest = bytes;
+    let mut rest = bytes.get(start..).unwrap_or(&[]);
     let next_index = |records: &[Vec<u8>]| base + ByteCount::from(records.len()).0;
-    while let Some((raw, body)) = whole_unit(rest) {
+    while let Some((index, body)) = whole_unit(rest) {
         let found = split_records(body);
-        let Some(found) = found.filter(|_| raw.index.get() == next_index(&records)) else {
+        let Some(found) = found.filter(|_| index == next_index(&records)) else {
             break;
         };
         records.extend(found.into_iter().map(<[u8]>::to_vec));
-        rest = rest.get(raw.size()..).unwrap_or(&[]);
+        let size = (header_size + body.len()).next_multiple_of(UNIT_ALIGNMENT);
+        rest = rest.get(size..).unwrap_or(&[]);
     }
     // A valid later unit proves that the invalid one had been synced.
     let next = next_index(&records);
     let mut after = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
-    while after.len() >= HEADER_SIZE {
-        if whole_unit(after).is_some_and(|(raw, _)| raw.index.get() > next) {
+    while after.len() >= header_size {
+        if whole_unit(after).is_some_and(|(index, _)| index > next) {
             let position = ByteCount::from(bytes.len() - rest.len()).0;
-            return Err(Fault::Damaged { position });
+            return Err(DecodeError::Damaged { position });
         }
         after = after.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     }
@@ -95,7 +97,7 @@ mod tests {
             length: (length + 4).into(),
             crc: 0.into(),
         };
-        raw.crc = raw.checksum(&body).into();
+        raw.crc = checksum(0, &raw, &body);
         let mut bytes = [raw.as_bytes(), &body].concat();
         bytes.resize(bytes.len().next_multiple_of(UNIT_ALIGNMENT), 0);
         bytes
@@ -118,7 +120,7 @@ mod tests {
             match parse(&bytes, 0) {
                 Ok(records) if records.len() == 1 => assert!(position >= good.len() / 2),
                 Ok(records) => assert_eq!(records.len(), 2, "padding, at {position}"),
-                Err(fault) => assert_eq!(fault, Fault::Damaged { position: 0 }),
+                Err(fault) => assert_eq!(fault, DecodeError::Damaged { position: 0 }),
             }
         }
     }

@@ -5,8 +5,10 @@ use types::ByteCount;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::content::split_records;
-use super::head::{Fault, HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT};
+use super::head::{HEAD_SIZE, MAGIC, Secret};
+use super::version_1::parse_units;
+use crate::error::DecodeError;
+use crate::format::checksum;
 
 pub(super) const VERSION: u32 = 2;
 
@@ -41,60 +43,34 @@ struct RawSnapshot {
 
 const UNIT_HEADER_SIZE: usize = size_of::<RawUnit>();
 
-fn checksum(header: &[u8], body: &[u8]) -> u32 {
-    let (covered, _) = header.split_at(header.len() - size_of::<U32>());
-    crc32c::crc32c_append(crc32c::crc32c(covered), body)
-}
-
 /// Reads the records of a file whose first record has index `base`.
-pub(super) fn parse(bytes: &[u8], secret: Secret, base: u64) -> Result<Vec<Vec<u8>>, Fault> {
-    let mut records: Vec<Vec<u8>> = Vec::new();
-    let mut rest = bytes.get(HEAD_SIZE..).unwrap_or(&[]);
-    let next_index = |records: &[Vec<u8>]| base + ByteCount::from(records.len()).0;
-    while let Some((raw, body)) = whole_unit(rest, secret) {
-        let found = split_records(body);
-        let Some(found) = found.filter(|_| raw.index.get() == next_index(&records)) else {
-            break;
-        };
-        records.extend(found.into_iter().map(<[u8]>::to_vec));
-        let size = (UNIT_HEADER_SIZE + body.len()).next_multiple_of(UNIT_ALIGNMENT);
-        rest = rest.get(size..).unwrap_or(&[]);
-    }
-    // A valid later unit proves that the invalid one had been synced.
-    let next = next_index(&records);
-    let mut after = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
-    while after.len() >= UNIT_HEADER_SIZE {
-        if whole_unit(after, secret).is_some_and(|(raw, _)| raw.index.get() > next) {
-            let position = ByteCount::from(bytes.len() - rest.len()).0;
-            return Err(Fault::Damaged { position });
-        }
-        after = after.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
-    }
-    Ok(records)
+pub(super) fn parse(bytes: &[u8], secret: Secret, base: u64) -> Result<Vec<Vec<u8>>, DecodeError> {
+    let units = |bytes| whole_unit(bytes, secret);
+    parse_units(bytes, HEAD_SIZE, UNIT_HEADER_SIZE, base, units)
 }
 
-fn whole_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
+fn whole_unit(bytes: &[u8], secret: Secret) -> Option<(u64, &[u8])> {
     let (raw, rest) = RawUnit::read_from_prefix(bytes).ok()?;
     if raw.magic.get() != MAGIC || raw.secret != secret {
         return None;
     }
     let body = rest.get(..ByteCount(raw.length.get().into()).as_usize())?;
-    (raw.crc.get() == checksum(raw.as_bytes(), body)).then_some((raw, body))
+    (raw.crc == checksum(0, &raw, body)).then_some((raw.index.get(), body))
 }
 
 /// Reads a snapshot. Snapshots were written atomically, so any error is damage.
-pub(super) fn parse_snapshot(bytes: &[u8], index: u64) -> Result<Vec<u8>, Fault> {
-    let damaged = Fault::Damaged { position: 0 };
+pub(super) fn parse_snapshot(bytes: &[u8], index: u64) -> Result<Vec<u8>, DecodeError> {
+    let damaged = DecodeError::Damaged { position: 0 };
     let (raw, body) = RawSnapshot::read_from_prefix(bytes).map_err(|_| damaged)?;
     let is_whole = raw.magic == SNAPSHOT_MAGIC
         && raw.index.get() == index
         && ByteCount::of(body).0 == u64::from(raw.length.get())
-        && raw.crc.get() == checksum(raw.as_bytes(), body);
+        && raw.crc == checksum(0, &raw, body);
     if !is_whole {
         return Err(damaged);
     }
     match raw.version.get() {
-        found if found > SNAPSHOT_VERSION => Err(Fault::NewerFormat {
+        found if found > SNAPSHOT_VERSION => Err(DecodeError::NewerFormat {
             found,
             supported: SNAPSHOT_VERSION,
         }),
@@ -116,7 +92,7 @@ mod tests {
         assert_eq!(parse(&golden_bytes, secret, 5), Ok(records));
         let golden_bytes = crate::golden::of_earlier_release("metadata_snapshot_v1.bin");
         assert_eq!(parse_snapshot(&golden_bytes, 8), Ok(b"an image".to_vec()));
-        let damaged = Err(Fault::Damaged { position: 0 });
+        let damaged = Err(DecodeError::Damaged { position: 0 });
         assert_eq!(parse_snapshot(&golden_bytes, 9), damaged);
         for position in 0..golden_bytes.len() {
             let mut bytes = golden_bytes.clone();
@@ -137,7 +113,7 @@ mod tests {
             match parse(&bytes, secret, 5) {
                 Ok(records) if records.len() == 2 => assert!(position >= second),
                 Ok(records) => assert_eq!(records.len(), 3, "padding, at {position}"),
-                Err(fault) => assert_eq!(fault, Fault::Damaged { position: 48 }),
+                Err(fault) => assert_eq!(fault, DecodeError::Damaged { position: 48 }),
             }
         }
     }

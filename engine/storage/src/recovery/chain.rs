@@ -7,16 +7,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use types::{BLOCK_SIZE, ByteCount, ShardId};
 
 use super::Shutdown;
-use crate::error::Error;
-use crate::frame::Frame;
+use crate::error::{DecodeError, Error};
+use crate::format::{Frame, LogEnd, Run, Sequence};
 use crate::journal::{
-    CHUNK_HEADER_SIZE, ChunkHeader, FoundFile, HEADERS_SIZE, Head, HeadError, JOURNAL_VERSION,
-    announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,
-    read_frames, read_head,
+    CHUNK_HEADER_SIZE, ChunkHeader, HEADERS_SIZE, Head, JournalFile, announced_head_size,
+    chunk_alignment, first_chunk, next_positions, read_chunk_header, read_frames, read_head,
 };
-use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
-use crate::run::{Run, Sequence};
 
 /// The number of bytes examined at a time when searching for chunks after a missing one.
 const SEARCHED_SIZE: u64 = 64 * 1024;
@@ -54,11 +51,11 @@ struct FileChunks {
 /// The files of one run's journal.
 struct Files {
     /// The files with a head of this run, in order.
-    begun: Vec<(Head, FoundFile)>,
+    begun: Vec<(Head, JournalFile)>,
     /// The files whose head is torn or damaged.
-    headless: Vec<FoundFile>,
+    headless: Vec<JournalFile>,
     /// The files that this run has not used.
-    unused: Vec<FoundFile>,
+    unused: Vec<JournalFile>,
 }
 
 /// Reads the journal that `run` wrote to these files. Returns `None` if the run never started it.
@@ -66,7 +63,7 @@ struct Files {
 /// Fails with [`Error::JournalDamaged`] if data that had been synced is missing.
 pub(crate) async fn read_chain(
     shard: ShardId,
-    files: Vec<FoundFile>,
+    files: Vec<JournalFile>,
     run: Run,
     last: Shutdown,
 ) -> Result<Option<Chain>, Error> {
@@ -105,8 +102,8 @@ pub(crate) async fn read_chain(
         counter: live_from,
         ..head.sequence
     };
-    let is_needed = |found: &(Head, FoundFile)| found.0.sequence.counter >= live_from;
-    let needed: Vec<(Head, FoundFile)> = begun.into_iter().filter(is_needed).collect();
+    let is_needed = |found: &(Head, JournalFile)| found.0.sequence.counter >= live_from;
+    let needed: Vec<(Head, JournalFile)> = begun.into_iter().filter(is_needed).collect();
     let mut last_file = &newest_file;
     let mut last_end = 0;
     for (head, file) in &needed {
@@ -137,9 +134,9 @@ pub(crate) async fn read_chain(
 /// as needed.
 pub(crate) async fn find_spare(
     shard: ShardId,
-    files: Vec<FoundFile>,
+    files: Vec<JournalFile>,
     run: Run,
-) -> Result<Vec<FoundFile>, Error> {
+) -> Result<Vec<JournalFile>, Error> {
     let sorted = sort(files, run).await?;
     let mut spare = sorted.unused;
     let newest = sorted.begun.last().map(|(head, _)| head);
@@ -152,14 +149,14 @@ pub(crate) async fn find_spare(
             Err(error) => return Err(error),
         }
     }
-    let is_obsolete = |(head, _): &(Head, FoundFile)| head.sequence.counter < live_from;
+    let is_obsolete = |(head, _): &(Head, JournalFile)| head.sequence.counter < live_from;
     let obsolete = sorted.begun.into_iter().filter(is_obsolete);
     spare.extend(obsolete.map(|(_, file)| file));
     Ok(spare)
 }
 
 /// Classifies the files by their heads.
-async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
+async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
     let mut sorted = Files {
         begun: Vec::new(),
         headless: Vec::new(),
@@ -173,21 +170,15 @@ async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
             }
             // The file is from an earlier run, or has never been used.
             Ok(_) => sorted.unused.push(file),
-            Err(HeadError::Invalid) => sorted.headless.push(file),
-            Err(HeadError::NewerFormat { found }) => {
-                return Err(Error::NewerFormat {
-                    path: file.path,
-                    found,
-                    supported: JOURNAL_VERSION,
-                });
-            }
+            Err(DecodeError::Damaged { .. }) => sorted.headless.push(file),
+            Err(newer) => return Err(newer.in_file(file.path)),
         }
     }
     sorted.begun.sort_by_key(|(head, _)| head.sequence.counter);
     Ok(sorted)
 }
 
-async fn head_of(found: &FoundFile) -> io::Result<Result<Head, HeadError>> {
+async fn head_of(found: &JournalFile) -> io::Result<Result<Head, DecodeError>> {
     let file = &found.file;
     let start = file.read_at(0, ByteCount(HEADERS_SIZE).as_usize()).await?;
     let announced = announced_head_size(&start).filter(|&size| size <= found.size);
@@ -200,7 +191,7 @@ async fn head_of(found: &FoundFile) -> io::Result<Result<Head, HeadError>> {
     }
 }
 
-fn damaged(shard: ShardId, file: &FoundFile, position: u64) -> Error {
+fn damaged(shard: ShardId, file: &JournalFile, position: u64) -> Error {
     Error::JournalDamaged {
         shard,
         path: file.path.clone(),
@@ -212,7 +203,7 @@ fn damaged(shard: ShardId, file: &FoundFile, position: u64) -> Error {
 /// it. If a chunk does follow, the head had been synced and the journal is damaged.
 async fn check_headless(
     shard: ShardId,
-    files: &[FoundFile],
+    files: &[JournalFile],
     missing: Sequence,
 ) -> Result<(), Error> {
     if mutants::is_on(Mutant::DamagedHeadPassedOver) {
@@ -229,7 +220,7 @@ async fn check_headless(
 
 /// Reads the chunks that follow a file's head. They stay in memory until their last frame has been
 /// redone.
-async fn read_chunks(head: &Head, file: &FoundFile) -> io::Result<FileChunks> {
+async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> {
     let mut window = Window::new(file);
     let mut chunks = FileChunks {
         frames: Vec::new(),
@@ -285,7 +276,7 @@ async fn next_chunk(
 /// Each chunk records the last counter that was synced when it was built. If that is at least
 /// `missing`, the missing data may have been acknowledged.
 async fn has_later_synced_chunk(
-    file: &FoundFile,
+    file: &JournalFile,
     from: u64,
     missing: Sequence,
 ) -> io::Result<bool> {
@@ -335,7 +326,7 @@ const READS_MAX: u64 = 4;
 
 /// A sliding window over a file that is read sequentially, with read-ahead.
 struct Window<'a> {
-    found: &'a FoundFile,
+    found: &'a JournalFile,
     /// The file position of `bytes`.
     start: u64,
     bytes: BytesMut,
@@ -344,7 +335,7 @@ struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    fn new(found: &'a FoundFile) -> Self {
+    fn new(found: &'a JournalFile) -> Self {
         Self {
             found,
             start: 0,
@@ -411,7 +402,7 @@ mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
     use super::*;
-    use crate::frame::Entry;
+    use crate::format::Entry;
 
     const FILE_SIZE: usize = 64 * 1024;
 
@@ -466,7 +457,7 @@ mod tests {
             bytes.len()
         });
         file.write_at(buffer, 0).await.unwrap();
-        let found = FoundFile {
+        let found = JournalFile {
             index: 0,
             path: path.into(),
             file,

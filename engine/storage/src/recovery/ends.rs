@@ -13,19 +13,10 @@ use std::path::PathBuf;
 use types::ByteCount;
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
-use crate::error::Error;
-use crate::journal::{Head, HeadError, JOURNAL_VERSION, head_size, read_head};
-use crate::layout::Layout;
-use crate::log_end::LogEnd;
-use crate::run::{Run, Sequence};
-
-/// The content of the `ends` file.
-#[derive(Clone, Debug)]
-pub(super) struct Ends {
-    /// The run that wrote the file. Only its journals have newer data.
-    pub(super) run: Run,
-    pub(super) ends: Vec<LogEnd>,
-}
+use crate::disk::{Layout, fs};
+use crate::error::{DecodeError, Error};
+use crate::format::{LogEnd, Sequence};
+use crate::journal::{Head, head_size, read_head};
 
 fn path(layout: &Layout) -> PathBuf {
     layout.path().join("ends")
@@ -45,40 +36,21 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
     let mut bytes = vec![0; size];
     head.write(&mut bytes);
     let path = path(layout);
-    runtime::write_file_durably(&path, &bytes)
-        .await
-        .map_err(Error::io("write", path))
+    fs::write_file_durably(&path, &bytes).await
 }
 
-/// Reads the file. Returns `None` if no run has written it yet.
-pub(super) async fn read(layout: &Layout) -> Result<Option<Ends>, Error> {
+/// Reads the file. Only the journals of its run have newer data. Returns `None` if no run has written it yet.
+pub(super) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
     let path = path(layout);
-    let exists = runtime::exists(&path).await;
-    if !exists.map_err(Error::io("lookup", &path))? {
+    if !fs::exists(&path).await? {
         return Ok(None);
     }
-    let size_max = ByteCount(head_size(CLUSTER_PARTITIONS_MAX));
-    let bytes = runtime::read_file(&path, size_max)
-        .await
-        .map_err(Error::io("read", &path))?;
-    match read_head(&bytes) {
-        Ok(head) => Ok(Some(Ends {
-            run: head.sequence.run,
-            ends: head.ends,
-        })),
-        Err(HeadError::Invalid) => Err(Error::Damaged { path, position: 0 }),
-        Err(HeadError::NewerFormat { found }) => Err(Error::NewerFormat {
-            path,
-            found,
-            supported: JOURNAL_VERSION,
-        }),
-    }
+    let bytes = fs::read_file(&path, ByteCount(head_size(CLUSTER_PARTITIONS_MAX))).await?;
+    let head = read_head(&bytes).map_err(|error| error.in_file(path))?;
+    Ok(Some(head))
 }
 
 /// Returns the error for a lost `ends` file.
 pub(super) fn missing(layout: &Layout) -> Error {
-    Error::Damaged {
-        path: path(layout),
-        position: 0,
-    }
+    DecodeError::INVALID.in_file(path(layout))
 }

@@ -1,6 +1,5 @@
 //! Finds the journals of a data directory and their files.
 
-use std::io;
 use std::path::PathBuf;
 
 use runtime::{File, OpenMode};
@@ -8,15 +7,13 @@ use types::ShardId;
 
 use super::chain;
 use super::ends;
+use crate::disk::{Layout, fs, journal_index};
 use crate::error::Error;
-use crate::journal::FoundFile;
-use crate::layout::{Layout, journal_index};
+use crate::journal::JournalFile;
 
 /// Lists the shards that have a journal directory.
 pub(crate) async fn list_journals(layout: &Layout) -> Result<Vec<ShardId>, Error> {
-    let listed = runtime::list_dir(layout.path())
-        .await
-        .map_err(Error::io("listing", layout.path()))?;
+    let listed = fs::list_dir(layout.path()).await?;
     let shard = |entry: runtime::DirEntry| {
         let digits = entry.name.strip_prefix("shard-")?;
         digits.parse().ok().map(ShardId)
@@ -25,13 +22,10 @@ pub(crate) async fn list_journals(layout: &Layout) -> Result<Vec<ShardId>, Error
 }
 
 /// Opens the files of a shard's journal.
-pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<FoundFile>, Error> {
+pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<JournalFile>, Error> {
     let directory = layout.journal(shard);
-    let listed = match runtime::list_dir(&directory).await {
-        Ok(listed) => listed,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(Error::io("listing", directory)(error)),
-    };
+    let listed = fs::list_if_there(&directory).await;
+    let listed = listed.map_err(Error::io("listing", &directory))?;
     let found = listed.iter().filter_map(|entry| {
         let index = journal_index(&entry.name)?;
         Some(open(index, directory.join(&entry.name)))
@@ -40,17 +34,17 @@ pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<Fo
     opened.into_iter().collect()
 }
 
-async fn open(index: u64, path: PathBuf) -> Result<FoundFile, Error> {
+async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error> {
     let opened = async {
         let file = File::open(&path, OpenMode::Existing).await?;
         let size = file.size().await?;
         Ok((file, size))
     };
     let (file, size) = opened.await.map_err(Error::io("opening", &path))?;
-    Ok(FoundFile {
+    Ok(JournalFile {
         index,
-        path,
         file,
+        path,
         size,
     })
 }
@@ -60,10 +54,10 @@ async fn open(index: u64, path: PathBuf) -> Result<FoundFile, Error> {
 pub(crate) async fn find_spare_files(
     layout: &Layout,
     shard: ShardId,
-) -> Result<Vec<FoundFile>, Error> {
+) -> Result<Vec<JournalFile>, Error> {
     let Some(written) = ends::read(layout).await? else {
         return Ok(Vec::new());
     };
     let files = find_files(layout, shard).await?;
-    chain::find_spare(shard, files, written.run).await
+    chain::find_spare(shard, files, written.sequence.run).await
 }

@@ -16,12 +16,17 @@
 mod chain;
 mod ends;
 mod files;
+mod known_logs;
 mod reclaim;
 mod redo;
 mod replay;
 
 pub(crate) use ends::write as write_ends;
-pub(crate) use files::{find_files, find_spare_files, list_journals};
+pub(crate) use files::{find_files, list_journals};
+pub(crate) use known_logs::Disposition;
+pub(crate) use reclaim::{with_reclaim, with_reserves};
+
+pub use known_logs::KnownLogs;
 pub use replay::{Replayed, replay_journals};
 
 /// The way in which the last run on a data directory ended.
@@ -32,4 +37,3 @@ pub enum Shutdown {
     /// The run was killed, or there was no earlier run.
     Unclean,
 }
-pub(crate) use reclaim::{with_reclaim, with_reserves};

@@ -11,10 +11,9 @@ use std::path::Path;
 
 use runtime::is_disk_full;
 
+use super::files::{find_spare_files, list_journals};
+use crate::disk::{Layout, RESERVE_NAME, fs, release_file};
 use crate::error::Error;
-use crate::layout::{Layout, RESERVE_NAME};
-use crate::recovery::{find_spare_files, list_journals};
-use crate::space::release_file;
 
 /// The kinds of space that can be reclaimed, in order.
 #[derive(Clone, Copy, Debug)]
@@ -29,12 +28,8 @@ pub(crate) async fn with_reclaim<T>(
     root: &Path,
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    run_with_reclaim(
-        root,
-        &[Reclaimable::Reserves, Reclaimable::SpareJournals],
-        step,
-    )
-    .await
+    let kinds = [Reclaimable::Reserves, Reclaimable::SpareJournals];
+    run_with_reclaim(root, &kinds, step).await
 }
 
 /// Like [`with_reclaim`], but releases only the reserves, so any shard may call it at any point
@@ -67,8 +62,7 @@ async fn run_with_reclaim<T>(
 }
 
 async fn release_reserves(root: &Path) -> Result<(), Error> {
-    let listed = runtime::list_dir(root).await;
-    for entry in listed.map_err(Error::io("listing", root))? {
+    for entry in fs::list_dir(root).await? {
         if entry.is_dir() {
             let reserve = root.join(entry.name).join(RESERVE_NAME);
             match release_file(&reserve).await {
@@ -89,8 +83,7 @@ async fn remove_spare_journals(root: &Path) -> Result<(), Error> {
         spare.sort_by_key(|file| file.size);
         spare.pop();
         for file in spare {
-            let removed = runtime::remove_file(&file.path).await;
-            removed.map_err(Error::io("removal", file.path))?;
+            fs::remove_file(&file.path).await?;
         }
     }
     Ok(())

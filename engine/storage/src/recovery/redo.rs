@@ -10,12 +10,10 @@ use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::chain::ReadFrame;
+use crate::disk::{aborted_name, any_segment_of, fs, index_name, segment_name};
 use crate::error::Error;
-use crate::frame::{Entry, Extent};
-use crate::fs_util::{sync_if_there, truncate_file};
+use crate::format::{Entry, Extent, LogEnd};
 use crate::index::{ENTRY_SIZE, IndexKey};
-use crate::layout::{aborted_name, any_segment_of, index_name, segment_name};
-use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
 use crate::segment::{Marker, remove_segments, swap_in};
 
@@ -225,8 +223,7 @@ impl Redo {
         if !end.has_files() || (has_first && self.direct.is_empty()) {
             return Ok(false);
         }
-        let exists = runtime::exists(directory).await;
-        Ok(!exists.map_err(Error::io("lookup", directory))?)
+        Ok(!fs::exists(directory).await?)
     }
 
     /// Applies the frames, so that the files contain exactly the log up to `end`. A segment that
@@ -238,13 +235,8 @@ impl Redo {
             let removed = remove_segments(directory).await;
             return removed.map_err(Error::io("removal", directory));
         }
-        if let Some(Compacted {
-            segment,
-            next,
-            number,
-        }) = self.compacted
-        {
-            let renamed = swap_in(directory, segment, next, number).await;
+        if let Some(file) = self.compacted {
+            let renamed = swap_in(directory, file.segment, file.next, file.number).await;
             renamed.map_err(Error::io("compaction", directory))?;
         }
         let mut names = Names::Unchanged;
@@ -253,12 +245,12 @@ impl Redo {
             names = remove_truncated(directory, kept, end.segment).await?;
             remove_stale_index(directory, end).await?;
             if end.has_transactions {
-                remove_if_there(directory.join(aborted_name(end.segment))).await?;
+                remove(directory.join(aborted_name(end.segment))).await?;
             }
         }
         self.write(directory, end, &mut names).await?;
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
-            sync_if_there(directory)
+            fs::sync_if_there(directory)
                 .await
                 .map_err(Error::io("sync", directory))?;
         }
@@ -322,7 +314,7 @@ impl Redo {
             if segment == end.segment {
                 // Only the journal determines where a log ends. The bytes after that may be part of
                 // an interrupted direct write, whose content a client controls.
-                let truncated = truncate_file(&file, end.position).await;
+                let truncated = fs::truncate_file(&file, end.position).await;
                 truncated.map_err(Error::io("truncation", &path))?;
             } else {
                 close(&file, length)
@@ -415,7 +407,7 @@ async fn remove_truncated(
     for entry in listed {
         let is_truncated = |segment| segment >= last && Some(segment) != kept;
         if any_segment_of(&entry.name).is_some_and(is_truncated) {
-            remove_if_there(directory.join(entry.name)).await?;
+            remove(directory.join(entry.name)).await?;
         }
     }
     // Sync even if nothing was removed now, because an interrupted removal may not be durable.
@@ -438,16 +430,12 @@ async fn remove_stale_index(directory: &Path, end: &LogEnd) -> Result<(), Error>
     if key.is_some_and(|key| key.truncations == end.truncations) {
         return Ok(());
     }
-    remove_if_there(path).await
+    remove(path).await
 }
 
-async fn remove_if_there(path: PathBuf) -> Result<(), Error> {
-    match runtime::remove_file(&path).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Error::io("removal", path)(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+async fn remove(path: PathBuf) -> Result<(), Error> {
+    let removed = fs::remove_if_there(&path).await;
+    removed.map_err(Error::io("removal", path))
 }
 
 /// The size of one write, in bytes.

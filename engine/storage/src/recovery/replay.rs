@@ -9,15 +9,15 @@ use types::{Incarnation, ShardId};
 
 use super::Shutdown;
 use super::chain::{self, Chain, ReadFrame};
-use super::ends::{self, Ends as WrittenEnds};
+use super::ends;
 use super::files::find_files;
+use super::known_logs::KnownLogs;
+use super::reclaim::with_reserves;
 use super::redo::{Check, Redo};
+use crate::disk::Layout;
 use crate::error::Error;
-use crate::frame::Entry;
-use crate::known_logs::KnownLogs;
-use crate::layout::Layout;
-use crate::log_end::LogEnd;
-use crate::recovery::with_reserves;
+use crate::format::{Entry, LogEnd};
+use crate::journal::Head;
 
 /// The number of logs that are redone concurrently.
 const CONCURRENCY: u64 = 16;
@@ -54,7 +54,7 @@ impl Replayed {
     }
 
     /// Adds the ends from the `ends` file, except for those of deleted logs.
-    fn record_ends_file(&mut self, written: &WrittenEnds, known: &KnownLogs) {
+    fn record_ends_file(&mut self, written: &Head, known: &KnownLogs) {
         let ends = written
             .ends
             .iter()
@@ -133,7 +133,7 @@ async fn replay(
     replayed.record_ends_file(&written, known);
     for &shard in journals {
         let files = find_files(layout, shard).await?;
-        let Some(chain) = chain::read_chain(shard, files, written.run, last).await? else {
+        let Some(chain) = chain::read_chain(shard, files, written.sequence.run, last).await? else {
             // The journal is from an earlier run and may be partly removed. All its data is in the
             // segments.
             continue;

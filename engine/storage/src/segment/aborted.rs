@@ -10,14 +10,12 @@ use types::{ByteCount, Offset};
 use super::flush::flush_summaries;
 use super::open::{OpenSegment, is_on_disk, open_at, version};
 use super::scan::ScanError;
+
+use crate::disk::{aborted_name, any_segment_of, fs, snapshot_name};
 use crate::error::{Offline, ReadError};
-use crate::fs_util::{list_if_there, remove_if_there, sync_if_there};
-use crate::holes::Hole;
-use crate::layout::{aborted_name, any_segment_of};
-use crate::log_core::{LogCore, LogState};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
-use crate::snapshot;
+use crate::state::{LogCore, LogState};
 use crate::transactions::{CompactedPrefix, Event, Summary, Transactions};
 
 /// The largest file that is read. A segment of 4 GiB cannot have more aborted transactions.
@@ -33,7 +31,7 @@ pub(crate) async fn summary_at(
 ) -> Result<Option<Rc<Summary>>, ReadError> {
     loop {
         core.check_online()?;
-        let before = edition(core);
+        let before = segments_version(core);
         let Some(segment) = segment_at(&core.state.borrow(), offset) else {
             return Ok(None);
         };
@@ -41,23 +39,25 @@ pub(crate) async fn summary_at(
             Ok(None) => Box::pin(rebuild(shared, core, segment)).await,
             known => known,
         };
-        if edition(core) == before {
+        if segments_version(core) == before {
             return summary;
         }
     }
 }
 
 /// Returns a value that changes whenever a segment is replaced, truncated or deleted.
-pub(crate) fn edition(core: &LogCore) -> ((u64, u32), Offset) {
-    (version(core), core.state.borrow().first_segment)
+pub(crate) fn segments_version(core: &LogCore) -> ((u64, u32), Offset) {
+    (version(core), core.state.borrow().offsets.first_segment())
 }
 
 /// Returns the base and end offsets of the segment that contains `offset`, unless it is active.
 fn segment_at(state: &LogState, offset: Offset) -> Option<(Offset, Offset)> {
-    let offset = offset.max(state.first_segment);
+    let offset = offset.max(state.offsets.first_segment());
     let closed = state.closed.range(..=offset).next_back().map(|it| *it.0);
     let open = state.indexes.range(..=offset).next_back().map(|it| *it.0);
-    let base = closed.max(open).unwrap_or(state.first_segment);
+    let base = closed
+        .max(open)
+        .unwrap_or_else(|| state.offsets.first_segment());
     let after = (Bound::Excluded(offset), Bound::Unbounded);
     let closed = state.closed.range(after).next().map(|it| *it.0);
     let next = closed.or_else(|| state.indexes.range(after).next().map(|it| *it.0))?;
@@ -95,19 +95,19 @@ async fn known_summary(
     let found = found.map(Rc::new);
     if let Some(found) = found.as_ref().filter(|_| version(core) == before) {
         let summaries = &mut core.state.borrow_mut().summaries;
-        shared.aborted.cache(summaries, Rc::clone(found));
+        shared.logs.aborted.cache(summaries, Rc::clone(found));
     }
     Ok(found)
 }
 
 /// Rebuilds a segment's summary, and those of the segments before it that it depends on. The result
-/// is meaningless if the log's [`edition`] has changed meanwhile.
+/// is meaningless if the log's [`segments_version`] has changed meanwhile.
 async fn rebuild(
     shared: &Shared,
     core: &LogCore,
     wanted: (Offset, Offset),
 ) -> Result<Option<Rc<Summary>>, ReadError> {
-    let before = edition(core);
+    let before = segments_version(core);
     // Concurrent readers wait for one scan instead of repeating it.
     let _loading = core.loading.acquire(1).await;
     let (mut unknown, mut segment, mut last) = (Vec::new(), Some(wanted), None);
@@ -118,14 +118,15 @@ async fn rebuild(
         }
         unknown.push((base, next));
         let state = core.state.borrow();
-        let previous = Offset::new(base.get() - 1).filter(|&it| it >= state.first_segment);
+        let previous =
+            Offset::new(base.get() - 1).filter(|&it| it >= state.offsets.first_segment());
         segment = previous.and_then(|previous| segment_at(&state, previous));
     }
     for (base, next) in unknown.into_iter().rev() {
         tracing::info!(log = %core.id, segment = %base, "rebuilding a list of aborted transactions");
         let from = last.map_or(base, |previous| previous.open_from);
         let (mut scanned, _) = scan_transactions(shared, core, (from, Some(next)), base).await?;
-        if edition(core) != before {
+        if segments_version(core) != before {
             return Ok(None);
         }
         let summary = Rc::new(Summary {
@@ -161,15 +162,11 @@ pub(crate) async fn forget_transactions(
     let directory = shared.layout.log(&core.id);
     let is_outdated = |name: &str| match any_segment_of(name) {
         Some(segment) => segment >= range.end && name == aborted_name(segment),
-        None => name == snapshot::file_name(0) || name == snapshot::file_name(1),
+        None => name == snapshot_name(0) || name == snapshot_name(1),
     };
     let remove = async || {
-        for entry in list_if_there(&directory).await? {
-            if is_outdated(&entry.name) {
-                remove_if_there(&directory.join(&entry.name)).await?;
-            }
-        }
-        sync_if_there(&directory).await
+        fs::remove_matching(&directory, is_outdated).await?;
+        fs::sync_if_there(&directory).await
     };
     shared.retry_while_full(core, "repair", remove).await
 }
@@ -190,13 +187,13 @@ pub(crate) async fn scan_transactions(
         transactions: Transactions::default(),
         until,
         aborted_from,
-        high_watermark: core.state.borrow().high_watermark(),
+        high_watermark: core.state.borrow().offsets.high_watermark(),
     };
     while scan.wants(next) {
         core.check_online()?;
         {
             let state = core.state.borrow();
-            next = next.max(state.first_segment);
+            next = next.max(state.offsets.first_segment());
             if !is_on_disk(&state, next) {
                 for batch in state.tail.from(next) {
                     let event = Batch::parse(&batch.bytes).ok();
@@ -257,23 +254,10 @@ impl Scan {
                 Err(ScanError::Damaged { position }) => position,
                 Err(ScanError::Io(error)) => return Err(error.into()),
             };
-            let first = scanner.next_offset();
             let known = open.index.first_after(position).await?;
-            let is_skipped = position < end.1 && {
-                let skipped = scanner.skip_damage(known).await;
-                skipped.map_err(|it| it.in_segment(segment))?.is_some()
-            };
-            if !is_skipped {
-                scanner.skip_to(known);
-            }
-            if scanner.next_offset() > from {
-                self.transactions.skip(&Hole {
-                    segment,
-                    position,
-                    first,
-                    next: scanner.next_offset(),
-                    found_at: runtime::now(),
-                });
+            let hole = scanner.skip_hole(segment, known).await?;
+            if hole.next > from {
+                self.transactions.skip(&hole);
             }
         }
         Ok(())

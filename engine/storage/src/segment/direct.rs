@@ -22,13 +22,12 @@ use super::write::{
     PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_blocks, write_out,
 };
 use crate::config::journalled_size_max;
-use crate::error::Offline;
-use crate::frame::Entry;
-use crate::log_core::{DirectRun, LogCore, SegmentPosition};
+
+use crate::format::Entry;
 use crate::mutants::{self, Mutant};
+use crate::scheduling::Pass;
 use crate::shared::Shared;
-use crate::tail::TailBatch;
-use crate::write_path::Pass;
+use crate::state::{DirectRun, LogCore, TailBatch};
 
 /// The number of logs that are written to concurrently.
 const CONCURRENCY: u64 = 8;
@@ -38,14 +37,15 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
     let slots = Semaphore::new(CONCURRENCY);
     let writes = TaskGroup::new();
     while shared.check_online().is_ok() {
-        shared.direct_writes.wait().await;
-        let Some(core) = shared.direct_writes.take() else {
+        shared.queues.direct_writes.wait().await;
+        let Some(core) = shared.queues.direct_writes.take() else {
             continue;
         };
         let permit = slots.acquire(1).await;
         let shared = Rc::clone(&shared);
         writes.spawn(Queue::Throughput, async move {
-            if let Err(why) = write_next(&shared, &core).await {
+            let write = async || write_next(&shared, &core).await;
+            if let Err(why) = while_full(&shared, &core, write).await {
                 // The log was removed or the store is offline. The next round handles both cases.
                 tracing::debug!(log = %core.id, %why, "not written to its segment");
             }
@@ -56,11 +56,7 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
 }
 
 /// Writes the batches at a log's `staged` offset to their segment, and syncs it.
-async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
-    while_full(shared, core, async || try_write_next(shared, core).await).await
-}
-
-async fn try_write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop> {
+async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop> {
     loop {
         core.check_online()?;
         let (batch, before) = core.next_to_stage();
@@ -105,11 +101,8 @@ async fn begin_segment(
     }
     // The round may wait for a checkpoint, which needs the permit.
     drop(permit);
-    let synced = shared.enqueue_entry(core, Entry::Segment { first: segment });
-    match synced.await {
-        Ok(()) => Ok(()),
-        Err(_) => Err(core.check_online().err().unwrap_or(Offline::Closed).into()),
-    }
+    let entry = Entry::Segment { first: segment };
+    Ok(shared.queues.enqueue_entry(core, entry).await?)
 }
 
 /// Returns the next batch, and those that have accumulated after it.
@@ -130,10 +123,7 @@ async fn write_run(
     batches: Vec<TailBatch>,
 ) -> Result<DirectRun, Stop> {
     let first = batches.first().expect("a run has a batch");
-    let at = SegmentPosition {
-        segment: first.segment,
-        position: first.position,
-    };
+    let at = first.at();
     let size = batches.iter().map(TailBatch::size).sum();
     let (file, before) = prepare(shared, core, at, size).await?;
     // Until the run is journaled, the log's last block is still the old one.
@@ -145,13 +135,13 @@ async fn write_run(
         .collect();
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
-    let measured = shared.measure_write(Pass::Direct, size);
+    let measured = shared.writes.measure(Pass::Direct, size);
     while position < end {
         core.check_online()?;
         let size = PIECE_SIZE_MAX.min(end - position);
         let pieces = take_front(&mut rest, ByteCount(size).as_usize());
         partial = write_blocks(shared, core, &file, &pieces, position).await?;
-        shared.record_direct_progress();
+        shared.writes.record_direct_progress();
         position += size;
     }
     if !mutants::is_on(Mutant::DirectFrameBeforeSync) {

@@ -9,17 +9,15 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{AlignedBuffer, File, OpenMode};
-use types::size::{block_ceil, block_floor};
+use runtime::{File, OpenMode};
+use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Monotonic, Offset};
 
+use crate::disk::{aborted_name, fs, index_name, snapshot_name};
 use crate::error::Offline;
-use crate::health::is_dispensable;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
-use crate::layout::{aborted_name, index_name};
-use crate::log_core::{LoadState, LogCore, LogState, SegmentPosition, WaitingSnapshot};
 use crate::shared::Shared;
-use crate::snapshot::{self, Snapshot};
+use crate::state::{LoadState, LogCore, LogState, SegmentPosition, Snapshot, WaitingSnapshot};
 
 /// The index and the snapshot are written once they lag this many bytes behind the log, which
 /// bounds the scan when the log is loaded.
@@ -56,16 +54,17 @@ pub(super) async fn close_segment(
     let (segment, length, is_known) = {
         let mut state = core.state.borrow_mut();
         let at = state.written_at;
+        assert!(at.segment < next_segment);
         // All batches of this segment have been written.
-        let next = state.tail.from(state.written).next();
+        let next = state.tail.from(state.offsets.written()).next();
         assert!(next.is_none_or(|batch| batch.segment >= next_segment));
-        let is_known = state.load_state == LoadState::Loaded || at.segment > state.opened.segment;
+        let is_known = is_known(&state, at.segment);
         if let Some(index) = state.indexes.get_mut(&at.segment) {
             index.close(next_segment, at.position);
         }
         (at.segment, at.position, is_known)
     };
-    let opened = shared.files.open(&shared.layout, &core.id, segment).await;
+    let opened = shared.open_segment(core, segment).await;
     let file = opened.map_err(|error| shared.fail_log(core, "opening a segment", &error))?;
     let set_length = async || file.file.set_len(length).await;
     shared
@@ -85,9 +84,8 @@ pub(super) async fn close_segment(
     }
     state.unsynced.remove(&segment);
     state.closed.insert(segment, length);
-    state.written = state.written.max(next_segment);
-    state.written_at.segment = next_segment;
-    state.written_at.position = 0;
+    state.offsets.advance_written(next_segment);
+    state.written_at = SegmentPosition::new(next_segment, 0);
     state.partial = None;
     Ok(())
 }
@@ -187,10 +185,9 @@ pub(crate) async fn flush_index(
     }
     let path = shared.layout.log(&core.id).join(index_name(segment));
     let write = async || write_index(&path, key, flushed, &entries).await;
-    match shared.space.try_with_reserve(write).await {
-        Ok(()) => {}
-        Err(error) if is_dispensable(&error) => return Ok(()),
-        Err(error) => return Err(shared.fail("index write", &error)),
+    let written = shared.write_optional(write).await;
+    if !written.map_err(|error| shared.fail("index write", &error))? {
+        return Ok(());
     }
     let mut state = core.state.borrow_mut();
     let is_current = state.truncations == truncations;
@@ -238,7 +235,7 @@ pub(crate) async fn write_index(
     for entry in entries {
         bytes.extend_from_slice(&key.entry(entry));
     }
-    write_padded(&file, floor, &bytes).await?;
+    file.write_at(fs::padded(&bytes), floor).await?;
     file.close().await
 }
 
@@ -250,7 +247,7 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
     let _indexing = core.indexing.acquire(1).await;
     loop {
         core.check_online()?;
-        shared.recount_aborted(core);
+        shared.logs.recount_aborted(core);
         let (summary, has_doubts, content) = {
             let state = core.state.borrow();
             let is_ready = |segment: Offset| {
@@ -265,17 +262,10 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
         if !has_doubts && summary.doubts.is_empty() {
             let name = aborted_name(summary.segment);
             let path = shared.layout.log(&core.id).join(name);
-            let write = async || {
-                let file = File::open(&path, OpenMode::Create).await?;
-                write_padded(&file, 0, &summary.to_bytes()).await?;
-                file.close().await
-            };
-            match shared.space.try_with_reserve(write).await {
-                Err(error) if !is_dispensable(&error) => {
-                    core.check_online()?;
-                    return Err(shared.fail("write of aborted transactions", &error));
-                }
-                Ok(()) | Err(_) => {}
+            let write = async || fs::write_unsynced(&path, &summary.to_bytes()).await;
+            if let Err(error) = shared.write_optional(write).await {
+                core.check_online()?;
+                return Err(shared.fail("write of aborted transactions", &error));
             }
         }
         let state = &mut *core.state.borrow_mut();
@@ -288,20 +278,9 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             .unwritten()
             .any(|it| Rc::ptr_eq(it, &summary))
         {
-            shared.aborted.cache(&mut state.summaries, summary);
+            shared.logs.aborted.cache(&mut state.summaries, summary);
         }
     }
-}
-
-/// Writes `bytes` at a block boundary, padded with zeros to whole blocks.
-async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> {
-    let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
-    let mut buffer = AlignedBuffer::zeroed(size);
-    let (dest, _) = buffer
-        .split_at_mut_checked(bytes.len())
-        .expect("the buffer was sized for these bytes");
-    dest.copy_from_slice(bytes);
-    file.write_at(buffer, position).await
 }
 
 /// Takes a snapshot at the log's end, if one is due and the previous one has been written.
@@ -326,7 +305,7 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
         return;
     }
 
-    if let Some(permit) = shared.snapshot_budget.try_acquire(producers) {
+    if let Some(permit) = shared.logs.snapshot_budget.try_acquire(producers) {
         let snapshot = snapshot_of(state);
         state.snapshots.waiting = Some(WaitingSnapshot { snapshot, permit });
     }
@@ -351,7 +330,7 @@ fn snapshot_of(state: &mut LogState) -> Snapshot {
         truncations: state.truncations,
         segment: active.segment,
         position: active.position,
-        next: state.end,
+        next: state.offsets.end(),
         epochs: state.epochs.clone(),
         producers: state.producers.clone(),
         transactions: state.transactions.clone(),
@@ -362,7 +341,7 @@ fn snapshot_of(state: &mut LogState) -> Snapshot {
 async fn write_waiting_snapshot(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     let waiting = {
         let mut state = core.state.borrow_mut();
-        let durable = state.durable;
+        let durable = state.offsets.durable();
         let is_due = |waiting: &mut WaitingSnapshot| waiting.snapshot.next <= durable;
         state.snapshots.waiting.take_if(is_due)
     };
@@ -386,7 +365,7 @@ pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<()
         if !is_fully_loaded(state) || !is_new || !has_files {
             return Ok(());
         }
-        assert_eq!(state.durable, state.end);
+        assert_eq!(state.offsets.durable(), state.offsets.end());
         state.snapshots.waiting = None;
         snapshot_of(state)
     };
@@ -398,18 +377,12 @@ async fn write_snapshot(
     core: &LogCore,
     snapshot: &Snapshot,
 ) -> Result<(), Offline> {
-    let name = snapshot::file_name(snapshot.sequence);
+    let name = snapshot_name(snapshot.sequence);
     let path = shared.layout.log(&core.id).join(name);
-    let write = async || {
-        let file = File::open(&path, OpenMode::Create).await?;
-        write_padded(&file, 0, &snapshot.to_bytes()).await?;
-        file.close().await
-    };
-    match shared.space.try_with_reserve(write).await {
-        Ok(()) => Ok(()),
-        Err(error) if is_dispensable(&error) => Ok(()),
-        Err(error) => Err(shared.fail("snapshot write", &error)),
-    }
+    let write = async || fs::write_unsynced(&path, &snapshot.to_bytes()).await;
+    let written = shared.write_optional(write).await;
+    written.map_err(|error| shared.fail("snapshot write", &error))?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -422,8 +395,8 @@ mod tests {
 
     use super::*;
     use crate::config::{LogConfig, StoreOptions};
-    use crate::layout::Layout;
-    use crate::log_end::LogEnd;
+    use crate::disk::Layout;
+    use crate::format::LogEnd;
     use crate::log_id::LogId;
     use crate::producers::ProducerBatch;
 
@@ -469,30 +442,25 @@ mod tests {
             let batch = ProducerBatch {
                 first_sequence: Sequence::ZERO,
                 last_sequence: Sequence::ZERO,
-                first: state.end,
-                next: state.end.advance(1),
+                first: state.offsets.end(),
+                next: state.offsets.end().advance(1),
                 timestamp: TimestampMs(0),
             };
             state.producers.record(&producer, batch, TimestampMs(0));
-            state.end = batch.next;
+            state.offsets.append(batch.first..batch.next);
         }
         state.has_producers = true;
         state.snapshots.distance = DISTANCE_MAX;
     }
 
     fn sync(core: &LogCore) {
-        let state = &mut *core.state.borrow_mut();
-        for mark in [
-            &mut state.staged,
-            &mut state.acknowledged,
-            &mut state.durable,
-        ] {
-            *mark = state.end;
-        }
+        let offsets = &mut core.state.borrow_mut().offsets;
+        offsets.stage(offsets.staged()..offsets.end());
+        offsets.advance_durable(offsets.end());
     }
 
     async fn has_snapshot(shared: &Shared, core: &LogCore) -> bool {
-        let path = shared.layout.log(&core.id).join(snapshot::file_name(1));
+        let path = shared.layout.log(&core.id).join(snapshot_name(1));
         runtime::exists(&path).await.unwrap()
     }
 
@@ -521,9 +489,9 @@ mod tests {
             assert!(has_snapshot(&shared, first).await);
             flush_due(&shared, third).await.unwrap();
             assert!(waits(third));
-            assert_eq!(shared.snapshot_budget.available(), 1);
+            assert_eq!(shared.logs.snapshot_budget.available(), 1);
             second.take_offline(Offline::Removed);
-            assert_eq!(shared.snapshot_budget.available(), 4);
+            assert_eq!(shared.logs.snapshot_budget.available(), 4);
         }
     );
 
@@ -535,7 +503,7 @@ mod tests {
             sync(&core);
             flush_due(&shared, &core).await.unwrap();
             assert!(has_snapshot(&shared, &core).await);
-            assert_eq!(shared.snapshot_budget.available(), 7);
+            assert_eq!(shared.logs.snapshot_budget.available(), 7);
         }
     );
 

@@ -14,14 +14,12 @@ use super::continuity::Continuity;
 use super::missing::put_placeholder;
 use super::placeholder::Marker;
 use super::scan::{ScanError, Scanner};
-use crate::fs_util::{list_if_there, remove_if_there};
-use crate::health;
+use crate::disk::{any_segment_of, fs, index_name, is_compacted_name, segment_of};
+use crate::format::LogEnd;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
-use crate::layout::{any_segment_of, index_name, is_compacted_name, segment_of};
-use crate::log_core::LogCore;
-use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
+use crate::state::LogCore;
 
 /// Lists the segments before the last one with their lengths, and creates a placeholder for each
 /// missing range. Also removes files left over from operations that a crash interrupted.
@@ -35,11 +33,11 @@ pub(crate) async fn list_closed(
     }
     let directory = shared.layout.log(&core.id);
     let (mut bases, mut indexed) = (Vec::new(), Vec::new());
-    for entry in list_if_there(&directory).await? {
+    for entry in fs::list_if_there(&directory).await? {
         let base = any_segment_of(&entry.name);
         // Replay would have renamed a compacted file if it had been committed.
         if is_compacted_name(&entry.name) || base.is_some_and(|base| base < end.first_segment) {
-            remove_if_there(&directory.join(&entry.name)).await?;
+            fs::remove_if_there(&directory.join(&entry.name)).await?;
         } else if let Some(base) = base.filter(|&base| base < end.segment) {
             match segment_of(&entry.name) {
                 Some(_) => bases.push(base),
@@ -58,7 +56,7 @@ pub(crate) async fn list_closed(
             closed.retain(|&(base, _)| base != first);
             closed.push((first, marker.length));
             for &orphan in indexed.iter().filter(|base| (first..next).contains(base)) {
-                remove_if_there(&directory.join(index_name(orphan))).await?;
+                fs::remove_if_there(&directory.join(index_name(orphan))).await?;
             }
         }
         io::Result::Ok(())
@@ -66,7 +64,7 @@ pub(crate) async fn list_closed(
     let first = bases.first().copied().unwrap_or(end.segment);
     fill(&mut closed, end.first_segment, first).await?;
     for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
-        let file = shared.files.open(&shared.layout, &core.id, base).await?;
+        let file = shared.open_segment(core, base).await?;
         let length = file.file.size().await?;
         closed.push((base, length));
         if let Some(marker) = Marker::read(&file.file).await? {

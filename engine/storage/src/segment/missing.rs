@@ -15,14 +15,11 @@ use types::Offset;
 use types::size::block_ceil;
 
 use super::placeholder::Marker;
+use crate::disk::{SegmentFile, fs, index_name, segment_name};
 use crate::error::ReadError;
-use crate::files::SegmentFile;
-use crate::fs_util::remove_if_there;
-use crate::health;
 use crate::index::IndexTail;
-use crate::layout::{index_name, segment_name};
-use crate::log_core::{LogCore, LogState, SegmentPosition};
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
+use crate::state::{LogCore, LogState, SegmentPosition};
 
 /// Opens a segment. Returns `None` if its file is missing or shorter than `length`.
 async fn open_intact(
@@ -31,7 +28,7 @@ async fn open_intact(
     segment: Offset,
     length: u64,
 ) -> io::Result<Option<Rc<SegmentFile>>> {
-    match shared.files.open(&shared.layout, &core.id, segment).await {
+    match shared.open_segment(core, segment).await {
         Ok(file) => {
             let size = file.file.linked_size()?;
             Ok(size.is_some_and(|size| size >= length).then_some(file))
@@ -61,7 +58,7 @@ pub(crate) async fn open_written(
         return Ok(Some(file));
     }
     restore_written(shared, core).await?;
-    let file = shared.files.open(&shared.layout, &core.id, segment).await?;
+    let file = shared.open_segment(core, segment).await?;
     Ok(Some(file))
 }
 
@@ -74,7 +71,7 @@ pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Resu
         // The tail still has these batches.
         state.direct.written = None;
         state.partial = None;
-        (state.written_at, state.written)
+        (state.written_at, state.offsets.written())
     };
     invalidate(shared, core, segment);
     if position == 0
@@ -102,7 +99,7 @@ fn restart_index(state: &mut LogState, segment: Offset) {
     if let Some(old) = state.indexes.get(&segment) {
         index.max_timestamp = old.max_timestamp;
     }
-    let unwritten = state.tail.from(state.written);
+    let unwritten = state.tail.from(state.offsets.written());
     for batch in unwritten.take_while(|batch| batch.segment == segment) {
         index.record(&batch.indexed(), state.config.index_interval.0);
     }
@@ -155,7 +152,7 @@ pub(crate) async fn restore_closed(
         }
         health::clear_rewritten(shared, core, segment..next);
         for segment in merged {
-            remove_if_there(&directory.join(index_name(segment))).await?;
+            fs::remove_if_there(&directory.join(index_name(segment))).await?;
         }
     }
     Ok(())
@@ -226,6 +223,5 @@ fn invalidate(shared: &Shared, core: &LogCore, segment: Offset) {
     state.verified.remove(&segment);
     state.cursors.clear();
     state.revision += 1;
-    shared.files.evict(core.id.incarnation, Some(segment));
-    shared.indexes.remove(core.id.incarnation, segment);
+    shared.evict_segment(core, segment);
 }

@@ -25,7 +25,7 @@ mod replace;
 mod scan;
 mod write;
 
-pub(crate) use aborted::{edition, forget_transactions, scan_transactions, summary_at};
+pub(crate) use aborted::{forget_transactions, scan_transactions, segments_version, summary_at};
 pub(crate) use continuity::Continuity;
 pub(crate) use direct::run_direct_writes;
 pub(crate) use flush::{
@@ -33,7 +33,7 @@ pub(crate) use flush::{
 };
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
-pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, version};
+pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, read_index, version};
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;
 pub(crate) use read::{

@@ -14,13 +14,11 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::Continuity;
 use super::scan::{ScanError, Scanner};
+use crate::disk::{SegmentFile, fs, index_name};
 use crate::error::ReadError;
-use crate::files::SegmentFile;
-use crate::health::is_dispensable;
 use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
-use crate::layout::index_name;
-use crate::log_core::{LogCore, LogState};
 use crate::shared::Shared;
+use crate::state::{LogCore, LogState};
 
 /// The largest index file that is read: one entry per 4 KiB of a 4 GiB segment.
 const INDEX_SIZE_MAX: u64 = 64 * 1024 * 1024;
@@ -50,7 +48,7 @@ impl OpenSegment<'_> {
 /// to no batch.
 pub(crate) fn is_on_disk(state: &LogState, offset: Offset) -> bool {
     let is_in_last = offset >= state.written_at.segment;
-    offset < state.written && !(is_in_last && state.written_at.position == 0)
+    offset < state.offsets.written() && !(is_in_last && state.written_at.position == 0)
 }
 
 /// Opens the segment that contains `offset`, for which [`is_on_disk`] must be true.
@@ -60,8 +58,17 @@ pub(crate) async fn open_at<'a>(
     offset: Offset,
 ) -> Result<OpenSegment<'a>, ReadError> {
     loop {
-        let (segment, before) = locate(core, offset);
-        let opened = open(shared, core, segment, before.0).await;
+        let (segment, before) = (segment_of(&core.state.borrow(), offset), version(core));
+        let opened = async {
+            let index = index_of(shared, core, segment).await?;
+            let (file, revision) = (shared.open_segment(core, segment).await?, before.0);
+            Ok(OpenSegment {
+                file,
+                index,
+                revision,
+            })
+        };
+        let opened = opened.await;
         // If the segment was replaced meanwhile, the file and the index may not match.
         if version(core) == before {
             return opened;
@@ -76,16 +83,12 @@ pub(crate) async fn index_at<'a>(
     offset: Offset,
 ) -> Result<IndexedSegment<'a>, ReadError> {
     loop {
-        let (segment, before) = locate(core, offset);
+        let (segment, before) = (segment_of(&core.state.borrow(), offset), version(core));
         let index = index_of(shared, core, segment).await;
         if version(core) == before {
             return index;
         }
     }
-}
-
-fn locate(core: &LogCore, offset: Offset) -> (Offset, (u64, u32)) {
-    (segment_of(&core.state.borrow(), offset), version(core))
 }
 
 /// Returns a value that changes with every compaction and truncation of the log.
@@ -94,28 +97,13 @@ pub(crate) fn version(core: &LogCore) -> (u64, u32) {
     (state.revision, state.truncations)
 }
 
-async fn open<'a>(
-    shared: &'a Shared,
-    core: &'a LogCore,
-    segment: Offset,
-    revision: u64,
-) -> Result<OpenSegment<'a>, ReadError> {
-    let index = index_of(shared, core, segment).await?;
-    let file = shared.files.open(&shared.layout, &core.id, segment).await?;
-    Ok(OpenSegment {
-        file,
-        index,
-        revision,
-    })
-}
-
 /// Returns the segment on disk that contains `offset`, which must be below `written`.
 pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
     if offset >= state.written_at.segment {
         return state.written_at.segment;
     }
     let containing = state.closed.range(..=offset).next_back();
-    containing.map_or(state.first_segment, |(&segment, _)| segment)
+    containing.map_or_else(|| state.offsets.first_segment(), |(&segment, _)| segment)
 }
 
 /// A segment's index and its end on disk.
@@ -224,8 +212,7 @@ impl IndexedSegment<'_> {
     }
 
     fn is_current(&self) -> bool {
-        let state = self.core.state.borrow();
-        (state.truncations, state.revision) == (self.wanted.truncations, self.wanted.revision)
+        version(self.core) == self.wanted.version
     }
 
     /// Returns all entries of the file. An incomplete index of a closed segment is rebuilt first.
@@ -305,8 +292,7 @@ async fn index_of<'a>(
             is_closed: state.closed.contains_key(&segment),
             continuity: Continuity::below(end.0, state.staged_end.has_gaps),
             epoch_max: state.epochs.latest().0,
-            truncations: state.truncations,
-            revision: state.revision,
+            version: version(core),
         };
         let pending = tail.map_or_else(Vec::new, |tail| tail.pending.clone());
         (wanted, pending, flushed)
@@ -346,14 +332,10 @@ async fn index_of<'a>(
 fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
     match state.closed.get(&segment) {
         Some(&length) => {
-            let after = (
-                std::ops::Bound::Excluded(segment),
-                std::ops::Bound::Unbounded,
-            );
-            let next = state.closed.range(after).next().map(|(&next, _)| next);
+            let next = state.closed.range(segment..).nth(1).map(|(&next, _)| next);
             (next.unwrap_or(state.written_at.segment), length)
         }
-        None => (state.written, state.written_at.position),
+        None => (state.offsets.written(), state.written_at.position),
     }
 }
 
@@ -365,9 +347,8 @@ struct Segment {
     is_closed: bool,
     continuity: Continuity,
     epoch_max: LeaderEpoch,
-    /// The log's truncation count and revision at that time.
-    truncations: u32,
-    revision: u64,
+    /// The log's [`version`] at that time.
+    version: (u64, u32),
 }
 
 async fn read_or_rebuild(
@@ -375,29 +356,16 @@ async fn read_or_rebuild(
     core: &LogCore,
     segment: Segment,
 ) -> Result<Vec<Entry>, ReadError> {
-    let Segment {
-        key,
-        end,
-        is_closed,
-        ..
-    } = segment;
-    let path = shared.layout.log(&core.id).join(index_name(key.segment));
+    let (key, end, is_closed) = (segment.key, segment.end, segment.is_closed);
     let is_stale = core.state.borrow().stale_index == Some(key.segment);
     let mut entries = Vec::new();
     if !is_stale {
-        let read = runtime::read_file(&path, ByteCount(INDEX_SIZE_MAX)).await;
-        entries = match read {
-            Ok(bytes) => {
-                // A closed segment's index exists only if the segment has not been truncated since,
-                // so any truncation count is accepted.
-                let of_file = IndexKey::of_file(key.segment, &bytes);
-                let found = of_file.filter(|found| is_closed || *found == key);
-                let entries = found.and_then(|found| found.read(&bytes));
-                entries.unwrap_or_default()
-            }
-            Err(error) if is_unusable(&error) => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let bytes = read_index(shared, core, key.segment).await?;
+        // A closed segment's index exists only if the segment has not been truncated since, so any
+        // truncation count is accepted.
+        let of_file = IndexKey::of_file(key.segment, &bytes);
+        let found = of_file.filter(|found| is_closed || *found == key);
+        entries = found.and_then(|it| it.read(&bytes)).unwrap_or_default();
     }
     if !is_closed {
         // The later entries are in memory.
@@ -417,10 +385,7 @@ async fn read_or_rebuild(
         return Ok(entries);
     }
     tracing::info!(log = %core.id, segment = %key.segment, "rebuilding an index");
-    let file = shared
-        .files
-        .open(&shared.layout, &core.id, key.segment)
-        .await?;
+    let file = shared.open_segment(core, key.segment).await?;
     let entries = rebuild(&file, core, &segment).await?;
     if !is_stale {
         write_rebuilt_index(shared, core, segment, &entries).await?;
@@ -437,33 +402,33 @@ async fn write_rebuilt_index(
     entries: &[Entry],
 ) -> Result<(), ReadError> {
     let permit = core.indexing.acquire(1).await;
-    {
-        let state = core.state.borrow();
-        if (state.truncations, state.revision) != (segment.truncations, segment.revision) {
-            return Ok(());
-        }
+    if version(core) != segment.version {
+        return Ok(());
     }
     let key = segment.key;
     let path = shared.layout.log(&core.id).join(index_name(key.segment));
     let write = async || super::flush::write_index(&path, key, 0, entries).await;
-    match shared.space.try_with_reserve(write).await {
-        Ok(()) => {}
-        Err(error) if is_dispensable(&error) => {}
-        Err(error) => {
-            // The log may have been removed meanwhile, along with its directory.
-            core.check_online()?;
-            return Err(shared.fail("index write", &error).into());
-        }
+    if let Err(error) = shared.write_optional(write).await {
+        // The log may have been removed meanwhile, along with its directory.
+        core.check_online()?;
+        return Err(shared.fail("index write", &error).into());
     }
     drop(permit);
     Ok(())
 }
 
-fn is_unusable(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::NotFound | io::ErrorKind::InvalidData
-    )
+/// Reads a segment's index file. The result is empty if the file is missing, or too large as those
+/// of earlier releases could be when the index interval was small.
+pub(crate) async fn read_index(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+) -> io::Result<Vec<u8>> {
+    let path = shared.layout.log(&core.id).join(index_name(segment));
+    match runtime::read_file(&path, ByteCount(INDEX_SIZE_MAX)).await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Vec::new()),
+        read => fs::unless_missing(read),
+    }
 }
 
 /// Rebuilds the index of a closed segment from its batches, stopping at damage that cannot be
@@ -473,12 +438,7 @@ async fn rebuild(
     core: &LogCore,
     segment: &Segment,
 ) -> Result<Vec<Entry>, ReadError> {
-    let &Segment {
-        key,
-        end,
-        continuity,
-        ..
-    } = segment;
+    let (key, end, continuity) = (segment.key, segment.end, segment.continuity);
     let interval = core.state.borrow().config.index_interval.0;
     let mut tail = IndexTail::default();
     let scanner = Scanner::new(&file.file, 0, end.1, key.segment, LeaderEpoch::ZERO);

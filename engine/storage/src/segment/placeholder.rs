@@ -20,8 +20,8 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::fs_util::remove_if_there;
-use crate::layout::{index_name, segment_name};
+use crate::disk::{fs, index_name, segment_name};
+use crate::format::checksum;
 
 const MAGIC: [u8; 8] = *b"rrlost\n\0";
 const VERSION: u32 = 1;
@@ -79,7 +79,7 @@ impl Marker {
     /// if necessary. Bytes after the marker's `length` are preserved.
     pub(crate) async fn put(self, directory: &Path, segment: Offset) -> io::Result<()> {
         runtime::create_dir_all(directory).await?;
-        remove_if_there(&directory.join(index_name(segment))).await?;
+        fs::remove_if_there(&directory.join(index_name(segment))).await?;
         let file = File::open(&directory.join(segment_name(segment)), OpenMode::Create).await?;
         let (size, block_size) = (file.size().await?, ByteCount(BLOCK_SIZE).as_usize());
         let old = file.read_at(0, block_size).await?;
@@ -106,10 +106,7 @@ impl Marker {
             length: self.length.into(),
             crc: 0.into(),
         };
-        let (covered, _) = raw
-            .as_bytes()
-            .split_at(size_of::<RawMarker>() - size_of::<U32>());
-        raw.crc = crc32c::crc32c(covered).into();
+        raw.crc = checksum(0, &raw, &[]);
         raw
     }
 }

@@ -13,12 +13,12 @@ use runtime::{Chunk, FileReader};
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
-use super::open::{IndexedSegment, OpenSegment, is_on_disk, length_at, open_at, version};
+use super::open::{OpenSegment, is_on_disk, length_at, open_at, version};
 use super::scan::{ScanError, Scanner};
+use crate::disk::ReadKind;
 use crate::error::ReadError;
-use crate::log_core::{LogCore, LogState, RollBase, SegmentPosition};
-use crate::read_buffers::ReadKind;
 use crate::shared::Shared;
+use crate::state::{LogCore, LogState, RollBase, SegmentPosition};
 
 /// The maximum amount of unvalidated data that is read at a time.
 const CHECKED_READ_SIZE_MAX: u64 = 1024 * 1024;
@@ -106,10 +106,10 @@ pub(crate) async fn read_range(
     loop {
         let written = {
             let state = core.state.borrow();
-            if state.truncations != before.1 || from < state.first_segment {
+            if state.truncations != before.1 || from < state.offsets.first_segment() {
                 return Ok(RangeRead::Nothing);
             }
-            (!is_on_disk(&state, from)).then_some(state.written)
+            (!is_on_disk(&state, from)).then_some(state.offsets.written())
         };
         match written {
             Some(written) if written > from => return Ok(RangeRead::Continue(written)),
@@ -316,18 +316,14 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
                 let first = scanner.next_offset();
                 let known = index.first_after(scanner.position()).await?;
                 let passed = scanner.skip_damage(known).await;
-                let passed = passed.map_err(|error| corrupt(index, error))?;
+                let passed = passed.map_err(|error| error.in_segment(index.segment))?;
                 if passed.is_none() || scanner.next_offset() > offset {
                     return Ok(Reached::Damage((first, position)));
                 }
             }
-            Err(error) => return Err(corrupt(index, error)),
+            Err(error) => return Err(error.in_segment(index.segment)),
         }
     }
-}
-
-fn corrupt(index: &IndexedSegment<'_>, error: ScanError) -> ReadError {
-    error.in_segment(index.segment)
 }
 
 /// Chooses the end of a range: a batch boundary, within the limits if possible.
@@ -360,7 +356,7 @@ async fn choose_end(
             Ok(None) => break,
             // Return the batches before the damage.
             Err(ScanError::Damaged { .. }) if end.is_some() => break,
-            Err(error) => return Err(corrupt(&open.index, error)),
+            Err(error) => return Err(error.in_segment(open.index.segment)),
         };
         let fits = scanner.position() <= position_max;
         if fits || (first_batch == FirstBatch::Whole && end.is_none()) {
@@ -458,12 +454,12 @@ pub(crate) async fn first_timestamp(
     core: &LogCore,
     segment: Offset,
 ) -> Result<TimestampMs, ScanError> {
-    let file = shared.files.open(&shared.layout, &core.id, segment).await?;
+    let file = shared.open_segment(core, segment).await?;
     let end = file.file.size().await?;
     let scanner = Scanner::new(&file.file, 0, end, segment, LeaderEpoch::ZERO);
     let continuity = {
         let state = core.state.borrow();
-        Continuity::below(state.end, state.staged_end.has_gaps)
+        Continuity::below(state.offsets.end(), state.staged_end.has_gaps)
     };
     let first = scanner
         .with_continuity(continuity)

@@ -14,6 +14,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
 use super::placeholder::Marker;
+use crate::damage::Hole;
 use crate::error::ReadError;
 use crate::index::Indexed;
 use crate::transactions::Event;
@@ -160,12 +161,9 @@ impl<'a> Scanner<'a> {
         if self.position >= self.end {
             return Ok(None);
         }
-        let damaged = ScanError::Damaged {
-            position: self.position,
-        };
-        let size = self.batch_size().await?.ok_or(ScanError::Damaged {
-            position: self.position,
-        })?;
+        let position = self.position;
+        let damaged = || ScanError::Damaged { position };
+        let size = self.batch_size().await?.ok_or_else(damaged)?;
         if size > HELD_SIZE_MAX {
             let found = self.check_in_pieces(size).await?;
             return Ok(Some((found, None)));
@@ -173,17 +171,11 @@ impl<'a> Scanner<'a> {
         if !self.is_buffered(size) {
             self.read(size.max(self.piece_size)).await?;
         }
-        let Some(bytes) = self.bytes().get(..ByteCount(size).as_usize()) else {
-            return Err(damaged);
-        };
-        let Ok(batch) = Batch::parse(bytes) else {
-            return Err(damaged);
-        };
-        let Ok(checked) = check_stored(batch) else {
-            return Err(damaged);
-        };
+        let bytes = self.bytes().get(..ByteCount(size).as_usize());
+        let batch = Batch::parse(bytes.ok_or_else(damaged)?).map_err(|_| damaged())?;
+        let checked = check_stored(batch).map_err(|_| damaged())?;
         let found = self.accept(checked.header(), checked.offset_count());
-        let mut found = found.ok_or(damaged)?;
+        let mut found = found.ok_or_else(damaged)?;
         if checked.header().attributes().is_control() {
             found.event = Event::of(&batch);
         }
@@ -288,6 +280,29 @@ impl<'a> Scanner<'a> {
     /// Continues at a known batch boundary, or at the end.
     pub(crate) fn skip_to(&mut self, known: (Offset, u64)) {
         (self.next, self.position) = known;
+    }
+
+    /// Skips the damage at the current position, at most up to the batch boundary `known`.
+    pub(crate) async fn skip_hole(
+        &mut self,
+        segment: Offset,
+        known: (Offset, u64),
+    ) -> Result<Hole, ReadError> {
+        let (first, position) = (self.next, self.position);
+        let is_skipped = position < self.end && {
+            let skipped = self.skip_damage(known).await;
+            skipped.map_err(|it| it.in_segment(segment))?.is_some()
+        };
+        if !is_skipped {
+            self.skip_to(known);
+        }
+        Ok(Hole {
+            segment,
+            position,
+            first,
+            next: self.next,
+            found_at: runtime::now(),
+        })
     }
 
     /// Skips to the first valid batch after damage, if the sizes and record counts in the damaged

@@ -12,13 +12,12 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::flush;
 use super::missing::open_written;
+use crate::disk::SegmentFile;
 use crate::error::Offline;
-use crate::files::SegmentFile;
-use crate::log_core::{LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
+use crate::scheduling::Pass;
 use crate::shared::Shared;
-use crate::tail::TailBatch;
-use crate::write_path::Pass;
+use crate::state::{LogCore, SegmentPosition, TailBatch};
 
 /// The maximum size of one write, in bytes.
 pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
@@ -47,11 +46,9 @@ pub(crate) async fn write_out(
     core: &Rc<LogCore>,
     until: Offset,
 ) -> Result<(), Offline> {
-    while_full(shared, core, async || {
-        write_below(shared, core, until).await
-    })
-    .await?;
-    shared.requeue_oldest(core);
+    let write = async || write_below(shared, core, until).await;
+    while_full(shared, core, write).await?;
+    shared.tails.track(core, &mut core.state.borrow_mut());
     Ok(())
 }
 
@@ -155,14 +152,11 @@ fn stop(shared: &Shared, core: &LogCore, what: &str, error: io::Error) -> Stop {
 
 fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
     let state = core.state.borrow();
-    let until = until.min(state.durable);
-    let mut batches = state.tail.from(state.written);
+    let until = until.min(state.offsets.durable());
+    let mut batches = state.tail.from(state.offsets.written());
     let first = batches.next().filter(|batch| batch.next <= until)?;
     let mut piece = Piece {
-        at: SegmentPosition {
-            segment: first.segment,
-            position: first.position,
-        },
+        at: first.at(),
         batches: vec![first.bytes.clone()],
         size: first.size(),
         next: first.next,
@@ -185,7 +179,7 @@ fn following_segment(core: &LogCore) -> Option<Offset> {
     let state = core.state.borrow();
     let after = (Bound::Excluded(state.written_at.segment), Bound::Unbounded);
     let (&next, _) = state.indexes.range(after).next()?;
-    (state.written >= next && state.written_at.position > 0).then_some(next)
+    (state.offsets.written() >= next && state.written_at.position > 0).then_some(next)
 }
 
 /// Opens the segment that contains `written_at`, and preallocates `size` bytes from there. Also
@@ -195,13 +189,11 @@ fn following_segment(core: &LogCore) -> Option<Offset> {
 pub(super) async fn prepare(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
-    SegmentPosition { segment, position }: SegmentPosition,
+    at: SegmentPosition,
     size: u64,
 ) -> Result<(Rc<SegmentFile>, Vec<u8>), Stop> {
-    assert_eq!(
-        core.state.borrow().written_at,
-        SegmentPosition { segment, position }
-    );
+    assert_eq!(core.state.borrow().written_at, at);
+    let position = at.position;
     let file = open_segment(shared, core).await?;
     let allocated = allocate(shared, core, &file, position + size).await;
     allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
@@ -217,7 +209,7 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
     let end = position + piece.size;
     let mut pieces = piece.batches;
     pieces.insert(0, partial.into());
-    let measured = shared.measure_write(Pass::OneOfTwo, piece.size);
+    let measured = shared.writes.measure(Pass::OneOfTwo, piece.size);
     let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
     measured.finish();
     let released = {
@@ -248,9 +240,7 @@ pub(super) async fn write_blocks(
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
     let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();
-    shared
-        .counters
-        .count(|counters| counters.segment_written_bytes += block_ceil(size));
+    shared.count(|counters| counters.segment_written_bytes += block_ceil(size));
     let mut skipped = ByteCount(block_floor(size)).as_usize();
     let mut last_block = Vec::with_capacity(ByteCount(size % BLOCK_SIZE).as_usize());
     for piece in pieces {
@@ -309,23 +299,23 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
 pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
     let released = {
         let state = &mut *core.state.borrow_mut();
-        let durable = state.durable;
+        let durable = state.offsets.durable();
         let written = &mut state.direct.written;
         let Some(direct) = written.take_if(|direct| direct.first < durable) else {
             return;
         };
         // No other write can have happened before the frame became durable.
-        assert!(state.written <= direct.first);
+        assert!(state.offsets.written() <= direct.first);
         let ends = direct.batches.first().zip(direct.batches.last());
         let (batch, last) = ends.expect("a run has a batch");
         let size = direct.batches.iter().map(TailBatch::size).sum();
         let next = last.next;
         let at = state.written_at;
-        assert_eq!((at.segment, at.position), (batch.segment, batch.position));
+        assert_eq!(at, batch.at());
         state.written_at.position += size;
         state.partial = Some(direct.partial);
         state.mark_verified(at, size);
-        shared.keep_recent(state.content(), direct.batches);
+        shared.tails.keep_recent(state.content(), direct.batches);
         state.release_written(next)
     };
     shared.release_tail(released);
@@ -340,10 +330,10 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     let (segments, written, truncations) = {
         let mut state = core.state.borrow_mut();
         let segments = std::mem::take(&mut state.unsynced);
-        (segments, state.written, state.truncations)
+        (segments, state.offsets.written(), state.truncations)
     };
     for segment in segments {
-        let opened = shared.files.open(&shared.layout, &core.id, segment).await;
+        let opened = shared.open_segment(core, segment).await;
         let file = match opened {
             Ok(file) => file,
             // Retention and truncation sync the files that they keep.
@@ -358,22 +348,12 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             .await
             .map_err(|error| shared.fail("segment sync", &error))?;
     }
-    let moved = {
-        let mut state = core.state.borrow_mut();
-        // A sync that began before a truncation does not cover the records now at those offsets.
-        let is_stale = state.truncations != truncations;
-        if is_stale && !mutants::is_on(Mutant::StaleSyncMovesDurable) {
-            return Ok(());
-        }
-        if !is_stale {
-            state.synced = state.synced.max(written);
-        }
-        state.durable = state.durable.max(written);
-        state.acknowledged = state.acknowledged.max(written);
-        state.check();
-        state.progress()
-    };
-    core.publish(moved);
+    // A sync that began before a truncation does not cover the records now at those offsets.
+    if core.state.borrow().truncations == truncations {
+        core.update(|state| state.offsets.advance_synced(written));
+    } else if mutants::is_on(Mutant::StaleSyncMovesDurable) {
+        core.update(|state| state.offsets.advance_durable(written));
+    }
     drop(permit);
     Ok(())
 }
@@ -382,5 +362,5 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
 fn is_gone(core: &LogCore, segment: Offset, truncations: u32) -> bool {
     let state = core.state.borrow();
     let is_removed = core.progress.get().offline.is_some();
-    is_removed || segment < state.first_segment || truncations != state.truncations
+    is_removed || segment < state.offsets.first_segment() || truncations != state.truncations
 }

@@ -6,13 +6,13 @@
 
 mod compacted;
 mod markers;
-mod memory;
+
 mod stored;
 mod summary;
 mod tracker;
 
 pub(crate) use compacted::{CompactedPrefix, end_before_gap};
-pub(crate) use memory::AbortedMemory;
+
 pub(crate) use stored::StoredTransactions;
 pub use summary::AbortedTransaction;
 pub(crate) use summary::{Aborted, Doubt, Summaries, Summary};

@@ -12,6 +12,7 @@ use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::error::ReadError;
+use crate::format::checksum;
 
 const MAGIC: [u8; 8] = *b"rrabort\n";
 const VERSION: u32 = 1;
@@ -117,7 +118,7 @@ impl Summary {
             reserved: 0.into(),
             crc: 0.into(),
         };
-        header.crc = header.checksum(&entries).into();
+        header.crc = checksum(0, &header, entries.as_bytes());
         [header.as_bytes(), entries.as_bytes()].concat()
     }
 
@@ -127,7 +128,7 @@ impl Summary {
         let count = usize::try_from(header.count.get()).ok()?;
         let (entries, _) = <[RawEntry]>::ref_from_prefix_with_elems(rest, count).ok()?;
         let is_ours = header.magic == MAGIC && header.version.get() == VERSION;
-        if !is_ours || header.crc.get() != header.checksum(entries) {
+        if !is_ours || header.crc != checksum(0, &header, entries.as_bytes()) {
             return None;
         }
         let entry = |&[producer, first, marker, open_from]: &RawEntry| {
@@ -145,15 +146,6 @@ impl Summary {
             aborted: entries.iter().map(entry).collect::<Option<_>>()?,
             doubts: Vec::new(),
         })
-    }
-}
-
-impl RawHeader {
-    fn checksum(&self, entries: &[RawEntry]) -> u32 {
-        let (covered, _) = self
-            .as_bytes()
-            .split_at(size_of::<Self>() - size_of::<U32>());
-        crc32c::crc32c_append(crc32c::crc32c(covered), entries.as_bytes())
     }
 }
 
@@ -196,7 +188,7 @@ impl Summaries {
     }
 
     /// Adds a summary that needs no write, and evicts the one that is furthest from it.
-    pub(super) fn cache(&mut self, summary: &Rc<Summary>) {
+    pub(crate) fn cache(&mut self, summary: &Rc<Summary>) {
         let segment = summary.segment;
         self.unwritten.remove(&segment);
         self.cached.retain(|_, it| it.strong_count() > 0);

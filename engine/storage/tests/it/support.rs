@@ -37,7 +37,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         reserve_size: ByteCount::kib(64),
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
-        write_path_window: Duration::from_millis(250),
+        write_path_window: Some(Duration::from_millis(250)),
     }
 }
 

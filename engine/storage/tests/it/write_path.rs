@@ -18,7 +18,7 @@ fn check_journalled(disk: fn() -> DiskPlan, (least, most): (u64, u64)) {
     on_node(move |set_disk| async move {
         let dir = PathBuf::from("/disk");
         let options = StoreOptions {
-            write_path_window: Duration::from_millis(100),
+            write_path_window: Some(Duration::from_millis(100)),
             ..tiny_options()
         };
         let open = || Node::open_with(&dir, options, LOGS, config());

@@ -33,9 +33,9 @@ impl NodeConfig {
         let journal_file_size_max = ByteCount(self.journal_size_max.0 / JOURNAL_FILES_MIN);
         let stores = self.data_dirs.len();
         let share = |whole: ByteCount| ByteCount(whole.0 / ByteCount::from(stores).0);
-        let first = StoreOptions::default().journal_file_size;
+        let default = StoreOptions::default();
         StoreOptions {
-            journal_file_size: first.min(journal_file_size_max),
+            journal_file_size: default.journal_file_size.min(journal_file_size_max),
             journal_file_size_max,
             journal_size_max: self.journal_size_max,
             tail_size_max: share(self.tail_memory_max),
@@ -46,7 +46,9 @@ impl NodeConfig {
             reserve_size: self.disk_reserve,
             producer_expiry: self.producer_expiry,
             producers_max: self.producers_max / stores,
-            ..StoreOptions::default()
+            write_path_window: default
+                .write_path_window
+                .filter(|_| self.has_direct_write_trials),
         }
     }
 }
@@ -75,6 +77,12 @@ mod tests {
             NodeConfig::default().store_options(),
             StoreOptions::default()
         );
+    }
+
+    #[test]
+    fn the_trials_of_direct_writes_can_be_turned_off() {
+        let config = NodeConfig::parse("", &["direct.write.trials.enable=false"]).unwrap();
+        assert_eq!(config.store_options().write_path_window, None);
     }
 
     #[test]

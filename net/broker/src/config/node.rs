@@ -239,6 +239,9 @@ node_keys! {
     /// is replayed after a restart.
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 16 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
+    /// Whether a shard whose disk is saturated tries to bypass the journal from 32 KiB instead of
+    /// 512 KiB. A trial that gains nothing can lower throughput for a second.
+    has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
     /// The memory per shard for record batches that have not yet been written to their segments. An
     /// additional quarter of this size caches the latest large writes for consumers.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",

@@ -3,7 +3,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 use types::{Incarnation, LeaderEpoch};
 
-use crate::archive::{FieldError, node_id};
+use crate::archive::{FieldError, ensure, node_id};
 use crate::image::{Partition, PartitionEpoch, Reassignment, Replica, ReplicaState};
 
 /// A stored epoch at or above this is corrupt and would overflow later. The limit leaves room above
@@ -65,10 +65,8 @@ impl TryFrom<PartitionV2> for Partition {
             let epoch = LeaderEpoch::new(epoch).filter(|epoch| epoch.get() < EPOCH_MAX);
             epoch.ok_or(FieldError { field })
         };
-        if !(0..EPOCH_MAX).contains(&stored.partition_epoch) {
-            let field = "partition_epoch";
-            return Err(FieldError { field });
-        }
+        let is_valid = (0..EPOCH_MAX).contains(&stored.partition_epoch);
+        ensure(is_valid, "partition_epoch")?;
         let partition = Self {
             leader: match stored.leader {
                 NONE => None,
@@ -86,11 +84,7 @@ impl TryFrom<PartitionV2> for Partition {
                 .map(Replica::try_from)
                 .collect::<Result<_, _>>()?,
         };
-        if partition.check() {
-            Ok(partition)
-        } else {
-            Err(FieldError { field: "replicas" })
-        }
+        ensure(partition.check(), "replicas").map(|()| partition)
     }
 }
 

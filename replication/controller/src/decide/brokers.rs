@@ -301,9 +301,7 @@ pub(crate) fn take_offline(
             }
         },
     );
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    Ok(draft.finish(Mode::Commit, Reply::TakeOffline))
+    Ok(changes.commit(context, Reply::TakeOffline))
 }
 
 /// Removes a fenced broker. If a broker with the same ID registers later, it is treated as new, and

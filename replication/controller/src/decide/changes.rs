@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use types::limits::{BROKERS_MAX, METADATA_RECORD_SIZE_MAX};
 use types::{Incarnation, NodeId, PartitionIndex, TopicPartition};
 
+use crate::decide::draft::{Context, Draft};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::image::{Image, Partition, Replica, Topic};
 use crate::record::{PartitionChanged, Record};
+use crate::request::{Decision, Mode, Reply};
 
 /// The maximum number of partitions in one record.
 const RECORD_PARTITIONS_MAX: usize = 3_000;
@@ -78,6 +80,13 @@ impl<'a> Changes<'a> {
 
     pub(crate) fn len(&self) -> usize {
         self.changed.len()
+    }
+
+    /// Returns the decision that consists of only these changes.
+    pub(crate) fn commit(self, context: &Context<'_>, reply: Reply) -> Decision {
+        let mut draft = Draft::new(context);
+        draft.push_independent(self.into_records());
+        draft.finish(Mode::Commit, reply)
     }
 
     /// Returns the records, which must be applied in this order.

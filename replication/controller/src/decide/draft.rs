@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use types::TimestampMs;
 
+use crate::error::DecideError;
 use crate::image::Image;
 use crate::record::Record;
 use crate::request::{Decision, Mode, Reply};
@@ -18,6 +19,17 @@ pub(crate) struct Context<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a Settings,
     pub(crate) schema: &'a dyn ConfigSchema,
+}
+
+impl Context<'_> {
+    /// Limits the number of partitions that one request creates or moves.
+    pub(crate) fn check_request_size(&self, want: usize) -> Result<(), DecideError> {
+        let max = self.settings.request_partitions_max;
+        if want > max {
+            return Err(DecideError::RequestTooLarge { want, max });
+        }
+        Ok(())
+    }
 }
 
 /// The records decided so far and the resulting image.

@@ -4,12 +4,12 @@ use types::{NodeId, PartitionIndex, TopicPartition};
 
 use crate::decide::brokers::check_epoch;
 use crate::decide::changes::{Changes, partitions};
-use crate::decide::draft::{Context, Draft};
+use crate::decide::draft::Context;
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
-use crate::request::{Decision, Election, Mode, PartitionName, Reply, Resignation};
+use crate::request::{Decision, Election, PartitionName, Reply, Resignation};
 
 /// The maximum number of leaders that one rebalancing decision moves, as in Kafka's
 /// `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
@@ -42,9 +42,7 @@ pub(crate) fn elect(
             }
         }
     }
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    draft.finish(Mode::Commit, Reply::ElectLeaders(results))
+    changes.commit(context, Reply::ElectLeaders(results))
 }
 
 fn name(topic: &Topic, id: TopicPartition) -> PartitionName {
@@ -178,9 +176,7 @@ pub(crate) fn resign(
         changes.put(id, next);
     }
     let count = changes.len();
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    Ok(draft.finish(Mode::Commit, Reply::Resign(count)))
+    Ok(changes.commit(context, Reply::Resign(count)))
 }
 
 /// Transfers leadership to the next in-sync replica in assignment order, so that repeated
@@ -235,6 +231,7 @@ fn with_leader(
     current: &Partition,
     node: NodeId,
 ) -> Option<Partition> {
+    assert!(current.isr().any(|member| member == node));
     let mut change = Change::of(current);
     change.next.leader = Some(node);
     change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
@@ -256,9 +253,7 @@ pub(crate) fn balance(context: &Context<'_>) -> Decision {
         }
     }
     let more = changes.len() == BALANCE_ELECTIONS_MAX;
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    draft.finish(Mode::Commit, Reply::BalanceLeaders { more })
+    changes.commit(context, Reply::BalanceLeaders { more })
 }
 
 /// Elects the replica with the longest log for each leaderless partition, if enough log ends have
@@ -275,9 +270,7 @@ pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
         }
     }
     let count = changes.len();
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    draft.finish(Mode::Commit, Reply::RecoverPartitions(count))
+    changes.commit(context, Reply::RecoverPartitions(count))
 }
 
 /// Returns the partition with its longest log elected. Returns `None` while a replica that has not

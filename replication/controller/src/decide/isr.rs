@@ -12,12 +12,12 @@ use types::NodeId;
 
 use crate::decide::brokers::check_epoch;
 use crate::decide::changes::Changes;
-use crate::decide::draft::{Context, Draft, duplicates};
+use crate::decide::draft::{Context, duplicates};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, ReplicaState};
 use crate::mutants::{self, Mutant};
-use crate::request::{Decision, IsrProposal, Mode, Reply};
+use crate::request::{Decision, IsrProposal, Reply};
 
 pub(crate) fn alter(
     context: &Context<'_>,
@@ -36,9 +36,7 @@ pub(crate) fn alter(
             alter_one(context.image, &mut changes, node, proposal)
         });
     }
-    let mut draft = Draft::new(context);
-    draft.push_independent(changes.into_records());
-    Ok(draft.finish(Mode::Commit, Reply::AlterPartitions(results)))
+    Ok(changes.commit(context, Reply::AlterPartitions(results)))
 }
 
 fn alter_one(

@@ -8,7 +8,7 @@ use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft};
 use crate::decide::reconcile::ActiveBrokers;
 use crate::error::DecideError;
-use crate::image::Image;
+use crate::image::{Broker, Image};
 
 /// Validates the assignments of a new topic and sorts them by partition index.
 pub(crate) fn assigned_from_zero(
@@ -36,21 +36,7 @@ pub(crate) fn check(
     factor: usize,
 ) -> Result<(), DecideError> {
     for replicas in assignments {
-        if replicas.is_empty() {
-            return Err(DecideError::AssignmentEmpty);
-        }
-        let mut seen = BTreeSet::new();
-        for &node in replicas {
-            if !seen.insert(node) {
-                return Err(DecideError::AssignmentRepeats { node });
-            }
-            if image
-                .broker(node)
-                .is_none_or(crate::image::Broker::is_dedicated_controller)
-            {
-                return Err(DecideError::AssignmentUnknownBroker { node });
-            }
-        }
+        check_replicas(image, replicas)?;
         if replicas.len() != factor {
             let (want, got) = (factor, replicas.len());
             return Err(DecideError::AssignmentUneven { want, got });
@@ -58,6 +44,26 @@ pub(crate) fn check(
         let brokers = ActiveBrokers::of(image);
         if !replicas.iter().any(|&node| brokers.is_active(node)) {
             return Err(DecideError::AssignmentInactive);
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the replicas of one partition are distinct registered brokers.
+pub(crate) fn check_replicas(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
+    if nodes.is_empty() {
+        return Err(DecideError::AssignmentEmpty);
+    }
+    let mut seen = BTreeSet::new();
+    for &node in nodes {
+        if image
+            .broker(node)
+            .is_none_or(Broker::is_dedicated_controller)
+        {
+            return Err(DecideError::AssignmentUnknownBroker { node });
+        }
+        if !seen.insert(node) {
+            return Err(DecideError::AssignmentRepeats { node });
         }
     }
     Ok(())

@@ -3,15 +3,13 @@
 //!
 //! The checks run in the same order as in Kafka's `ReplicationControlManager`.
 
-use std::collections::BTreeSet;
-
 use types::limits::BROKERS_MAX;
 use types::{NodeId, TopicPartition};
 
 use crate::decide::changes::{Changes, new_replica};
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::elections::find;
-use crate::decide::placement::check_capacity;
+use crate::decide::placement::{check_capacity, check_replicas};
 use crate::decide::placer::{Placer, candidates};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
@@ -52,10 +50,7 @@ pub(crate) fn alter(
     assignments: &[ReplicaAssignment],
     allow_replication_factor_change: bool,
 ) -> Result<Decision, DecideError> {
-    let (want, max) = (assignments.len(), context.settings.request_partitions_max);
-    if want > max {
-        return Err(DecideError::RequestTooLarge { want, max });
-    }
+    context.check_request_size(assignments.len())?;
     let repeated = duplicates(assignments.iter().map(|item| &item.partition));
     let mut changes = Changes::new(context.image);
     let mut added = 0;
@@ -95,7 +90,7 @@ fn alter_one(
     let replicas = match &item.replicas {
         None => cancelled(current)?,
         Some(nodes) => {
-            check(image, nodes)?;
+            check_replicas(image, nodes)?;
             let removing = current.reassigned(Reassignment::Removing).count();
             let (have, want) = (current.replicas.len() - removing, nodes.len());
             if have != want && !allow_replication_factor_change {
@@ -145,25 +140,6 @@ fn reconcile_without_loss(
         }
     }
     Ok(change.reconcile(brokers, min_isr))
-}
-
-fn check(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
-    if nodes.is_empty() {
-        return Err(DecideError::AssignmentEmpty);
-    }
-    let mut seen = BTreeSet::new();
-    for &node in nodes {
-        if image
-            .broker(node)
-            .is_none_or(crate::image::Broker::is_dedicated_controller)
-        {
-            return Err(DecideError::AssignmentUnknownBroker { node });
-        }
-        if !seen.insert(node) {
-            return Err(DecideError::AssignmentRepeats { node });
-        }
-    }
-    Ok(())
 }
 
 /// Returns the replicas as they were before the ongoing reassignment.

@@ -113,6 +113,8 @@ impl<'a> Change<'a> {
 
     /// Elects a replica that may lack committed records. All other replicas become out of sync.
     pub(crate) fn elect_unclean(&mut self, node: NodeId) {
+        // Only a partition without a leader may give up committed records.
+        assert!(self.current.leader.is_none());
         for replica in &mut self.next.replicas {
             replica.state = if replica.node == node {
                 ReplicaState::InSync
@@ -157,7 +159,11 @@ impl<'a> Change<'a> {
             self.next.leader = self.elect(brokers);
             self.clear_eligible(min_isr);
         }
-        self.finish(brokers.image)
+        let next = self.finish(brokers.image)?;
+        // No decision leaves a fenced broker or an offline replica in charge.
+        let leader = next.leader.and_then(|leader| next.replica(leader));
+        assert!(leader.is_none_or(|leader| brokers.can_lead(leader)));
+        Some(next)
     }
 
     /// Chooses the first replica that may lead. Within the ISR, a leader that just restarted is the

@@ -61,12 +61,7 @@ fn check_request_size(context: &Context<'_>, topics: &[NewTopic]) -> Result<(), 
             topic.assignments.len()
         }
     };
-    let want = topics.iter().map(count).fold(0, usize::saturating_add);
-    let max = context.settings.request_partitions_max;
-    if want > max {
-        return Err(DecideError::RequestTooLarge { want, max });
-    }
-    Ok(())
+    context.check_request_size(topics.iter().map(count).fold(0, usize::saturating_add))
 }
 
 fn create_one(
@@ -250,12 +245,7 @@ fn check_added_partitions(
         want.checked_sub(topic.partitions.len())
     };
     let want = topics.iter().filter_map(added);
-    let want = want.fold(0, usize::saturating_add);
-    let max = context.settings.request_partitions_max;
-    if want > max {
-        return Err(DecideError::RequestTooLarge { want, max });
-    }
-    Ok(())
+    context.check_request_size(want.fold(0, usize::saturating_add))
 }
 
 fn add_partitions(

@@ -1,4 +1,8 @@
 //! A sorted map whose clones share memory, so that a decision can copy an image with many topics.
+//!
+//! Every request looks up topics, and a failover iterates over all of them. With 1,000 and 100,000
+//! topics, `rpds` took at least 1.4 times as long for a lookup and 15 times as long to iterate, and
+//! `immutable-chunkmap` at least twice as long to iterate. The licence of `imbl` is not allowed.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -13,7 +13,7 @@ use types::{
 use crate::archive::broker::{BrokerV1, BrokerV2};
 use crate::archive::partition::PartitionV2;
 use crate::archive::{
-    FieldError, QuotaEntityV1, node_id, nodes, numbers, quota, quota_kind, topic_name,
+    FieldError, QuotaEntityV1, ensure, node_id, nodes, numbers, quota, quota_kind, topic_name,
 };
 use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER};
 use crate::quota::{QuotaKind, QuotaValue};
@@ -156,9 +156,7 @@ impl TryFrom<BrokerRegisteredV2> for Record {
 
     fn try_from(stored: BrokerRegisteredV2) -> Result<Self, FieldError> {
         // A broker that supports only level 1 registers with version 1 of the record.
-        if stored.broker.level_max < LEVEL_CLUSTER {
-            return Err(FieldError { field: "level_max" });
-        }
+        ensure(stored.broker.level_max >= LEVEL_CLUSTER, "level_max")?;
         Ok(Self::BrokerRegistered {
             node: node_id(stored.node, "node")?,
             broker: Arc::new(stored.broker.into()),
@@ -237,11 +235,7 @@ impl TryFrom<PartitionsChangedV1> for Vec<PartitionChanged> {
                 partition: stored.partition.try_into()?,
             })
         };
-        if stored.partitions.is_empty() {
-            return Err(FieldError {
-                field: "partitions",
-            });
-        }
+        ensure(!stored.partitions.is_empty(), "partitions")?;
         stored.partitions.into_iter().map(changed).collect()
     }
 }
@@ -253,11 +247,7 @@ impl From<&TopicCreated> for TopicCreatedV1 {
             name: record.name.as_str().to_owned(),
             created_at_ms: record.created_at.0,
             first_incarnation: record.first_incarnation.0,
-            assignments: record
-                .assignments
-                .iter()
-                .map(|nodes| numbers(nodes))
-                .collect(),
+            assignments: numbers(&record.assignments),
             configs: record.configs.clone(),
         }
     }
@@ -284,11 +274,7 @@ impl From<&PartitionsAdded> for PartitionsAddedV1 {
             topic: record.topic.0,
             first_partition: record.first_partition,
             first_incarnation: record.first_incarnation.0,
-            assignments: record
-                .assignments
-                .iter()
-                .map(|nodes| numbers(nodes))
-                .collect(),
+            assignments: numbers(&record.assignments),
         }
     }
 }

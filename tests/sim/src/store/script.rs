@@ -142,7 +142,7 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         index_cache_size_max: ByteCount::kib(rng.pick(&[4, 64])),
         reserve_size: ByteCount::kib(64),
         // Short enough for the write path to switch several times between two crashes.
-        write_path_window: Duration::from_millis(rng.pick(&[1, 5, 250])),
+        write_path_window: Some(Duration::from_millis(rng.pick(&[1, 5, 250]))),
         ..StoreOptions::default()
     }
 }

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use runtime::Watch;
 use types::{ByteCount, Incarnation};
 
-use super::summary::{Aborted, Summaries, Summary};
-use crate::log_counts::LogCounts;
+use super::log_counts::LogCounts;
+use crate::transactions::{Aborted, Summaries, Summary};
 
 /// The memory of a pending transaction: its entry, the spare capacity of its list, and its copy in
 /// a snapshot that waits to be written.

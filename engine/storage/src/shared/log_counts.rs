@@ -19,7 +19,7 @@ pub(crate) struct LogCounts {
 }
 
 /// A log's count, and when it last changed. Of two equal counts the more recently changed
-/// one sorts lower, so that such logs take turns at eviction.
+/// one sorts lower, so that eviction rotates among such logs.
 type Count = (usize, Reverse<u64>);
 
 impl LogCounts {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_log_is_found_and_ties_take_turns() {
+    fn the_largest_log_is_found_and_ties_rotate() {
         let mut counts = LogCounts::default();
         assert_eq!((counts.total(), counts.largest()), (0, None));
         for (log, count) in [(1, 2), (2, 3), (3, 1)] {

@@ -18,6 +18,21 @@ pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
     [head, body].concat().into()
 }
 
+/// A byte position in one of a log's segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentPosition {
+    /// The segment's base offset.
+    pub(crate) segment: Offset,
+    /// The number of bytes from the start of the segment.
+    pub(crate) position: u64,
+}
+
+impl SegmentPosition {
+    pub(crate) fn new(segment: Offset, position: u64) -> Self {
+        Self { segment, position }
+    }
+}
+
 /// A batch in the tail, with its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct TailBatch {
@@ -82,6 +97,10 @@ impl TailSize {
 }
 
 impl TailBatch {
+    pub(crate) fn at(&self) -> SegmentPosition {
+        SegmentPosition::new(self.segment, self.position)
+    }
+
     /// Returns the size in bytes.
     pub(crate) fn size(&self) -> u64 {
         u64::try_from(self.bytes.len()).expect("a batch's size fits in 64 bits")
@@ -139,6 +158,10 @@ impl Tail {
     pub(crate) fn push(&mut self, batch: TailBatch) {
         if let Some(last) = self.batches.back() {
             assert!(last.next <= batch.first);
+            // A segment has no gaps between its batches, and a new one starts at its beginning.
+            let is_next =
+                batch.at() == SegmentPosition::new(last.segment, last.position + last.size());
+            assert!(is_next || (batch.segment > last.segment && batch.position == 0));
         }
         self.size = self.size.plus(batch.footprint());
         self.batches.push_back(batch);
@@ -249,7 +272,7 @@ mod tests {
     fn batch(first: i64, next: i64) -> TailBatch {
         TailBatch {
             bytes: Bytes::from_static(b"0123456789"),
-            segment: Offset::ZERO,
+            segment: Offset::new(first).unwrap(),
             position: 0,
             first: Offset::new(first).unwrap(),
             next: Offset::new(next).unwrap(),

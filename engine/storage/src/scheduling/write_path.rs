@@ -8,6 +8,8 @@
 //! All shards share the disk, and one that tries alone gains little, because the others take the
 //! bandwidth that it saves. Windows and trials therefore begin at multiples of their period on the
 //! node's clock, which keeps the shards in step without any messages.
+//!
+//! Without a window (`direct.write.trials.enable=false`), there are no trials.
 
 use std::time::Duration;
 
@@ -27,9 +29,11 @@ const LIGHT_LOAD_PERCENT: u64 = 60;
 /// The following durations are in windows. The journal is measured for this long before a trial.
 const BASELINE: u32 = 2;
 
-/// Direct writes that have not paid off for this long are given up, during a trial and after it.
-const TRIAL_PATIENCE: u32 = 2;
-const PATIENCE: u32 = 4;
+/// A trial succeeds once this many windows show a gain, and fails after as many in a row without.
+const TRIAL_WINDOWS: u32 = 2;
+
+/// After a successful trial, the journal returns after this many windows in a row without a gain.
+const MISSES_MAX: u32 = 4;
 
 /// The wait after a failed trial, which doubles with each failure.
 const BACKOFF_MIN: u32 = 8;
@@ -53,7 +57,7 @@ pub(crate) enum Pass {
 /// Measures a store's writes, and chooses the threshold for direct writes.
 #[derive(Debug)]
 pub(crate) struct WritePath {
-    window: Duration,
+    window: Option<Duration>,
     began: Monotonic,
     sample: Sample,
     /// The time up to which the sample has been counted.
@@ -95,9 +99,9 @@ impl Sample {
         scaled(self, baseline, 100) > scaled(baseline, self, percent)
     }
 
-    /// Returns whether direct writes paid off: they stored clearly more than the journal did, or
+    /// Returns whether direct writes stored clearly more than the journal did, or
     /// at least `load_percent` as much with clearly less of the disk's time.
-    fn has_paid(self, baseline: Self, load_percent: u64) -> bool {
+    fn shows_gain(self, baseline: Self, load_percent: u64) -> bool {
         let has_rate = |percent| self.exceeds(baseline, percent, |it| it.length);
         let has_capacity = self.exceeds(baseline, GAIN_PERCENT, |it| it.busy);
         has_rate(GAIN_PERCENT) || (has_capacity && has_rate(load_percent))
@@ -117,9 +121,9 @@ enum Mode {
         /// The journal on the saturated disk.
         baseline: Sample,
         since: Monotonic,
-        /// The number of windows since direct writes last paid off.
-        unpaid: u32,
-        paid_count: u32,
+        /// The number of windows in a row without a gain, and the total number with one.
+        misses: u32,
+        gains: u32,
     },
 }
 
@@ -134,7 +138,7 @@ impl Mode {
 }
 
 impl WritePath {
-    pub(crate) fn new(window: Duration) -> Self {
+    pub(crate) fn new(window: Option<Duration>) -> Self {
         Self {
             window,
             began: Monotonic::ZERO,
@@ -186,16 +190,17 @@ impl WritePath {
         }
         self.counted_to = now;
         self.sample.length = now.since(self.began);
-        if now < next_period(self.began, self.window) {
+        let has_ended = |&window: &Duration| now >= next_period(self.began, window);
+        let Some(window) = self.window.filter(has_ended) else {
             return;
-        }
+        };
         self.began = now;
         let sample = std::mem::take(&mut self.sample);
-        self.mode = self.next_mode(now, sample);
+        self.mode = self.next_mode(now, window, sample);
     }
 
     /// Judges the window that has just ended.
-    fn next_mode(&mut self, now: Monotonic, sample: Sample) -> Mode {
+    fn next_mode(&mut self, now: Monotonic, window: Duration, sample: Sample) -> Mode {
         let is_saturated = sample.is_busy(SATURATED_PERCENT);
         match self.mode {
             Mode::Journal { trial_at, .. } if !is_saturated || now < trial_at => {
@@ -213,37 +218,37 @@ impl WritePath {
             Mode::Journal { sum, .. } => Mode::Direct {
                 baseline: sum.plus(sample),
                 since: now,
-                unpaid: 0,
-                paid_count: 0,
+                misses: 0,
+                gains: 0,
             },
             Mode::Direct {
                 baseline,
                 since,
-                unpaid,
-                paid_count,
+                misses,
+                gains,
             } => {
-                let is_trial = paid_count < TRIAL_PATIENCE;
+                let is_trial = gains < TRIAL_WINDOWS;
                 let load = if is_trial { 100 } else { LIGHT_LOAD_PERCENT };
-                let patience = if is_trial { TRIAL_PATIENCE } else { PATIENCE };
-                let is_old = now >= next_period(since, self.window * BASELINE_AGE_MAX);
+                let misses_max = if is_trial { TRIAL_WINDOWS } else { MISSES_MAX };
+                let is_old = now >= next_period(since, window * BASELINE_AGE_MAX);
                 if is_old && sample.is_busy(REMEASURED_PERCENT) {
                     Mode::journal(now)
-                } else if sample.has_paid(baseline, load) {
+                } else if sample.shows_gain(baseline, load) {
                     Mode::Direct {
                         baseline,
                         since,
-                        unpaid: 0,
-                        paid_count: paid_count.saturating_add(1),
+                        misses: 0,
+                        gains: gains.saturating_add(1),
                     }
-                } else if unpaid + 1 < patience && sample.length < self.window * patience {
+                } else if misses + 1 < misses_max && sample.length < window * misses_max {
                     Mode::Direct {
                         baseline,
                         since,
-                        unpaid: unpaid + 1,
-                        paid_count,
+                        misses: misses + 1,
+                        gains,
                     }
                 } else if is_trial {
-                    let wait = self.window * self.backoff;
+                    let wait = window * self.backoff;
                     self.backoff = BACKOFF_MAX.min(2 * self.backoff);
                     Mode::journal(next_period(now, wait))
                 } else {
@@ -283,7 +288,7 @@ mod tests {
     impl Disk {
         fn new(journal: u64, direct: u64) -> Self {
             Self {
-                path: WritePath::new(WINDOW),
+                path: WritePath::new(Some(WINDOW)),
                 now: Monotonic::ZERO,
                 journal,
                 direct,
@@ -336,6 +341,13 @@ mod tests {
             assert!(percent <= 1, "{direct}: {percent}");
             assert!((2..=24).contains(&switches), "{direct}: {switches}");
         }
+    }
+
+    #[test]
+    fn without_a_window_the_threshold_never_changes() {
+        let mut disk = Disk::new(65, 125);
+        disk.path = WritePath::new(None);
+        assert_eq!(disk.run(1_000, 600), (0, 0));
     }
 
     #[test]

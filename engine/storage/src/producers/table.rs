@@ -11,7 +11,6 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 
 use crate::error::AppendError;
 use crate::mutants::{self, Mutant};
-use crate::positions::FirstSequence;
 
 /// The maximum number of producers per log. Beyond it, the least recently active ones are evicted.
 pub(crate) const LOG_PRODUCERS_MAX: usize = 50_000;
@@ -70,6 +69,18 @@ pub struct ActiveProducer {
     pub coordinator_epoch: Option<LeaderEpoch>,
     /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
+}
+
+/// The sequence numbers that are accepted from a producer that the log has no state for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstSequence {
+    /// Any sequence is accepted, because the producer's state may have expired.
+    Any,
+    /// Only zero is accepted, because the caller knows that the producer's first batch is still to
+    /// come.
+    Zero,
+    /// The batch is from a coordinator, so its sequence is never checked. Its epoch still is.
+    Unchecked,
 }
 
 /// The result of checking a batch's sequence.

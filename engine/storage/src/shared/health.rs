@@ -10,11 +10,11 @@ use std::ops::RangeBounds;
 
 use types::Offset;
 
+use super::parts::Shared;
+use crate::damage::{Fault, FaultKind, FaultLifetime, LogFault, Missing};
+use crate::disk::segment_name;
 use crate::error::{Offline, ReadError};
-use crate::fault::{Fault, FaultKind, FaultLifetime, LogFault, Missing};
-use crate::layout::segment_name;
-use crate::log_core::LogCore;
-use crate::shared::Shared;
+use crate::state::LogCore;
 
 /// Checks, once per run, that this process may use the log's files. Takes the log offline if not.
 pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
@@ -27,13 +27,8 @@ pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), 
     if let Ok(Some(denied)) = runtime::find_denied(&directory).await {
         let cause = &denied.source;
         let text = format!("{denied}: {cause}");
-        set(
-            shared,
-            core,
-            FaultKind::Denied,
-            text,
-            FaultLifetime::Permanent,
-        );
+        let lifetime = FaultLifetime::Permanent;
+        set(shared, core, FaultKind::Denied, text, lifetime);
         core.take_offline(Offline::Failed);
         return core.check_online();
     }
@@ -64,13 +59,8 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
                 Some(_) => format!("cannot read {error}"),
                 None => format!("cannot read {}: {error}", directory.display()),
             };
-            set(
-                shared,
-                core,
-                FaultKind::Unreadable,
-                text,
-                FaultLifetime::UntilRead,
-            );
+            let lifetime = FaultLifetime::UntilRead;
+            set(shared, core, FaultKind::Unreadable, text, lifetime);
         }
     }
 }
@@ -101,15 +91,13 @@ pub(crate) fn record_missing(shared: &Shared, core: &LogCore, segment: Offset, n
         state.active.is_damaged |= state.active.at.segment == segment;
     }
     clear_read_fault(core);
-    shared.faults.update(|count| *count += 1);
+    shared.notify_fault();
 }
 
 /// Logs and counts a missing range when it is first detected.
 pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next: Offset) {
     tracing::error!(log = %core.id, %first, %next, "segment files are missing: reads of their records return an error");
-    shared
-        .counters
-        .count(|counters| counters.missing_segments += 1);
+    shared.count(|counters| counters.missing_segments += 1);
 }
 
 /// Returns the log's current fault, if it has one.
@@ -117,10 +105,10 @@ pub(crate) fn current_fault(core: &LogCore) -> Option<LogFault> {
     let state = core.state.borrow();
     let fault = core.fault.borrow().clone();
     let fault = fault.filter(|fault| match fault.lifetime {
-        FaultLifetime::WithSegment(segment) => segment >= state.first_segment,
+        FaultLifetime::WithSegment(segment) => segment >= state.offsets.first_segment(),
         FaultLifetime::Permanent | FaultLifetime::UntilRead => true,
     });
-    let missing = state.missing_from(state.start).next();
+    let missing = state.missing_from(state.offsets.start()).next();
     match (fault, missing) {
         (Some(fault), Some(_)) if fault.lifetime == FaultLifetime::Permanent => Some(fault.report),
         (_, Some((_, missing))) => Some(missing.report.clone()),
@@ -133,12 +121,14 @@ pub(crate) fn current_fault(core: &LogCore) -> Option<LogFault> {
 pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
     let last = match core.fault.borrow().as_ref().map(|fault| fault.lifetime) {
-        Some(FaultLifetime::WithSegment(segment)) if segment >= state.first_segment => {
+        Some(FaultLifetime::WithSegment(segment)) if segment >= state.offsets.first_segment() => {
             Some(segment)
         }
         _ => None,
     };
-    let missing = state.missing_from(state.start).map(|(base, _)| base);
+    let missing = state
+        .missing_from(state.offsets.start())
+        .map(|(base, _)| base);
     let holes = state.open_holes().map(|hole| hole.segment);
     let mut seen = BTreeSet::new();
     let all = last.into_iter().chain(missing).chain(holes);
@@ -165,35 +155,13 @@ pub(crate) fn report_holes(shared: &Shared, core: &LogCore) {
     }
 }
 
-/// Records the reason why a log went offline permanently.
-pub(crate) fn record_failure(shared: &Shared, core: &LogCore, text: String) {
-    set(
-        shared,
-        core,
-        FaultKind::Failed,
-        text,
-        FaultLifetime::Permanent,
-    );
-}
-
 fn set(shared: &Shared, core: &LogCore, kind: FaultKind, text: String, lifetime: FaultLifetime) {
-    let fault = LogFault {
-        kind,
-        text: text.into(),
-    };
-    let known = core
-        .fault
-        .borrow()
-        .as_ref()
-        .map(|known| known.report.clone());
-    if known.as_ref() == Some(&fault) {
-        return;
+    let text = text.into();
+    let report = LogFault { kind, text };
+    if core.fault.borrow().as_ref().map(|known| &known.report) != Some(&report) {
+        *core.fault.borrow_mut() = Some(Fault { report, lifetime });
+        shared.notify_fault();
     }
-    *core.fault.borrow_mut() = Some(Fault {
-        report: fault,
-        lifetime,
-    });
-    shared.faults.update(|count| *count += 1);
 }
 
 /// Returns whether an error concerns only a path. Reads, writes and syncs of an open file never
@@ -212,12 +180,24 @@ pub(crate) fn is_dispensable(error: &io::Error) -> bool {
 }
 
 impl Shared {
+    /// Writes a file that can be rebuilt, and returns whether that succeeded. Fails only on an error
+    /// that concerns more than this file.
+    pub(crate) async fn write_optional(
+        &self,
+        write: impl AsyncFn() -> io::Result<()>,
+    ) -> io::Result<bool> {
+        match self.space.try_with_reserve(write).await {
+            Err(error) if is_dispensable(&error) => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
     /// Handles an error on one of a log's files by taking the log or the whole store offline.
     ///
     /// | error | cause | effect |
     /// |---|---|---|
     /// | out of descriptors or memory on open | not the disk | none: the runtime waits and retries |
-    /// | no space | the disk is full | appends are rejected until space is freed (`space`) |
+    /// | no space | the disk is full | appends are rejected until space is freed (`disk::space`) |
     /// | a segment or log directory is missing | deleted externally | its records count as damaged (`segment::missing`) |
     /// | a path cannot be opened | changed externally | the log goes offline, unless it is only an index or snapshot |
     /// | not a directory | the data directory was replaced | the store goes offline |
@@ -234,7 +214,8 @@ impl Shared {
         }
         let reason = format!("{what}: {error}");
         tracing::debug!(log = %core.id, reason, "the log is offline until the next restart");
-        record_failure(self, core, reason);
+        let lifetime = FaultLifetime::Permanent;
+        set(self, core, FaultKind::Failed, reason, lifetime);
         core.take_offline(Offline::Failed);
         // The journal still has the tail's acknowledged batches.
         let released = core.state.borrow_mut().tail.truncate(Offset::ZERO);

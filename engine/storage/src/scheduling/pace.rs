@@ -3,13 +3,13 @@
 //!
 //! A round costs the same whether it carries one batch or a hundred: a write, a sync, two wake-ups,
 //! and on a virtual machine the host's work for them, which runs on the same cores. Rounds are
-//! therefore rate limited by a time credit. A quiet shard always has credit. A shard that has spent
-//! it lingers until it has earned the next round, or until as many appends are waiting as at the
-//! end of the last round. Clients that wait for a response before they send again are thus never
-//! delayed for each other.
+//! therefore rate limited by a token bucket. A quiet shard always has a token. A shard without one
+//! lingers until the next is added, or until as many appends are waiting as at the end of the last
+//! round. Clients that wait for a response before they send again are thus never delayed for each
+//! other.
 //!
-//! The price of a round is a multiple of the measured round time, including wake-ups. If the CPU is
-//! saturated or the disk is slow, rounds take longer and so become less frequent.
+//! The interval between tokens is a multiple of the measured round time, including wake-ups. If the
+//! CPU is saturated or the disk is slow, rounds take longer and so become less frequent.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use runtime::Watch;
 use types::Monotonic;
 
 /// A busy shard spends at most one part in this many of its time on rounds.
-const PRICE_FACTOR: u32 = 4;
+const INTERVAL_FACTOR: u32 = 4;
 
-/// The maximum price of a round. On a slow disk, appends accumulate during the sync anyway.
-const PRICE_MAX: Duration = Duration::from_millis(1);
+/// The longest interval between tokens. On a slow disk, appends accumulate during the sync anyway.
+const INTERVAL_MAX: Duration = Duration::from_millis(1);
 
-/// The number of back-to-back rounds that a quiet shard has credit for.
-const CREDIT_ROUNDS: u32 = 8;
+/// The size of the bucket: the number of back-to-back rounds that a quiet shard may run.
+const BURST_ROUNDS: u32 = 8;
 
 /// A new measurement has a weight of one in this many in the moving average.
 const SMOOTHING: u32 = 16;
@@ -38,8 +38,8 @@ const DIRECT_LINGER: Duration = Duration::from_millis(2);
 /// Paces the rounds of one journal.
 #[derive(Clone, Debug)]
 pub(crate) struct RoundPacer {
-    /// The time at which the next round is paid for. A time in the past means that there is credit.
-    paid_at: Monotonic,
+    /// The time from which a token is available.
+    next_token_at: Monotonic,
     /// The moving average of the round time.
     average: Duration,
     /// The number of appends that are expected to wait concurrently.
@@ -68,7 +68,7 @@ impl Linger {
 impl RoundPacer {
     pub(crate) fn new() -> Self {
         Self {
-            paid_at: Monotonic::ZERO,
+            next_token_at: Monotonic::ZERO,
             average: Duration::ZERO,
             expected: 1,
         }
@@ -76,8 +76,8 @@ impl RoundPacer {
 
     /// Returns the conditions to wait for, or `None` if the round should start immediately.
     pub(crate) fn linger(&self, now: Monotonic, waiting: u64) -> Option<Linger> {
-        (now < self.paid_at && waiting < self.expected).then_some(Linger {
-            until: self.paid_at,
+        (now < self.next_token_at && waiting < self.expected).then_some(Linger {
+            until: self.next_token_at,
             count: self.expected,
         })
     }
@@ -90,7 +90,7 @@ impl RoundPacer {
         carried: u64,
         arrived: u64,
     ) {
-        let took = ended.since(began).min(PRICE_MAX);
+        let took = ended.since(began).min(INTERVAL_MAX);
         self.average = if self.average.is_zero() {
             took
         } else {
@@ -98,15 +98,15 @@ impl RoundPacer {
         };
         // A drop may be random, so the estimate decreases by at most one per round.
         self.expected = (carried + arrived).max(self.expected - 1).max(1);
-        let price = self.price();
-        let credit_max = price * (CREDIT_ROUNDS - 1);
-        let earliest = Monotonic::from_start(began.since_start().saturating_sub(credit_max));
-        // Debt is not carried over, because a round only starts early for a good reason.
-        self.paid_at = self.paid_at.clamp(earliest, began).after(price);
+        let interval = self.interval();
+        let burst = interval * (BURST_ROUNDS - 1);
+        let earliest = Monotonic::from_start(began.since_start().saturating_sub(burst));
+        // The bucket never goes below empty, because a round only starts early for a good reason.
+        self.next_token_at = self.next_token_at.clamp(earliest, began).after(interval);
     }
 
-    fn price(&self) -> Duration {
-        (self.average * PRICE_FACTOR).min(PRICE_MAX)
+    fn interval(&self) -> Duration {
+        (self.average * INTERVAL_FACTOR).min(INTERVAL_MAX)
     }
 }
 

@@ -8,28 +8,22 @@ use std::rc::Rc;
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
-use crate::epochs::Epochs;
+use crate::damage::Hole;
+use crate::disk::{fs, snapshot_name};
 use crate::error::ReadError;
-use crate::health::{check_access, record_missing, report_holes};
-use crate::holes::Hole;
+use crate::format::LogEnd;
 use crate::index::{Entry, IndexKey, IndexTail};
-use crate::layout::index_name;
-use crate::log_core::{LoadState, LogCore, SegmentPosition};
-use crate::log_end::LogEnd;
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
-use crate::ranges::Ranges;
 use crate::segment::{
-    Continuity, Found, Marker, ScanError, Scanner, list_closed, open_written, restore_closed,
+    Continuity, Found, Marker, ScanError, Scanner, list_closed, open_written, read_index,
+    restore_closed,
 };
-use crate::shared::Shared;
-use crate::snapshot::{self, Snapshot};
+use crate::shared::{Shared, health};
+use crate::state::{Epochs, LoadState, LogCore, Ranges, SegmentPosition, Snapshot};
 use crate::transactions::{CompactedPrefix, Event, Transactions};
 
 /// The largest snapshot file that is read.
 const SNAPSHOT_SIZE_MAX: ByteCount = ByteCount::mib(32);
-
-/// The largest index file that is read.
-const INDEX_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
 const _: () =
     assert!((LOG_PRODUCERS_MAX * (64 + PRODUCER_BATCHES_MAX * 48)) as u64 <= SNAPSHOT_SIZE_MAX.0);
@@ -67,14 +61,14 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     if core.state.borrow().load_state == LoadState::Loaded {
         return Ok(());
     }
-    check_access(shared, core).await?;
+    health::check_access(shared, core).await?;
     let permit = core.loading.acquire(1).await;
     let (load_state, end) = {
         let state = core.state.borrow();
         (state.load_state, state.opened)
     };
     let permit_for_producers = if load_state != LoadState::Loaded && end.has_producers {
-        Some(shared.producer_loads.acquire(1).await)
+        Some(shared.logs.producer_loads.acquire(1).await)
     } else {
         None
     };
@@ -92,12 +86,11 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             }
         };
         install(shared, core, &end, result);
-        let moved = core.state.borrow().progress();
-        core.publish(moved);
-        shared.recount_producers(core);
-        report_holes(shared, core);
+        core.publish();
+        shared.logs.recount_producers(core);
+        health::report_holes(shared, core);
         // Write the new index entries, so that the next load does not repeat the scan.
-        shared.enqueue_write_out(core);
+        shared.queues.enqueue_write_out(core);
         shared.notify_unblocked();
     }
     drop((permit_for_producers, permit));
@@ -110,12 +103,7 @@ async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(),
     if end.position == 0 {
         return Ok(());
     }
-    let open = async || {
-        shared
-            .files
-            .open(&shared.layout, &core.id, end.segment)
-            .await
-    };
+    let open = async || shared.open_segment(core, end.segment).await;
     let size = match open().await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         opened => opened?.file.linked_size()?,
@@ -128,7 +116,7 @@ async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(),
         restore_closed(shared, core, &[end.segment]).await?;
     }
     if let Some(marker) = Marker::read(&open().await?.file).await? {
-        record_missing(shared, core, end.segment, marker.next);
+        health::record_missing(shared, core, end.segment, marker.next);
     }
     Ok(())
 }
@@ -144,7 +132,10 @@ async fn read_state(
         segment: end.segment,
         truncations: end.truncations,
     };
-    let entries = index_entries(shared, core, key, end).await?;
+    let index = read_index(shared, core, end.segment).await?;
+    let mut entries = key.read(&index).unwrap_or_default();
+    drop(index);
+    entries.truncate(entries.partition_point(|entry| entry.position < end.position));
     let mut result = LoadResult {
         closed,
         epochs: Epochs::default(),
@@ -162,10 +153,7 @@ async fn read_state(
         known: Offset::ZERO,
         next: end.first_segment,
     };
-    let first = SegmentPosition {
-        segment: end.first_segment,
-        position: 0,
-    };
+    let first = SegmentPosition::new(end.first_segment, 0);
     let mut from = (first, end.first_segment, LeaderEpoch::ZERO);
     if let Some(mut snapshot) = snapshot {
         // The journal, not the snapshot, determines whether there is an empty epoch.
@@ -203,10 +191,7 @@ fn resume_point(
     is_missing: bool,
 ) -> (SegmentPosition, Offset, LeaderEpoch) {
     if snapshot.segment == end.segment && is_missing {
-        let at = SegmentPosition {
-            segment: end.segment,
-            position: 0,
-        };
+        let at = SegmentPosition::new(end.segment, 0);
         return (at, end.segment, LeaderEpoch::ZERO);
     }
     if snapshot.segment != end.segment {
@@ -216,16 +201,10 @@ fn resume_point(
             .checked_sub(1)
             .and_then(|index| closed.get(index));
         let segment = containing.map_or(end.first_segment, |&(segment, _)| segment);
-        let at = SegmentPosition {
-            segment,
-            position: 0,
-        };
+        let at = SegmentPosition::new(segment, 0);
         return (at, segment, LeaderEpoch::ZERO);
     }
-    let at = SegmentPosition {
-        segment: snapshot.segment,
-        position: snapshot.position,
-    };
+    let at = SegmentPosition::new(snapshot.segment, snapshot.position);
     (at, snapshot.next, snapshot.epochs.latest().0)
 }
 
@@ -241,11 +220,9 @@ async fn newest_snapshot(
         return Ok(newest);
     }
     for slot in 0..2 {
-        let path = shared.layout.log(&core.id).join(snapshot::file_name(slot));
-        let bytes = match runtime::read_file(&path, SNAPSHOT_SIZE_MAX).await {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error.into()),
+        let path = shared.layout.log(&core.id).join(snapshot_name(slot));
+        let Some(bytes) = fs::read_if_there(&path, SNAPSHOT_SIZE_MAX).await? else {
+            continue;
         };
         let is_valid = |snapshot: &Snapshot| {
             snapshot.truncations == end.truncations
@@ -276,28 +253,6 @@ fn may_miss_marker(snapshot: &Snapshot, end: &LogEnd) -> bool {
         && snapshot.transactions.open().next().is_some()
 }
 
-/// Reads the entries of the last segment's index that are below the log's end.
-async fn index_entries(
-    shared: &Shared,
-    core: &LogCore,
-    key: IndexKey,
-    end: &LogEnd,
-) -> Result<Vec<Entry>, ReadError> {
-    let path = shared.layout.log(&core.id).join(index_name(key.segment));
-    let bytes = match runtime::read_file(&path, INDEX_SIZE_MAX).await {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        // Earlier releases wrote oversized indexes when the index interval was small. Rebuild it
-        // from the segment.
-        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Ok(Vec::new()),
-        Err(error) => return Err(error.into()),
-    };
-    let mut entries = key.read(&bytes).unwrap_or_default();
-    let known = entries.partition_point(|entry| entry.position < end.position);
-    entries.truncate(known);
-    Ok(entries)
-}
-
 /// Scans the parts of the closed segments that the snapshot does not cover.
 ///
 /// For a log without idempotent producers, only the leader epochs are collected.
@@ -324,7 +279,7 @@ async fn scan_closed(
         if start == 0 {
             next = segment;
         }
-        let file = shared.files.open(&shared.layout, &core.id, segment).await?;
+        let file = shared.open_segment(core, segment).await?;
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
         let continuity = Continuity::below(end_offset, end.has_gaps);
         let mut scanner = scanner
@@ -371,10 +326,7 @@ async fn scan_last(
         by_index
     };
     let interval = core.state.borrow().config.index_interval.0;
-    let file = shared
-        .files
-        .open(&shared.layout, &core.id, end.segment)
-        .await?;
+    let file = shared.open_segment(core, end.segment).await?;
     let continuity = Continuity::below(end.next, end.has_gaps);
     let scanner = Scanner::new(&file.file, start.0, end.position, start.1, start.2);
     let mut scanner = scanner
@@ -406,8 +358,7 @@ async fn closed_index(
     segment: Offset,
     end: (Offset, u64),
 ) -> Vec<Entry> {
-    let path = shared.layout.log(&core.id).join(index_name(segment));
-    let bytes = runtime::read_file(&path, INDEX_SIZE_MAX).await.ok();
+    let bytes = read_index(shared, core, segment).await.ok();
     let entries = bytes.and_then(|bytes| IndexKey::of_file(segment, &bytes)?.read(&bytes));
     let is_whole = |entries: &Vec<Entry>| {
         entries
@@ -439,18 +390,7 @@ impl LoadResult {
                 Err(ScanError::Io(error)) => return Err(error.into()),
                 Err(ScanError::Damaged { position }) => position,
             };
-            let (first, known) = (scanner.next_offset(), known(position).await);
-            let passed = scanner.skip_damage(known).await;
-            if passed.map_err(|error| error.in_segment(segment))?.is_none() {
-                scanner.skip_to(known);
-            }
-            let hole = Hole {
-                segment,
-                position,
-                first,
-                next: scanner.next_offset(),
-                found_at: runtime::now(),
-            };
+            let hole = scanner.skip_hole(segment, known(position).await).await?;
             if let Some(transactions) = self.transactions.as_mut()
                 && hole.next > self.known
             {
@@ -496,7 +436,7 @@ impl LoadResult {
 fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
     let state = &mut *core.state.borrow_mut();
     for (segment, length) in result.closed {
-        if segment >= state.first_segment {
+        if segment >= state.offsets.first_segment() {
             state.closed.insert(segment, length);
         }
     }
@@ -551,7 +491,7 @@ mod tests {
 
     use super::*;
     use crate::config::{LogConfig, StoreOptions};
-    use crate::layout::Layout;
+    use crate::disk::Layout;
     use crate::log_id::LogId;
 
     /// Creates a log that has no files.
@@ -586,8 +526,9 @@ mod tests {
                 runtime::BlockingWork::new(),
             ));
             let others = shared
+                .logs
                 .producer_loads
-                .acquire(shared.producer_loads.capacity());
+                .acquire(shared.logs.producer_loads.capacity());
             let others = others.await;
             let (crowded, plain) = (log(1, true), log(2, false));
             let loading = {
@@ -602,8 +543,8 @@ mod tests {
             drop(others);
             loading.await.unwrap();
             assert_eq!(crowded.state.borrow().load_state, LoadState::Loaded);
-            let free = shared.producer_loads.available();
-            assert_eq!(free, shared.producer_loads.capacity());
+            let free = shared.logs.producer_loads.available();
+            assert_eq!(free, shared.logs.producer_loads.capacity());
         }
     );
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use runtime::{File, FileReader, OpenMode, Permit, Semaphore};
 use types::{Incarnation, Offset};
 
-use crate::layout::{Layout, segment_name};
+use super::layout::{Layout, segment_name};
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 
@@ -56,6 +56,8 @@ struct State {
 pub(crate) struct OpenFiles {
     /// Incremented whenever a path may refer to a different file than before.
     changes: Cell<u64>,
+    /// The number of files that compaction has created in this run.
+    compacted: Cell<u32>,
     regular: Semaphore,
     spare: Semaphore,
     state: RefCell<State>,
@@ -66,6 +68,7 @@ impl OpenFiles {
         let count_max = u64::try_from(count_max.max(1)).unwrap_or(u64::MAX);
         Self {
             changes: Cell::new(0),
+            compacted: Cell::new(0),
             regular: Semaphore::new(count_max),
             spare: Semaphore::new(SPARE_FILES),
             state: RefCell::default(),
@@ -133,6 +136,12 @@ impl OpenFiles {
             runtime::sync_dir(&directory).await?;
         }
         Ok(file)
+    }
+
+    /// Returns a number for a compacted file that is unique across all runs.
+    pub(crate) fn next_number(&self, layout: &Layout) -> u64 {
+        self.compacted.update(|count| count + 1);
+        u64::from(layout.run().generation) << 32 | u64::from(self.compacted.get())
     }
 
     /// Opens a file that does not belong to a segment yet.

@@ -1,31 +1,26 @@
 //! The in-memory state of one log: its offsets, its tail, and the state loaded from disk.
 //!
-//! This module does no I/O. `journal/` advances `staged`, `durable` and `acknowledged`, `segment/`
-//! advances `written` and `synced`, and `log/` moves `end`, `start` and the high watermark. After
-//! each change, [`LogState::check`] asserts the invariants of [`crate::Positions`].
+//! This module does no I/O. `offsets.rs` describes what advances each offset.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use runtime::{Permit, Semaphore, Sender, Watch};
+use runtime::{Permit, Semaphore, Sender, Synced, Watch};
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
+use super::epochs::Epochs;
+use super::offsets::{Offsets, Positions, Progress};
+use super::ranges::Ranges;
+use super::snapshot::Snapshot;
+use super::tail::{Content, SegmentPosition, Tail, TailBatch, TailSize};
 use crate::config::{Durability, LogConfig};
-use crate::displaced::Displaced;
-use crate::epochs::Epochs;
+use crate::damage::{Fault, Hole, Holes, Missing};
 use crate::error::{AppendError, Offline};
-use crate::fault::{Fault, Missing};
-use crate::frame::Entry;
-use crate::holes::{Hole, Holes};
+use crate::format::{Entry, LogEnd};
 use crate::index::IndexTail;
-use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
-use crate::positions::{Positions, Progress};
-use crate::producers::Producers;
-use crate::ranges::Ranges;
-use crate::snapshot::Snapshot;
-use crate::tail::{Content, Tail, TailBatch, TailSize};
+use crate::producers::{Displaced, Producers};
 use crate::transactions::{Summaries, Transactions};
 
 /// One log, shared by all tasks of its shard.
@@ -49,15 +44,6 @@ pub(crate) struct LogCore {
     pub(crate) segments_lock: Semaphore,
     pub(crate) state: RefCell<LogState>,
     pub(crate) fault: RefCell<Option<Fault>>,
-}
-
-/// A byte position in one of a log's segments.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentPosition {
-    /// The segment's base offset.
-    pub(crate) segment: Offset,
-    /// The number of bytes from the start of the segment.
-    pub(crate) position: u64,
 }
 
 /// The active segment, and the position of the next append in it.
@@ -232,19 +218,7 @@ pub(crate) struct LogState {
     pub(crate) tail: Tail,
     pub(crate) active: Active,
 
-    /// The log start offset that deletions and truncations work from. It may not be durable yet.
-    pub(crate) start: Offset,
-    /// The log start offset that survives a restart. Only this one is visible to callers.
-    pub(crate) durable_start: Offset,
-    pub(crate) first_segment: Offset,
-    pub(crate) synced: Offset,
-    pub(crate) written: Offset,
-    pub(crate) staged: Offset,
-    pub(crate) durable: Offset,
-    pub(crate) acknowledged: Offset,
-    pub(crate) end: Offset,
-    /// The high watermark of a replicated log. With `None`, the high watermark is `acknowledged`.
-    pub(crate) replicated_watermark: Option<Offset>,
+    pub(crate) offsets: Offsets,
 
     /// The file position of `written`.
     pub(crate) written_at: SegmentPosition,
@@ -355,9 +329,9 @@ impl LogCore {
     /// Panics if all batches are staged.
     pub(crate) fn next_to_stage(&self) -> (TailBatch, Offset) {
         let state = self.state.borrow();
-        let next = state.tail.from(state.staged).next();
+        let next = state.tail.from(state.offsets.staged()).next();
         let next = next.expect("a batch is waiting to be staged").clone();
-        (next, state.staged)
+        (next, state.offsets.staged())
     }
 
     /// Takes the log offline permanently and wakes its waiters.
@@ -376,44 +350,31 @@ impl LogCore {
         }
     }
 
-    /// Advances `durable` after a sync that covers everything below `end`.
+    /// Records how far the journal had the log when it was written or synced.
     ///
-    /// A sync from before a truncation is ignored, because those offsets now hold different
-    /// records.
-    pub(crate) fn journal_synced(&self, end: Offset, truncations: u32) {
-        let moved = {
-            let mut state = self.state.borrow_mut();
-            if state.truncations != truncations {
-                return;
-            }
-            state.durable = state.durable.max(end);
-            state.acknowledged = state.acknowledged.max(end);
-            state.check();
-            state.progress()
-        };
-        self.publish(moved);
+    /// A chunk from before a truncation is ignored, because its offsets now hold different records.
+    pub(crate) fn journaled(&self, end: Offset, truncations: u32, synced: Synced) {
+        if self.state.borrow().truncations == truncations {
+            self.update(|state| match synced {
+                Synced::Yes => state.offsets.advance_durable(end),
+                Synced::No | Synced::Cached => state.offsets.advance_acknowledged(end),
+            });
+        }
     }
 
-    /// Advances `acknowledged` after a write without a sync.
-    pub(crate) fn journal_written(&self, end: Offset, truncations: u32) {
-        let moved = {
-            let mut state = self.state.borrow_mut();
-            if state.truncations != truncations {
-                return;
-            }
-            state.acknowledged = state.acknowledged.max(end);
-            state.check();
-            state.progress()
-        };
-        self.publish(moved);
+    /// Changes the state, and publishes the resulting progress.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut LogState) -> T) -> T {
+        let result = change(&mut self.state.borrow_mut());
+        self.publish();
+        result
     }
 
     /// Wakes the watchers if the progress has changed.
-    pub(crate) fn publish(&self, moved: Progress) {
+    pub(crate) fn publish(&self) {
         let known = self.progress.get();
         let moved = Progress {
             offline: known.offline,
-            ..moved
+            ..self.state.borrow().progress()
         };
         if known != moved {
             self.progress.set(moved);
@@ -424,12 +385,9 @@ impl LogCore {
 impl LogState {
     /// Creates the state of a log with the end that was recovered from the journal.
     pub(crate) fn new(config: LogConfig, end: LogEnd) -> Self {
-        let at = SegmentPosition {
-            segment: end.segment,
-            position: end.position,
-        };
+        let at = SegmentPosition::new(end.segment, end.position);
         let load_state = LoadState::of(&end);
-        let state = Self {
+        Self {
             config,
             tail: Tail::default(),
             active: Active {
@@ -438,16 +396,7 @@ impl LogState {
                 is_damaged: false,
                 is_full: false,
             },
-            start: end.start,
-            durable_start: end.start,
-            first_segment: end.first_segment,
-            synced: end.next,
-            written: end.next,
-            staged: end.next,
-            durable: end.next,
-            acknowledged: end.next,
-            end: end.next,
-            replicated_watermark: end.replicated_watermark,
+            offsets: Offsets::new(&end),
             written_at: at,
             partial: None,
             direct: Direct::default(),
@@ -484,38 +433,19 @@ impl LogState {
             has_unapplied_change: false,
             tombstones_before_commit: None,
             queued: Queued::default(),
-        };
-        state.check();
-        state
-    }
-
-    /// Asserts the invariants between the offsets.
-    pub(crate) fn check(&self) {
-        assert!(self.synced <= self.written); // invariant 1
-        assert!(self.written <= self.durable); // invariant 1
-        assert!(self.durable <= self.acknowledged); // invariant 2
-        assert!(self.acknowledged <= self.staged);
-        assert!(self.staged <= self.end); // invariant 1
-        assert!(self.durable_start <= self.start);
-        assert!(self.start <= self.durable); // invariant 2
-        assert!(self.start <= self.high_watermark()); // invariant 3
-        assert!(self.high_watermark() <= self.end); // invariant 3
-    }
-
-    pub(crate) fn high_watermark(&self) -> Offset {
-        self.replicated_watermark.unwrap_or(self.acknowledged)
+        }
     }
 
     /// Returns the last stable offset, or the log start offset while it is unknown.
     #[inline]
     pub(crate) fn last_stable(&self) -> Offset {
         if !self.has_transactions() {
-            self.high_watermark()
+            self.offsets.high_watermark()
         } else if self.lacks_transactions() {
-            self.durable_start
+            self.offsets.durable_start()
         } else {
-            let stable = self.transactions.last_stable(self.high_watermark());
-            stable.max(self.durable_start)
+            let stable = self.transactions.last_stable(self.offsets.high_watermark());
+            stable.max(self.offsets.durable_start())
         }
     }
 
@@ -541,7 +471,7 @@ impl LogState {
     pub(crate) fn has_doubts(&self) -> bool {
         let ends = self.transactions.doubts().iter().map(|doubt| doubt.until);
         let mut ends = ends.chain(self.summaries.damaged_until);
-        ends.any(|until| until > self.start) || self.summaries.unscanned.is_some()
+        ends.any(|until| until > self.offsets.start()) || self.summaries.unscanned.is_some()
     }
 
     /// Returns the number of aborted transactions that are in no `.aborted` file yet.
@@ -554,7 +484,7 @@ impl LogState {
     /// always wait for one, or a power failure could lose part of a committed transaction.
     pub(crate) fn needs_sync(&self) -> bool {
         self.config.durability == Durability::Group
-            || (self.transactional_end > self.durable
+            || (self.transactional_end > self.offsets.durable()
                 && !mutants::is_on(Mutant::TransactionNotSynced))
     }
 
@@ -586,20 +516,23 @@ impl LogState {
         }
     }
 
-    pub(crate) fn progress(&self) -> Progress {
+    fn progress(&self) -> Progress {
+        let (high_watermark, last_stable) = (self.offsets.high_watermark(), self.last_stable());
+        assert!(last_stable <= high_watermark);
         Progress {
-            durable: self.durable,
-            acknowledged: self.acknowledged,
-            high_watermark: self.high_watermark(),
-            last_stable: self.last_stable(),
+            durable: self.offsets.durable(),
+            acknowledged: self.offsets.acknowledged(),
+            high_watermark,
+            last_stable,
             offline: None,
         }
     }
 
     /// Returns whether the log is empty and has been since it started at `first`.
     pub(crate) fn is_blank_at(&self, first: Offset) -> bool {
-        let is_blank = self.active.at.position == 0 && self.first_segment == self.end;
-        is_blank && self.start == first && self.end == first
+        let is_blank =
+            self.active.at.position == 0 && self.offsets.first_segment() == self.offsets.end();
+        is_blank && self.offsets.start() == first && self.offsets.end() == first
     }
 
     /// Returns whether no record below `offset` has been truncated since the truncation count was
@@ -619,7 +552,9 @@ impl LogState {
 
     /// Iterates over the holes that another replica could fill, oldest first.
     pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
-        let is_open = |hole: &&Hole| self.replicated_watermark.is_some() && hole.next > self.start;
+        let is_open = |hole: &&Hole| {
+            self.offsets.replicated_watermark().is_some() && hole.next > self.offsets.start()
+        };
         self.holes.iter().filter(is_open)
     }
 
@@ -647,15 +582,17 @@ impl LogState {
     pub(crate) fn unstaged_run(&self) -> impl Iterator<Item = &TailBatch> {
         // Stop where a pending control entry has to be inserted.
         let needed = self.controls.iter().map(|control| control.entry.needs());
-        let ahead = needed.filter(|&needed| needed > self.staged);
-        let until = ahead.min().unwrap_or(self.end);
+        let ahead = needed.filter(|&needed| needed > self.offsets.staged());
+        let until = ahead.min().unwrap_or_else(|| self.offsets.end());
         let mut first = None;
-        self.tail.from(self.staged).take_while(move |batch| {
-            let key = (batch.segment, batch.epoch);
-            first
-                .replace(key)
-                .is_none_or(|first| first == key && batch.next <= until)
-        })
+        self.tail
+            .from(self.offsets.staged())
+            .take_while(move |batch| {
+                let key = (batch.segment, batch.epoch);
+                first
+                    .replace(key)
+                    .is_none_or(|first| first == key && batch.next <= until)
+            })
     }
 
     pub(crate) fn content(&self) -> Content {
@@ -680,7 +617,7 @@ impl LogState {
     /// Returns the high watermark to journal along with the log up to `end`. It is capped, because
     /// recovery would treat a log that ends below its high watermark as damaged.
     pub(crate) fn watermark_below(&self, end: Offset) -> Option<Offset> {
-        let watermark = self.replicated_watermark;
+        let watermark = self.offsets.replicated_watermark();
         watermark.map(|watermark| {
             if mutants::is_on(Mutant::WatermarkAheadOfSync) {
                 watermark
@@ -698,14 +635,14 @@ impl LogState {
     /// Returns the offsets that are visible to callers.
     pub(crate) fn positions(&self) -> Positions {
         Positions {
-            start: self.durable_start,
-            synced: self.synced,
-            written: self.written,
-            durable: self.durable,
-            acknowledged: self.acknowledged,
-            high_watermark: self.high_watermark(),
+            start: self.offsets.durable_start(),
+            synced: self.offsets.synced(),
+            written: self.offsets.written(),
+            durable: self.offsets.durable(),
+            acknowledged: self.offsets.acknowledged(),
+            high_watermark: self.offsets.high_watermark(),
             last_stable: self.last_stable(),
-            end: self.end,
+            end: self.offsets.end(),
         }
     }
 
@@ -715,8 +652,8 @@ impl LogState {
         let released = self.tail.release_below(next);
         // A truncation may have left a gap after the last batch.
         let is_all = self.tail.start().is_none();
-        self.written = if is_all { self.end } else { next };
-        self.check();
+        let written = if is_all { self.offsets.end() } else { next };
+        self.offsets.advance_written(written);
         released
     }
 

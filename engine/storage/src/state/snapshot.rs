@@ -14,7 +14,8 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::epochs::Epochs;
+use super::epochs::Epochs;
+use crate::format::checksum;
 use crate::producers::{ProducerBatch, ProducerState, Producers};
 use crate::transactions::{StoredTransactions, Transactions};
 
@@ -25,7 +26,6 @@ const VERSION_TRANSACTIONS: u32 = 2;
 const VERSION_GAP: u32 = 3;
 
 const MAGIC: [u8; 8] = *b"rrsnap\n\0";
-const HEADER_SIZE: usize = size_of::<RawHeader>();
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -105,15 +105,6 @@ pub(crate) struct Snapshot {
     pub(crate) transactions: Transactions,
 }
 
-/// Returns the file name for a snapshot. Two names are used alternately.
-pub(crate) fn file_name(sequence: u64) -> &'static str {
-    if sequence.is_multiple_of(2) {
-        "snapshot-0"
-    } else {
-        "snapshot-1"
-    }
-}
-
 impl Snapshot {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = self.body();
@@ -141,7 +132,7 @@ impl Snapshot {
             .expect("the producers of a log are bounded")
             .into();
         raw.sequence = self.sequence.into();
-        raw.crc = crc_of(&raw, &archive).into();
+        raw.crc = checksum(0, &raw, &archive);
         [raw.as_bytes(), &archive].concat()
     }
 
@@ -149,7 +140,7 @@ impl Snapshot {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (raw, rest) = RawHeader::read_from_prefix(bytes).ok()?;
         let archive = rest.get(..usize::try_from(raw.length.get()).ok()?)?;
-        if raw.magic != MAGIC || raw.crc.get() != crc_of(&raw, archive) {
+        if raw.magic != MAGIC || raw.crc != checksum(0, &raw, archive) {
             return None;
         }
         let mut aligned = AlignedVec::<16>::with_capacity(archive.len());
@@ -243,14 +234,6 @@ fn batch_from_body(batch: &BatchBody) -> Option<ProducerBatch> {
         next: Offset::new(batch.next)?,
         timestamp: TimestampMs(batch.timestamp),
     })
-}
-
-fn crc_of(raw: &RawHeader, archive: &[u8]) -> u32 {
-    let (covered, _) = raw
-        .as_bytes()
-        .split_at_checked(HEADER_SIZE - size_of::<U32>())
-        .expect("the checksum is the last field");
-    crc32c::crc32c_append(crc32c::crc32c(covered), archive)
 }
 
 #[cfg(test)]

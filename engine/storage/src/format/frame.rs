@@ -8,7 +8,8 @@ use types::{ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::run::Sequence;
+use super::checksum::checksum;
+use super::run::Sequence;
 
 /// The size of a frame's header, in bytes.
 pub(crate) const FRAME_HEADER_SIZE: usize = size_of::<RawFrame>();
@@ -361,7 +362,8 @@ impl Frame {
         if length > 0 {
             raw.payload_crc = crc.into();
         }
-        raw.crc = frame_crc(sequence, &raw).into();
+        // This also covers the payload checksum, and is only valid for this sequence number.
+        raw.crc = checksum(sequence.crc_seed(), &raw, &[]);
         head.copy_from_slice(raw.as_bytes());
         let padding = frame_size(length) - FRAME_HEADER_SIZE - length;
         let (padding, rest) = body
@@ -377,7 +379,7 @@ impl Frame {
     /// Returns `None` unless it is a valid frame that was written with this `sequence`.
     pub(crate) fn read(sequence: Sequence, bytes: &[u8]) -> Option<(Self, &[u8], &[u8])> {
         let (raw, rest) = RawFrame::read_from_prefix(bytes).ok()?;
-        if raw.crc.get() != frame_crc(sequence, &raw) {
+        if raw.crc != checksum(sequence.crc_seed(), &raw, &[]) {
             return None;
         }
         let length = raw.payload_size();
@@ -390,20 +392,10 @@ impl Frame {
     }
 }
 
-/// Computes the header checksum, which also covers the payload checksum and is only valid for this
-/// `sequence`.
-fn frame_crc(sequence: Sequence, raw: &RawFrame) -> u32 {
-    let (covered, _) = raw
-        .as_bytes()
-        .split_at_checked(FRAME_HEADER_SIZE - size_of::<U32>())
-        .expect("the checksum is the last field");
-    crc32c::crc32c_append(sequence.crc_seed(), covered)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::{Run, Secret};
+    use crate::format::run::{Run, Secret};
 
     fn extent(size: u32) -> Extent {
         Extent {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use types::{Offset, ShardId};
 
+use crate::format::Run;
 use crate::log_id::LogId;
-use crate::run::Run;
 
 /// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";
@@ -125,6 +125,15 @@ pub(crate) fn journal_name(index: u64) -> String {
 pub(crate) fn journal_index(name: &str) -> Option<u64> {
     let index = name.strip_prefix("journal-")?.parse().ok()?;
     (journal_name(index) == name).then_some(index)
+}
+
+/// Returns the file name for a snapshot. Two names are used alternately.
+pub(crate) fn snapshot_name(sequence: u64) -> &'static str {
+    if sequence.is_multiple_of(2) {
+        "snapshot-0"
+    } else {
+        "snapshot-1"
+    }
 }
 
 #[cfg(test)]

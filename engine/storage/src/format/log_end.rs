@@ -1,13 +1,8 @@
 //! The end of a log, as the journal records it.
 
-use std::io;
-use std::path::Path;
-
-use runtime::{File, OpenMode};
 use types::{Incarnation, LeaderEpoch, Offset};
 
-use crate::frame::{Entry, Extent};
-use crate::layout::segment_name;
+use super::frame::{Entry, Extent};
 use crate::mutants::{self, Mutant};
 
 /// The state that the journal keeps for each log, which is enough to append to the log without
@@ -92,18 +87,6 @@ impl LogEnd {
     /// Returns whether the log has a non-empty segment once its journal is replayed.
     pub(crate) fn has_files(&self) -> bool {
         self.position > 0 || self.segment > self.first_segment
-    }
-
-    /// Truncates the last segment in `directory` to its exact length, as if it had been rolled.
-    pub(crate) async fn seal_last_segment(&self, directory: &Path) -> io::Result<()> {
-        let path = directory.join(segment_name(self.segment));
-        if self.position > 0 && runtime::exists(&path).await? {
-            let file = File::open(&path, OpenMode::Existing).await?;
-            file.set_len(self.position).await?;
-            file.sync_data().await?;
-            file.close().await?;
-        }
-        Ok(())
     }
 
     /// Applies a journal entry.

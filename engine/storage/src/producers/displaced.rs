@@ -9,7 +9,7 @@ use record::Producer;
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{Offset, ProducerEpoch, ProducerId};
 
-use crate::producers::{ProducerBatch, Producers};
+use super::table::{ProducerBatch, Producers};
 
 /// The maximum number of displaced batches per log. A truncation reads any others from the log.
 const DISPLACED_MAX: usize = 256;

@@ -1,0 +1,122 @@
+//! File system helpers: operations that name their path in errors or tolerate a missing one, and
+//! block-aligned writes.
+
+use std::io;
+use std::path::Path;
+
+use runtime::{AlignedBuffer, File, OpenMode};
+use types::size::{block_ceil, block_floor};
+use types::{BLOCK_SIZE, ByteCount};
+
+use crate::error::Error;
+
+pub(crate) async fn exists(path: &Path) -> Result<bool, Error> {
+    let done = runtime::exists(path).await;
+    done.map_err(Error::io("lookup", path))
+}
+
+pub(crate) async fn list_dir(path: &Path) -> Result<Vec<runtime::DirEntry>, Error> {
+    let done = runtime::list_dir(path).await;
+    done.map_err(Error::io("listing", path))
+}
+
+pub(crate) async fn create_dir_all(path: &Path) -> Result<(), Error> {
+    let done = runtime::create_dir_all(path).await;
+    done.map_err(Error::io("creation", path))
+}
+
+pub(crate) async fn sync_dir(path: &Path) -> Result<(), Error> {
+    let done = runtime::sync_dir(path).await;
+    done.map_err(Error::io("sync", path))
+}
+
+pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> Result<Vec<u8>, Error> {
+    let done = runtime::read_file(path, size_max).await;
+    done.map_err(Error::io("read", path))
+}
+
+pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> Result<(), Error> {
+    let done = runtime::write_file_durably(path, content).await;
+    done.map_err(Error::io("write", path))
+}
+
+pub(crate) async fn remove_file(path: &Path) -> Result<(), Error> {
+    let done = runtime::remove_file(path).await;
+    done.map_err(Error::io("removal", path))
+}
+
+/// Removes a file if it exists.
+pub(crate) async fn remove_if_there(path: &Path) -> io::Result<()> {
+    unless_missing(runtime::remove_file(path).await)
+}
+
+/// Syncs a directory if it exists.
+pub(crate) async fn sync_if_there(directory: &Path) -> io::Result<()> {
+    unless_missing(runtime::sync_dir(directory).await)
+}
+
+/// Lists a directory, treating a missing one as empty.
+pub(crate) async fn list_if_there(directory: &Path) -> io::Result<Vec<runtime::DirEntry>> {
+    unless_missing(runtime::list_dir(directory).await)
+}
+
+/// Removes the files of a directory whose names match, without syncing it.
+pub(crate) async fn remove_matching(
+    directory: &Path,
+    matches: impl Fn(&str) -> bool,
+) -> io::Result<()> {
+    for entry in list_if_there(directory).await? {
+        if matches(&entry.name) {
+            remove_if_there(&directory.join(&entry.name)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a whole file, or returns `None` if it does not exist.
+pub(crate) async fn read_if_there(path: &Path, size_max: ByteCount) -> io::Result<Option<Vec<u8>>> {
+    unless_missing(runtime::read_file(path, size_max).await.map(Some))
+}
+
+/// Turns a `NotFound` error into success.
+pub(crate) fn unless_missing<T: Default>(done: io::Result<T>) -> io::Result<T> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        other => other,
+    }
+}
+
+/// Truncates a file to `size`, pads the last block with zeros, and syncs it.
+pub(crate) async fn truncate_file(file: &File, size: u64) -> io::Result<()> {
+    let floor = block_floor(size);
+    let kept = ByteCount(size - floor).as_usize();
+    file.set_len(block_ceil(size)).await?;
+    if kept > 0 {
+        let block = file
+            .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
+            .await?;
+        let (before, after) = block
+            .split_at_checked(kept)
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        if after.iter().any(|&byte| byte != 0) {
+            file.write_at(padded(before), floor).await?;
+        }
+    }
+    file.sync_data().await
+}
+
+/// Overwrites the beginning of a file or creates it, without a sync.
+pub(crate) async fn write_unsynced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let file = File::open(path, OpenMode::Create).await?;
+    file.write_at(padded(bytes), 0).await?;
+    file.close().await
+}
+
+/// Copies bytes into a buffer that is padded with zeros to whole blocks.
+pub(crate) fn padded(bytes: &[u8]) -> AlignedBuffer {
+    let size = ByteCount(block_ceil(ByteCount::of(bytes).0));
+    AlignedBuffer::filled(size.as_usize(), |buffer| {
+        buffer.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
+        bytes.len()
+    })
+}

@@ -1,0 +1,11 @@
+//! The on-disk structures that the journal, recovery and the logs have in common.
+
+mod checksum;
+mod frame;
+mod log_end;
+mod run;
+
+pub(crate) use checksum::checksum;
+pub(crate) use frame::{Entry, Extent, Frame, frame_size};
+pub use log_end::LogEnd;
+pub(crate) use run::{Run, Secret, Sequence};

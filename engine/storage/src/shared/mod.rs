@@ -1,0 +1,12 @@
+//! The state that all tasks of a store share.
+
+mod aborted;
+pub(crate) mod health;
+mod log_counts;
+mod logs;
+mod parts;
+mod queues;
+mod tails;
+mod writes;
+
+pub(crate) use parts::Shared;

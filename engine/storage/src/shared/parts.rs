@@ -1,0 +1,235 @@
+//! The parts that all tasks of a store share, and the operations that span several of them.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::fmt;
+use std::io;
+use std::rc::Rc;
+
+use runtime::{BlockingWork, Watch};
+use types::{Offset, ShardId};
+
+use super::logs::Logs;
+use super::queues::Queues;
+use super::tails::Tails;
+use super::writes::Writes;
+use crate::config::StoreOptions;
+use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
+use crate::error::Offline;
+use crate::index::IndexCache;
+use crate::metrics::StoreMetrics;
+use crate::scheduling::LINGER_BYTES_MAX;
+use crate::state::{LogCore, TailSize};
+
+/// The state of a shard's store, except for its tasks and its journal.
+pub(crate) struct Shared {
+    pub(crate) layout: Layout,
+    pub(crate) shard: ShardId,
+    pub(crate) options: StoreOptions,
+    pub(crate) counters: RefCell<StoreMetrics>,
+    pub(crate) blocking_work: BlockingWork,
+    pub(crate) files: OpenFiles,
+    pub(crate) indexes: IndexCache,
+    pub(crate) reads: ReadBuffers,
+    pub(crate) space: Space,
+    pub(crate) logs: Logs,
+    pub(crate) tails: Tails,
+    pub(crate) queues: Queues,
+    pub(crate) writes: Writes,
+    status: Status,
+}
+
+/// Whether the store accepts work, and the signals for tasks that wait for that to change.
+struct Status {
+    offline: Watch<Option<Offline>>,
+    /// A human-readable reason why the store is offline.
+    reason: OnceCell<String>,
+    is_closing: Cell<bool>,
+    unblocked: Watch<u64>,
+    faults: Watch<u64>,
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared")
+            .field("shard", &self.shard)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(
+        layout: Layout,
+        shard: ShardId,
+        options: StoreOptions,
+        blocking_work: BlockingWork,
+    ) -> Self {
+        Self {
+            counters: RefCell::default(),
+            files: OpenFiles::new(options.open_files_max),
+            indexes: IndexCache::new(options.index_cache_size_max),
+            space: Space::new(layout.reserve(shard), options.reserve_size),
+            blocking_work,
+            reads: ReadBuffers::new(options.read_buffers_max),
+            logs: Logs::new(&options),
+            tails: Tails::new(&options),
+            queues: Queues::new(),
+            writes: Writes::new(&options),
+            status: Status {
+                offline: Watch::new(None),
+                reason: OnceCell::new(),
+                is_closing: Cell::new(false),
+                unblocked: Watch::new(0),
+                faults: Watch::new(0),
+            },
+            layout,
+            shard,
+            options,
+        }
+    }
+
+    /// Fails if the store is offline.
+    pub(crate) fn check_online(&self) -> Result<(), Offline> {
+        self.status.offline.get().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the store is offline, and returns the reason.
+    pub(crate) async fn until_offline(&self) -> Offline {
+        let why = self.status.offline.wait_until(Option::is_some).await;
+        why.expect("a store never comes back online")
+    }
+
+    /// Returns a human-readable reason why the store is offline.
+    pub(crate) fn offline_reason(&self) -> Option<String> {
+        self.status.reason.get().cloned()
+    }
+
+    /// Runs file operations for a log, and retries while the disk is full. Accepted batches are
+    /// safe in the journal meanwhile.
+    ///
+    /// Fails if the log is offline. Any other error takes the log or the store offline, and so does
+    /// a disk that is still full when the store closes.
+    pub(crate) async fn retry_while_full<T>(
+        &self,
+        core: &LogCore,
+        what: &str,
+        work: impl AsyncFn() -> io::Result<T>,
+    ) -> Result<T, Offline> {
+        let should_abort = || self.is_closing() || core.check_online().is_err();
+        let done = self.space.retry_while_full(should_abort, work).await;
+        done.map_err(|error| match core.check_online() {
+            Err(why) => why,
+            Ok(()) => self.fail_log(core, what, &error),
+        })
+    }
+
+    /// Takes the whole store offline after a failed write or sync, which is never retried.
+    pub(crate) fn fail(&self, what: &str, error: &io::Error) -> Offline {
+        self.take_offline(Offline::Failed, format!("{what}: {error}"))
+    }
+
+    /// Takes the whole store offline permanently.
+    pub(crate) fn take_offline(&self, why: Offline, reason: String) -> Offline {
+        if let Err(known) = self.check_online() {
+            return known;
+        }
+        if why == Offline::Failed {
+            let directory = self.layout.path().display();
+            tracing::debug!(shard = %self.shard, %directory, reason, "the data directory is offline");
+        }
+        self.status.reason.get_or_init(|| reason);
+        self.status.offline.set(Some(why));
+        for log in self.logs.all() {
+            log.take_offline(why);
+        }
+        self.notify_fault();
+        self.queues.pending.wake();
+        self.queues.backlog.wake();
+        self.queues.write_outs.wake();
+        self.queues.direct_writes.wake();
+        self.notify_unblocked();
+        why
+    }
+
+    /// Rejects further appends and lets the tasks drain.
+    pub(crate) fn begin_close(&self) {
+        self.status.is_closing.set(true);
+        self.queues.pending.wake();
+        self.queues.backlog.wake();
+        self.queues.write_outs.wake();
+        self.notify_unblocked();
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.status.is_closing.get()
+    }
+
+    /// Queues a log's next batch for a direct write.
+    pub(crate) fn enqueue_direct(&self, core: &Rc<LogCore>) {
+        let queued = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
+        if !queued {
+            self.writes.begin_direct();
+            self.queues.direct_writes.push(Rc::clone(core));
+        }
+    }
+
+    /// Ends a direct write, and queues the log so that the next round journals it.
+    pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
+        core.state.borrow_mut().direct.is_writing = false;
+        self.writes.end_direct();
+        let urgency = if self.writes.expects_direct_frames() {
+            0
+        } else {
+            LINGER_BYTES_MAX
+        };
+        self.queues.enqueue_pending(core, urgency);
+    }
+
+    /// Returns whether the store is closing and has nothing left to journal.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.is_closing() && self.queues.pending.is_empty() && !self.writes.has_direct()
+    }
+
+    /// Accounts for batches removed from a log's tail.
+    pub(crate) fn release_tail(&self, size: TailSize) {
+        self.tails.release(size);
+        self.notify_unblocked();
+    }
+
+    /// Wakes the tasks that are waiting to retry an append.
+    pub(crate) fn notify_unblocked(&self) {
+        self.status.unblocked.update(|changes| *changes += 1);
+    }
+
+    /// Completes once an append that failed as busy may succeed.
+    pub(crate) fn unblocked(&self) -> impl Future<Output = u64> {
+        self.status.unblocked.changed()
+    }
+
+    pub(crate) fn notify_fault(&self) {
+        self.status.faults.update(|count| *count += 1);
+    }
+
+    /// Completes once a log has a new fault, or the store goes offline.
+    pub(crate) fn faults_changed(&self) -> impl Future<Output = u64> {
+        self.status.faults.changed()
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut StoreMetrics)) {
+        change(&mut self.counters.borrow_mut());
+    }
+
+    /// Opens an existing segment of a log.
+    pub(crate) async fn open_segment(
+        &self,
+        core: &LogCore,
+        segment: Offset,
+    ) -> io::Result<Rc<SegmentFile>> {
+        self.files.open(&self.layout, &core.id, segment).await
+    }
+
+    /// Drops the cached file and index of a segment.
+    pub(crate) fn evict_segment(&self, core: &LogCore, segment: Offset) {
+        self.files.evict(core.id.incarnation, Some(segment));
+        self.indexes.remove(core.id.incarnation, segment);
+    }
+}

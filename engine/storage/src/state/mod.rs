@@ -1,0 +1,20 @@
+//! The in-memory state of one log. This module does no I/O.
+
+mod epochs;
+mod log_core;
+mod offsets;
+mod ranges;
+mod snapshot;
+mod tail;
+
+pub use epochs::EpochEnd;
+pub(crate) use epochs::Epochs;
+pub(crate) use log_core::{
+    Appends, Control, DirectRun, EXCLUSIVE_PERMITS, LoadState, LogCore, LogState, RollBase,
+    WaitingSnapshot,
+};
+pub(crate) use offsets::Offsets;
+pub use offsets::{Positions, Progress, Watermark};
+pub(crate) use ranges::Ranges;
+pub(crate) use snapshot::Snapshot;
+pub(crate) use tail::{Content, Recent, SegmentPosition, TailBatch, TailSize, copy_batch};
