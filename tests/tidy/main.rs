@@ -241,7 +241,7 @@ fn secrets_are_compared_in_constant_time() {
         ("net/sasl/src/plain.rs", "fn verify(", ".ct_eq("),
         ("net/sasl/src/scram.rs", "fn matches(", ".ct_eq("),
         ("net/sasl/src/scram.rs", "fn accepts(", ".ct_eq("),
-        ("net/peer/src/secret.rs", "fn accepts(", ".verify_slice("),
+        ("net/peer/src/secret.rs", "fn accepts(", "hmac::verify("),
     ];
     for (path, function, comparison) in checks {
         let text = fs::read_to_string(root().join(path)).unwrap();

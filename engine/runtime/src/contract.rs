@@ -177,7 +177,23 @@ pub enum Outcome {
     },
 }
 
+impl Outcome {
+    pub fn ok(detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self::Ok { detail }
+    }
+
+    pub fn failed(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        let (what, fix) = (what.into(), fix.into());
+        Self::Failed { what, fix }
+    }
+}
+
 impl Check {
+    pub fn new(name: &'static str, outcome: Outcome) -> Self {
+        Self { name, outcome }
+    }
+
     pub fn is_ok(&self) -> bool {
         matches!(self.outcome, Outcome::Ok { .. })
     }

@@ -72,10 +72,7 @@ pub fn check_data_dir(path: &Path) -> Check {
     let outcome = crate::uring::direct_io(path);
     #[cfg(not(feature = "uring"))]
     let outcome = without_uring(&format!("serve {}", path.display()));
-    Check {
-        name: "direct I/O",
-        outcome,
-    }
+    Check::new("direct I/O", outcome)
 }
 
 #[cfg(not(feature = "uring"))]

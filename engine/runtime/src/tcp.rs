@@ -101,32 +101,26 @@ impl Accepted {
     pub fn into_connection(self) -> io::Result<Connection> {
         let (peer, local) = (self.peer_addr(), self.local_addr());
         let (unread, encrypted) = (self.unread, self.encrypted);
-        match self.backend {
+        let (read, write) = match self.backend {
             #[cfg(feature = "uring")]
             AcceptedBackend::Uring(accepted) => {
                 let (read, write) = accepted.into_halves()?;
-                Ok(Connection {
-                    peer,
-                    local,
-                    unread,
-                    encrypted,
-                    read: ReadBackend::Uring(read),
-                    write: WriteBackend::Uring(write),
-                })
+                (ReadBackend::Uring(read), WriteBackend::Uring(write))
             }
             #[cfg(feature = "sim")]
             AcceptedBackend::Sim(accepted) => {
                 let (read, write) = accepted.into_halves()?;
-                Ok(Connection {
-                    peer,
-                    local,
-                    unread,
-                    encrypted,
-                    read: ReadBackend::Sim(read),
-                    write: WriteBackend::Sim(write),
-                })
+                (ReadBackend::Sim(read), WriteBackend::Sim(write))
             }
-        }
+        };
+        Ok(Connection {
+            peer,
+            local,
+            unread,
+            encrypted,
+            read,
+            write,
+        })
     }
 
     /// Converts the connection to a blocking stream for use outside the shards, discarding any

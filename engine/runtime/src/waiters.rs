@@ -67,3 +67,12 @@ impl Woken {
         }
     }
 }
+
+/// Stores the waker of the task that is being polled, without cloning it if it is already there.
+#[inline]
+pub(crate) fn store_waker(slot: &mut Option<Waker>, context: &Context<'_>) {
+    match slot {
+        Some(waker) => waker.clone_from(context.waker()),
+        None => *slot = Some(context.waker().clone()),
+    }
+}

@@ -1,5 +1,6 @@
 //! Basic types shared by all of riverrun: identifiers, offsets, times, sizes, limits and error
-//! codes.
+//! codes. It also has the two encodings that several layers read: Kafka's primitive types and Java's
+//! properties files.
 //!
 //! The crate depends only on `bytes`, and has no `unsafe`, no clock and no I/O. Numbers with
 //! different meanings get different types, so the compiler catches mix-ups.
@@ -14,6 +15,8 @@ pub mod marker;
 pub mod mutants;
 pub mod name;
 pub mod offset;
+pub mod primitive;
+pub mod properties;
 pub mod quantity;
 pub mod quorum;
 pub mod size;

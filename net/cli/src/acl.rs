@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use types::ErrorCode;
 use wire::messages::{create_acls, delete_acls, describe_acls};
 
-use crate::args::{Bootstrap, OutputFormat};
+use crate::args::Common;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::output::Report;
@@ -24,7 +24,7 @@ use crate::table::{Align, Table, escape_control};
 const ANY: i8 = 1;
 
 pub(crate) fn run(command: &Acl) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
+    let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
         AclAction::List {
             resources,
@@ -34,7 +34,7 @@ pub(crate) fn run(command: &Acl) -> Result<(), Failure> {
         AclAction::Remove(rules) => remove(&mut cluster, &rules.expand()?)?,
         AclAction::Test(question) => {
             let (report, is_allowed) = test(&mut cluster, question)?;
-            report.print(command.output)?;
+            report.print(command.common.output)?;
             return if is_allowed {
                 Ok(())
             } else {
@@ -42,7 +42,7 @@ pub(crate) fn run(command: &Acl) -> Result<(), Failure> {
             };
         }
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 fn list(
@@ -72,16 +72,9 @@ fn list(
     for rule in &rules {
         table.row(cells(rule).map(str::to_owned));
     }
-    let text = if rules.is_empty() {
-        "no ACLs; add one: riverrun acl add --principal NAME --operation read --topic NAME\n"
-            .to_owned()
-    } else {
-        table.to_string()
-    };
-    Ok(Report {
-        text,
-        json: rules.into_iter().map(to_json).collect(),
-    })
+    let rows = rules.into_iter().map(to_json).collect();
+    let hint = "no ACLs; add one: riverrun acl add --principal NAME --operation read --topic NAME";
+    Ok(Report::list(&table, rows, hint))
 }
 
 /// Returns all ACLs of the cluster.
@@ -310,10 +303,7 @@ pub(crate) struct Acl {
     #[command(subcommand)]
     action: AclAction,
     #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    output: OutputFormat,
+    common: Common,
 }
 
 #[derive(Debug, Subcommand)]

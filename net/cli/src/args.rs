@@ -27,6 +27,17 @@ pub(crate) struct Bootstrap {
     pub(crate) command_config: Option<PathBuf>,
 }
 
+/// The options of a command whose subcommands query or change a cluster.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Common {
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text", global = true)]
+    pub(crate) output: OutputFormat,
+}
+
 /// The format of a command's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {

@@ -13,10 +13,7 @@ const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
 /// Checks every port that uses TLS.
 pub(crate) fn check_certificates(config: &NodeConfig) -> Vec<Check> {
     let mut checks = Vec::new();
-    let check = |outcome| Check {
-        name: "certificate",
-        outcome,
-    };
+    let check = |outcome| Check::new("certificate", outcome);
     for loaded in Certificates::load_each(config) {
         match loaded {
             Ok(listener) => {
@@ -41,8 +38,7 @@ fn judge(config: &NodeConfig, listener: &ListenerTls) -> Outcome {
         own.subject
     );
     if let Some((problem, fix)) = problem(&current, host(config, listener)) {
-        let (what, fix) = (format!("{subject} {problem}"), fix.to_owned());
-        return Outcome::Failed { what, fix };
+        return Outcome::failed(format!("{subject} {problem}"), fix);
     }
     let needs = match current.unknown_issuer() {
         Some(issuer) => {
@@ -105,10 +101,7 @@ fn expiring(listener: &ListenerTls) -> Vec<Check> {
     let warning = |it: &tls::Certificate| {
         let (name, subject, time) = (&listener.name, &it.subject, format_time(it.not_after));
         let detail = format!("listener {name}: the certificate of {subject:?} expires at {time}");
-        Check {
-            name: EXPIRY,
-            outcome: Outcome::Ok { detail },
-        }
+        Check::new(EXPIRY, Outcome::ok(detail))
     };
     soon.map(warning).collect()
 }

@@ -72,6 +72,14 @@ pub(crate) fn options(target: &Target) -> Result<ClusterOptions, Failure> {
     })
 }
 
+/// Returns the error code with which a broker has refused a request.
+pub(crate) fn refusal_code(error: &Error) -> Option<ErrorCode> {
+    match error {
+        Error::Refused { refusal, .. } => refusal.known(),
+        _ => None,
+    }
+}
+
 /// Formats a client error as one line.
 pub(crate) fn describe_error(error: &Error) -> String {
     let Error::Unreachable { address, source } = error else {
@@ -198,14 +206,11 @@ pub(crate) fn check_faults(
 /// Replaces a storage or corruption error with the broker's fault report, if there is one, because
 /// the report names the file and the cause.
 pub(crate) fn with_fault_details(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
-    let is_unreadable = match failure.downcast_ref() {
-        Some(Error::Refused { refusal, .. }) => matches!(
-            refusal.known(),
-            Some(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)
-        ),
-        _ => false,
-    };
-    if !is_unreadable {
+    let code = failure.downcast_ref().and_then(refusal_code);
+    if !matches!(
+        code,
+        Some(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)
+    ) {
         return failure;
     }
     let partitions = partitions_of(cluster, topic);
@@ -217,14 +222,10 @@ pub(crate) fn with_fault_details(cluster: &mut Cluster, topic: &str, failure: Fa
 
 /// Adds a hint to the error if it means that the topic does not exist.
 pub(crate) fn topic_error(name: &str, error: Error) -> Failure {
-    match &error {
-        Error::Refused { refusal, .. }
-            if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) =>
-        {
-            format!("there is no topic {name}; see: riverrun topic list").into()
-        }
-        _ => error.into(),
+    if refusal_code(&error) == Some(ErrorCode::UnknownTopicOrPartition) {
+        return format!("there is no topic {name}; see: riverrun topic list").into();
     }
+    error.into()
 }
 
 /// Returns the partitions of a topic according to the cached metadata.
@@ -238,10 +239,9 @@ pub(crate) fn partitions_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey>
 
 /// Returns the nodes that lead at least one partition of the topic.
 fn leaders(cluster: &Cluster, topic: &str) -> BTreeSet<NodeId> {
-    let metadata = cluster.metadata();
-    let partitions = metadata.topics.get(topic).map(|topic| &topic.partitions);
-    let partitions = partitions.into_iter().flatten();
-    partitions
-        .filter_map(|partition| metadata.leader(topic, partition.index))
+    let leader = |(_, index): PartitionKey| cluster.metadata().leader(topic, index);
+    partitions_of(cluster, topic)
+        .into_iter()
+        .filter_map(leader)
         .collect()
 }

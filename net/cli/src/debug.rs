@@ -15,13 +15,14 @@ use client::blocking::{Cluster, wall_clock};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use crate::admin_port::AdminClient;
 use crate::args::Bootstrap;
 use crate::config::load;
 use crate::connect::connect;
 use crate::failure::{Failure, print_stderr};
-use crate::output::Stdout;
+use crate::output::print;
 use crate::top::admin_addresses;
-use crate::{http, port_owner, web};
+use crate::{console, port_owner};
 
 /// Subcommands of `riverrun debug`.
 #[derive(Debug, Subcommand)]
@@ -90,16 +91,14 @@ pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
     print_stderr("inspecting this machine");
     add_machine(&mut archive, command)?;
     let missing = archive.finish()?;
-    let mut stdout = Stdout::open()?;
     if !missing.is_empty() {
         print_stderr(&format!("could not collect:\n{}", missing.trim_end()));
     }
-    stdout.line(path.display())?;
-    Ok(stdout.flush()?)
+    Ok(print(format!("{}\n", path.display()))?)
 }
 
 fn query_json(cluster: Cluster, query: &ConsoleQuery) -> Result<String, Failure> {
-    let document = web::execute_query(cluster, query)?;
+    let document = console::execute_query(cluster, query)?;
     Ok(serde_json::to_string_pretty(&document)?)
 }
 
@@ -243,7 +242,7 @@ fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()
         Ok(nodes) => nodes,
         Err(error) => return archive.add_result("nodes", Err::<&[u8], _>(error)),
     };
-    let client = http::AdminClient::of(cluster);
+    let client = AdminClient::of(cluster);
     let mut add = |pages: &[(&str, &str)]| -> std::io::Result<()> {
         for (node, address) in &nodes {
             for (page, name) in pages {

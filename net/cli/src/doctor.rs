@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -17,9 +17,7 @@ use broker::node::descriptors;
 use broker::rpc::{CallError, ClusterSettings, Dialer, RpcClient};
 use controller::Image;
 use peer::Identity;
-use runtime::{
-    AlignedBuffer, Check, Chunk, File, LaunchOptions, Listener, Mesh, OpenMode, Outcome, Queue,
-};
+use runtime::{AlignedBuffer, Check, Chunk, File, Listener, OpenMode, Outcome, Queue};
 use types::{BLOCK_SIZE, ByteCount, NodeId};
 use wire::cluster::calls::NodeStatus;
 
@@ -30,6 +28,7 @@ use crate::failure::{Failure, OutputError};
 use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
 use crate::secret_files::{self, PERMISSIONS};
+use crate::shard::on_shard;
 
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
@@ -124,10 +123,8 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
         }
         checks.push(check);
         checks.extend(check_discard(path));
-        checks.extend(unknown_logs_notice(path).map(|detail| Check {
-            name: "unknown logs",
-            outcome: Outcome::Ok { detail },
-        }));
+        let notice = unknown_logs_notice(path).map(Outcome::ok);
+        checks.extend(notice.map(|it| Check::new("unknown logs", it)));
     }
     if can_start {
         checks.extend(check_nodes(&config)?);
@@ -168,11 +165,7 @@ fn check_discard(path: &Path) -> Option<Check> {
          with nodiscard and enable fstrim.timer",
         point.display()
     );
-    let outcome = Outcome::Ok { detail };
-    Some(Check {
-        name: DISCARD,
-        outcome,
-    })
+    Some(Check::new(DISCARD, Outcome::ok(detail)))
 }
 
 fn is_warning(check: &Check) -> bool {
@@ -197,11 +190,7 @@ fn check_ownership(path: &Path) -> Check {
     };
     let Some(first) = denied.first() else {
         let detail = format!("all files in {} are accessible", path.display());
-        let outcome = Outcome::Ok { detail };
-        return Check {
-            name: NAME,
-            outcome,
-        };
+        return Check::new(NAME, Outcome::ok(detail));
     };
     let others = match denied.len() {
         1 => String::new(),
@@ -218,23 +207,14 @@ fn measurement_failed(error: &dyn std::error::Error) -> Check {
 }
 
 fn failed(name: &'static str, what: String, fix: &str) -> Check {
-    let fix = fix.to_owned();
-    let outcome = Outcome::Failed { what, fix };
-    Check { name, outcome }
+    Check::new(name, Outcome::failed(what, fix))
 }
 
 fn measure(directories: &[PathBuf]) -> Result<Vec<Measurement>, Failure> {
-    let result = Arc::new(Mutex::new(None));
-    let (shared, directories) = (Arc::clone(&result), directories.to_vec());
-    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
-        let (shared, directories) = (Arc::clone(&shared), directories.clone());
-        async move {
-            let measured = measure_on_shard(&directories).await;
-            *shared.lock().expect("the lock is not poisoned") = Some(measured);
-        }
-    })?;
-    let measured = result.lock().expect("the lock is not poisoned").take();
-    Ok(measured.expect("the shard stores its result before it exits")?)
+    let directories = directories.to_vec();
+    Ok(on_shard(async move || {
+        measure_on_shard(&directories).await
+    })??)
 }
 
 async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<Vec<Measurement>> {
@@ -370,17 +350,8 @@ fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
         return Ok(Vec::new());
     };
     let (settings, own) = (Arc::new(settings), config.node_id);
-    let result = Arc::new(Mutex::new(Vec::new()));
-    let shared = Arc::clone(&result);
-    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
-        let (settings, shared) = (Arc::clone(&settings), Arc::clone(&shared));
-        async move {
-            let checks = query_voters(settings, own).await;
-            *shared.lock().unwrap_or_else(PoisonError::into_inner) = checks;
-        }
-    })?;
-    let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(std::mem::take(&mut *result))
+    let query = async move || query_voters(Arc::clone(&settings), own).await;
+    Ok(on_shard(query)?)
 }
 
 async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
@@ -396,10 +367,7 @@ async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check>
     let queries = others.map(async |voter| {
         let response = calls.call(voter.node, &own_status(), STATUS_TIMEOUT).await;
         let location = format!("node {} at {}", voter.node, voter.address);
-        Check {
-            name: "other nodes",
-            outcome: status_outcome(&location, response),
-        }
+        Check::new("other nodes", status_outcome(&location, response))
     });
     runtime::join_all(queries.collect()).await
 }
@@ -422,10 +390,7 @@ fn status_outcome(location: &str, response: Result<NodeStatus, CallError>) -> Ou
                 }
                 _ => "compare the configurations of both nodes",
             };
-            Outcome::Failed {
-                what: format!("{location}: {}", with_causes(&error)),
-                fix: fix.to_owned(),
-            }
+            Outcome::failed(format!("{location}: {}", with_causes(&error)), fix)
         }
     }
 }

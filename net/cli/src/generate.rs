@@ -7,16 +7,14 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use crate::failure::Failure;
-use crate::output::Stdout;
+use crate::output::print;
 
 pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
     match command {
         Generate::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut without_hidden(&root), "riverrun", &mut script);
-            let mut stdout = Stdout::open()?;
-            stdout.write(&script)?;
-            stdout.flush()?;
+            print(script)?;
         }
         Generate::Man { folder } => {
             std::fs::create_dir_all(folder)?;

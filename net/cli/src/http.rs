@@ -1,295 +1,90 @@
-//! A minimal HTTP client for the admin port.
+//! Sends one HTTP request with `ureq`, over a socket that is already connected.
+//!
+//! The caller connects, because it has the TLS settings and must see the peer before it sends a
+//! password. `ureq` can open no connection of its own, so no proxy or redirect can get the request.
 
-use std::collections::BTreeSet;
-use std::fmt;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::sync::Mutex;
 
-use broker::causes::with_causes;
-use client::admin::NodeListener;
-use client::blocking::{Cluster, Peer, Socket};
-use client::security::Security;
-use sasl::Credentials;
+use client::blocking::Socket;
 use types::Secret;
-use wire::messages::api_versions;
-
-use crate::failure::Failure;
-use crate::port_owner;
-
-/// The default timeout.
-const TIMEOUT: Duration = Duration::from_secs(10);
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
+};
+use ureq::{Agent, Error};
 
 /// The maximum response size. The metrics of a large cluster take a few dozen MiB.
 const SIZE_MAX: u64 = 512 << 20;
 
-/// The number of characters of an error response that a message quotes.
-const REASON_LENGTH_MAX: usize = 200;
-
-/// The name of the listener that is a node's admin port.
-const ADMIN_LISTENER: &str = "ADMIN";
-
-/// The admin port of a node.
-#[derive(Clone, Debug)]
-pub(crate) struct AdminPort {
-    own: NodeListener,
-    /// The other addresses of the same node, which tell where it runs.
-    others: Vec<NodeListener>,
-    /// The local users who may get credentials without TLS.
-    users: BTreeSet<u32>,
+/// Returns the status and the body of the response. The socket's timeouts apply.
+pub(crate) fn get(
+    socket: Socket,
+    path: &str,
+    authorization: Option<&Secret>,
+) -> Result<(u16, String), Error> {
+    // A URL cannot hold the scope of an IPv6 address.
+    let peer = socket.tcp().peer_addr()?;
+    let peer = SocketAddr::new(peer.ip(), peer.port());
+    let config = Agent::config_builder()
+        .max_redirects(0)
+        .max_idle_connections(0)
+        .http_status_as_error(false)
+        .proxy(None);
+    let connector = Connected(Mutex::new(Some(socket)));
+    let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
+    let mut request = agent.get(format!("http://{peer}{path}"));
+    if let Some(authorization) = authorization {
+        request = request.header("authorization", authorization.expose());
+    }
+    let mut response = request.header("connection", "close").call()?;
+    let body = response.body_mut().with_config().limit(SIZE_MAX);
+    let body = body.read_to_string()?;
+    Ok((response.status().as_u16(), body))
 }
 
-impl AdminPort {
-    /// Finds the admin port among a node's listeners. `known` has further `host:port` addresses of
-    /// the node, and `users` is the result of [`trusted_users`].
-    pub(crate) fn of(
-        listeners: Vec<NodeListener>,
-        known: &[String],
-        users: &BTreeSet<u32>,
-    ) -> Option<Self> {
-        let (admin, mut others): (Vec<_>, Vec<_>) =
-            (listeners.into_iter()).partition(|it| it.name == ADMIN_LISTENER);
-        // A loopback address for other nodes says nothing about where a node runs.
-        let internal = others.split_off(others.len().min(1));
-        others.extend(internal.into_iter().filter(|it| !is_loopback(it)));
-        others.extend(known.iter().filter_map(|it| listener_at(it)));
-        let own = admin.into_iter().next()?;
-        let users = users.clone();
-        Some(Self { own, others, users })
-    }
+/// Hands its socket to `ureq`, once.
+#[derive(Debug)]
+struct Connected(Mutex<Option<Socket>>);
 
-    /// Fails for a loopback address of another machine, which would lead to some other program.
-    fn check_reachable(&self) -> Result<(), Failure> {
-        if !is_loopback(&self.own) || self.others.iter().any(|it| is_local(&it.host)) {
-            return Ok(());
-        }
-        let hint = "run this command there, or set admin.listen to an address of that machine";
-        Err(format!("{self} is on the node's own machine; {hint}").into())
-    }
+impl Connector for Connected {
+    type Out = Stream;
 
-    /// Returns whether a connection stays on this machine and ends at the node. Any local user can
-    /// listen on a free port, for example if only the Kafka port is forwarded to this machine.
-    fn is_private(&self, peer: SocketAddr) -> bool {
-        let is_node =
-            |it: &NodeListener| is_local(&it.host) && port_owner::is_same(it.port, peer.port());
-        peer.ip().to_canonical().is_loopback()
-            && port_owner::is_listening_at(peer)
-            && port_owner::user(peer.port()).is_some_and(|it| self.users.contains(&it))
-            && self.others.iter().any(is_node)
-    }
-}
-
-impl fmt::Display for AdminPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.own.host, self.own.port)
-    }
-}
-
-/// Returns root, this user, and the local users whose brokers have just accepted a login. All ports
-/// of a stopped node are free, so owning them proves nothing. `known` has the bootstrap addresses
-/// if the cluster has only one node.
-pub(crate) fn trusted_users(cluster: &mut Cluster, known: &[String]) -> BTreeSet<u32> {
-    let mut users = BTreeSet::from([0, rustix::process::geteuid().as_raw()]);
-    if !cluster.options().security.has_sasl() {
-        return users;
-    }
-    let brokers = cluster.metadata().brokers.clone().into_iter();
-    let mut peers: Vec<_> = brokers
-        .map(|(node, it)| (Peer::Node(node), it.host, it.port))
-        .collect();
-    // With several addresses, it is not known which one has responded.
-    if let [only] = known {
-        peers.extend(listener_at(only).map(|it| (Peer::Any, it.host, it.port)));
-    }
-    for (peer, host, port) in peers {
-        if is_local(&host)
-            && let Some(user) = port_owner::user(port).filter(|it| !users.contains(it))
-            && cluster
-                .call_at_most(peer, &api_versions::Request::default(), 0)
-                .is_ok()
-        {
-            users.insert(user);
-        }
-    }
-    users
-}
-
-fn listener_at(address: &str) -> Option<NodeListener> {
-    let (host, port) = address.rsplit_once(':')?;
-    Some(NodeListener {
-        name: String::new(),
-        host: host.trim_matches(['[', ']']).to_owned(),
-        port: port.parse().ok()?,
-    })
-}
-
-fn is_loopback(listener: &NodeListener) -> bool {
-    let address = listener.host.parse::<IpAddr>();
-    address.map_or(listener.host == "localhost", |it| it.is_loopback())
-}
-
-/// Returns whether a host is this machine. Only its own addresses can be bound.
-fn is_local(host: &str) -> bool {
-    UdpSocket::bind((host, 0)).is_ok()
-}
-
-/// The TLS settings and the credentials for admin ports.
-#[derive(Clone, Debug)]
-pub(crate) struct AdminClient {
-    security: Security,
-    /// The timeout for connecting and for each read.
-    timeout: Duration,
-}
-
-impl AdminClient {
-    /// Creates a client that logs in as the cluster's client does.
-    pub(crate) fn of(cluster: &Cluster) -> Self {
-        Self {
-            security: cluster.options().security.clone(),
-            timeout: TIMEOUT,
-        }
-    }
-
-    pub(crate) fn within(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-
-    /// Returns the response body. Fails unless the status is 200.
-    pub(crate) fn get(&self, address: &AdminPort, path: &str) -> Result<String, Failure> {
-        match self.get_with_status(address, path)? {
-            (200, body) => Ok(body),
-            (status, body) => {
-                let reason = body.lines().next().unwrap_or_default();
-                let reason: String = reason.chars().take(REASON_LENGTH_MAX).collect();
-                Err(format!("{address}: HTTP status {status}: {reason}").into())
-            }
-        }
-    }
-
-    /// Returns the status and the body of the response.
-    pub(crate) fn get_with_status(
+    fn connect(
         &self,
-        address: &AdminPort,
-        path: &str,
-    ) -> Result<(u16, String), Failure> {
-        address.check_reachable()?;
-        let first = self.request(address, path, &self.security);
-        let Err(error) = first else {
-            return first;
-        };
-        if !matches!(error.downcast_ref(), Some(client::Error::Tls { .. })) {
-            return Err(error);
-        }
-        // An admin port may be without TLS even if the Kafka listener has it.
-        let second = self.request(address, path, &Security::default());
-        second.map_err(|_| with_causes(&*error).into())
-    }
-
-    fn request(
-        &self,
-        address: &AdminPort,
-        path: &str,
-        transport: &Security,
-    ) -> Result<(u16, String), Failure> {
-        let socket = Socket::connect(&address.to_string(), transport, self.timeout);
-        let mut socket = socket.map_err(|error| match error {
-            client::Error::Unreachable { source, .. } => format!("{address}: {source}").into(),
-            other => Failure::from(other),
-        })?;
-        let peer = socket.tcp().peer_addr()?;
-        let host = peer.ip();
-        let mut head = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n");
-        // Credentials never cross a network in the clear.
-        if self.security.has_sasl()
-            && (transport.has_tls() || address.is_private(peer))
-            && let Some(credentials) = self.security.credentials()?
-        {
-            head = head + "authorization: " + authorization(credentials).expose() + "\r\n";
-        }
-        let mut text = String::new();
-        let exchanged = (socket.tcp().set_read_timeout(Some(self.timeout)))
-            .and_then(|()| socket.write_all((head + "\r\n").as_bytes()))
-            .and_then(|()| socket.take(SIZE_MAX).read_to_string(&mut text));
-        exchanged.map_err(|error| format!("{address}: {error}"))?;
-        let status = text
-            .strip_prefix("HTTP/")
-            .and_then(|it| it.split_whitespace().nth(1)?.parse().ok());
-        match status.zip(text.split_once("\r\n\r\n")) {
-            Some((status, (_, body))) => Ok((status, body.to_owned())),
-            None => Err(format!("{address}: not an HTTP response; does it use TLS?").into()),
-        }
+        details: &ConnectionDetails<'_>,
+        _: Option<()>,
+    ) -> Result<Option<Stream>, Error> {
+        let socket = self.0.lock().ok().and_then(|mut it| it.take());
+        let config = details.config;
+        let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
+        Ok(socket.map(|socket| Stream { socket, buffers }))
     }
 }
 
-fn authorization(credentials: Credentials) -> Secret {
-    match credentials {
-        Credentials::Plain { user, password } | Credentials::Scram { user, password, .. } => {
-            sasl::oauth::basic_authorization(&user, password.expose())
-        }
-        Credentials::Bearer { token, .. } => Secret::new(format!("Bearer {}", token.expose())),
-    }
+#[derive(Debug)]
+struct Stream {
+    socket: Socket,
+    buffers: LazyBuffers,
 }
 
-#[cfg(test)]
-mod tests {
-    use std::io::{BufRead as _, BufReader};
-    use std::net::TcpListener;
-
-    use super::*;
-
-    fn listener(name: &str, host: &str, port: u16) -> NodeListener {
-        let (name, host) = (name.to_owned(), host.to_owned());
-        NodeListener { name, host, port }
+impl Transport for Stream {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
     }
 
-    /// Returns the request that a local admin port gets if the node's Kafka listener is `kafka`.
-    fn request_head(kafka: NodeListener) -> Result<String, Failure> {
-        request_head_trusting(kafka, rustix::process::geteuid().as_raw())
+    fn transmit_output(&mut self, amount: usize, _: NextTimeout) -> Result<(), Error> {
+        Ok(self.socket.write_all(&self.buffers.output()[..amount])?)
     }
 
-    fn request_head_trusting(kafka: NodeListener, trusted: u32) -> Result<String, Failure> {
-        let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let admin = listener(
-            ADMIN_LISTENER,
-            "127.0.0.1",
-            server.local_addr().unwrap().port(),
-        );
-        let port = AdminPort::of(vec![kafka, admin], &[], &BTreeSet::from([trusted])).unwrap();
-        let echo = move || {
-            let (stream, _) = server.accept().unwrap();
-            let (mut reader, mut head) = (BufReader::new(&stream), String::new());
-            while reader.read_line(&mut head).unwrap() > 2 {}
-            write!(&stream, "HTTP/1.1 200 OK\r\n\r\n{head}").unwrap();
-        };
-        std::thread::Builder::new().spawn(echo).unwrap();
-        let (user, password) = ("alice".to_owned(), Secret::new("password"));
-        let client = AdminClient {
-            security: Security::default().with_credentials(Credentials::Plain { user, password }),
-            timeout: TIMEOUT,
-        };
-        client.get(&port, "/metrics")
+    fn await_input(&mut self, _: NextTimeout) -> Result<bool, Error> {
+        let amount = self.socket.read(self.buffers.input_append_buf())?;
+        self.buffers.input_appended(amount);
+        Ok(amount > 0)
     }
 
-    #[test]
-    fn a_password_in_the_clear_goes_only_to_a_node_on_this_machine() {
-        let kafka = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = kafka.local_addr().unwrap().port();
-        let head = request_head(listener("PLAINTEXT", "127.0.0.1", port)).unwrap();
-        assert!(head.contains("authorization: Basic"), "{head}");
-        // The host is only compared with this machine's addresses, and never contacted.
-        let error = request_head(listener("PLAINTEXT", "203.0.113.1", port)).unwrap_err();
-        assert!(error.to_string().contains("on the node's own machine"));
-        // Nothing listens on port 0, so the admin port belongs to another program.
-        let head = request_head(listener("PLAINTEXT", "127.0.0.1", 0)).unwrap();
-        assert!(!head.contains("authorization"), "{head}");
-    }
-
-    #[test]
-    fn a_user_who_only_holds_the_ports_of_a_stopped_node_gets_no_password() {
-        let kafka = TcpListener::bind("127.0.0.1:0").unwrap();
-        let kafka = listener("SASL_SSL", "127.0.0.1", kafka.local_addr().unwrap().port());
-        let other = rustix::process::geteuid().as_raw() ^ 1;
-        let head = request_head_trusting(kafka, other).unwrap();
-        assert!(!head.contains("authorization"), "{head}");
+    fn is_open(&mut self) -> bool {
+        false
     }
 }

@@ -19,7 +19,7 @@ use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use types::TimestampMs;
 
-use crate::rfc3339;
+use crate::timestamp;
 
 /// The accepted numeric timestamps, covering the years 1973 to 5138. A current time in seconds,
 /// microseconds or nanoseconds falls outside this range.
@@ -184,7 +184,7 @@ impl Time {
                 Ok(time)
             }
             Self::Milliseconds(time) => Err(ParseError::TimestampOutOfRange(time)),
-            Self::Text(text) => match rfc3339::parse(&text) {
+            Self::Text(text) => match timestamp::parse(&text) {
                 Some(time) => Ok(time.0),
                 None => Err(ParseError::InvalidTimestamp(text)),
             },

@@ -4,11 +4,13 @@
 //! exits with 0 if the reader of its standard output closes the pipe.
 
 mod acl;
+mod admin_port;
 mod args;
 mod certificates;
 mod cluster;
 mod config;
 mod connect;
+mod console;
 mod consume;
 mod debug;
 mod doctor;
@@ -31,16 +33,16 @@ mod profile;
 mod progress;
 mod quota;
 mod recover_quorum;
-mod rfc3339;
 mod run;
 mod secret_files;
+mod shard;
 mod start;
 mod start_at;
 mod table;
+mod timestamp;
 mod top;
 mod topic;
 mod txn;
 mod user;
-mod web;
 
 pub use run::{Args, run};

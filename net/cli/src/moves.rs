@@ -12,7 +12,7 @@ use types::{ErrorCode, NodeId};
 
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
-use crate::output::Report;
+use crate::output::{Report, counted};
 use crate::placement::Replicas;
 use crate::progress::{Progress, Unit};
 
@@ -140,8 +140,7 @@ pub(crate) fn execute(
         0 if moving > 1 => format!("{done} {moving} partitions from earlier requests\n"),
         0 if elected > 0 => String::new(),
         0 => "no partitions need to move\n".to_owned(),
-        1 => format!("{done} 1 partition\n"),
-        count => format!("{done} {count} partitions\n"),
+        count => format!("{done} {}\n", counted(count, "partition")),
     };
     let mut moves = Vec::new();
     for (key, nodes) in changed {

@@ -164,8 +164,7 @@ pub(crate) fn is_final(refusal: &BrokerError) -> bool {
 /// Builds the error for a partition whose offsets could not be listed.
 pub(crate) fn offsets_error((topic, partition): PartitionKey, refusal: BrokerError) -> Failure {
     if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) {
-        let subject = topic.clone();
-        return topic_error(&topic, client::Error::Refused { subject, refusal });
+        return topic_error(&topic, client::Error::refused(&topic, refusal));
     }
     ListOffsetsError {
         topic,

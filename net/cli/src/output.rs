@@ -74,13 +74,37 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Reports the rows of a table, or says `if_empty` if there are none.
+    pub(crate) fn list(table: &impl fmt::Display, rows: Vec<Value>, if_empty: &str) -> Self {
+        let text = match rows[..] {
+            [] => format!("{if_empty}\n"),
+            _ => table.to_string(),
+        };
+        let json = rows.into();
+        Self { text, json }
+    }
+
     pub(crate) fn print(&self, format: OutputFormat) -> Result<(), OutputError> {
-        let mut stdout = Stdout::open()?;
         match format {
-            OutputFormat::Text => stdout.write(self.text.as_bytes())?,
-            OutputFormat::Json => stdout.line(&self.json)?,
+            OutputFormat::Text => print(&self.text),
+            OutputFormat::Json => print(format!("{}\n", self.json)),
         }
-        stdout.flush()
+    }
+}
+
+/// Writes to standard output, and flushes it.
+pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), OutputError> {
+    let mut stdout = Stdout::open()?;
+    stdout.write(text.as_ref())?;
+    stdout.flush()
+}
+
+/// Formats a count with its noun, such as `1 topic` or `2 topics`.
+pub(crate) fn counted(count: impl fmt::Display, noun: &str) -> String {
+    match (count.to_string(), noun.strip_suffix('y')) {
+        (count, _) if count == "1" => format!("1 {noun}"),
+        (count, Some(stem)) => format!("{count} {stem}ies"),
+        (count, None) => format!("{count} {noun}s"),
     }
 }
 

@@ -181,13 +181,8 @@ fn list(profiles: &Profiles) -> Result<Report, Failure> {
         let brokers = error.unwrap_or_else(|| target.addresses.join(","));
         table.row([mark.to_owned(), name, brokers, or_dash(file)]);
     }
-    let text = if rows.is_empty() {
-        "no profiles; create one: riverrun profile set NAME -b HOST:PORT\n".to_owned()
-    } else {
-        table.to_string()
-    };
-    let json = rows.into();
-    Ok(Report { text, json })
+    let if_empty = "no profiles; create one: riverrun profile set NAME -b HOST:PORT";
+    Ok(Report::list(&table, rows, if_empty))
 }
 
 /// The directory that holds the profiles.

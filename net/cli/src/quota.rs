@@ -8,14 +8,14 @@ use client::admin::{EntityFilter, QuotaChange, QuotaEntity, Quotas};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 
-use crate::args::{Bootstrap, OutputFormat, Rate};
+use crate::args::{Common, Rate};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::table::escape_control;
 
 pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
+    let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
         QuotaAction::List => list(&mut cluster)?,
         QuotaAction::Describe { entity } => describe(&mut cluster, &entity_of(entity))?,
@@ -36,7 +36,7 @@ pub(crate) fn run(command: &Quota) -> Result<(), Failure> {
             alter(&mut cluster, &entity, &unset.collect::<Vec<_>>())?
         }
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 /// Builds the quota entity from the arguments. clap ensures that an IP address is not combined with
@@ -203,10 +203,7 @@ pub(crate) struct Quota {
     #[command(subcommand)]
     pub(crate) action: QuotaAction,
     #[command(flatten)]
-    pub(crate) bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    pub(crate) output: OutputFormat,
+    pub(crate) common: Common,
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,16 +1,16 @@
 //! `riverrun recover-quorum`: recovers the controller quorum after a majority of voters is lost.
 
 use std::net::{TcpStream, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker::config::{NodeConfig, Voter};
 use broker::node::recover_quorum;
-use runtime::{LaunchOptions, Mesh};
 
 use crate::config::load;
 use crate::failure::Failure;
-use crate::output::Stdout;
+use crate::output::print;
+use crate::shard::on_shard;
 use crate::start::Serve;
 
 /// Arguments of `riverrun recover-quorum`.
@@ -37,22 +37,10 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
         )
         .into());
     }
-    let result = Arc::new(Mutex::new(None));
-    let shared = Arc::clone(&result);
-    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
-        let (shared, config) = (Arc::clone(&shared), Arc::clone(&config));
-        async move {
-            let recovered = recover_quorum(&config).await;
-            *shared.lock().unwrap_or_else(PoisonError::into_inner) = Some(recovered);
-        }
-    })?;
-    let recovered = result.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let node = recovered.expect("the shard stores its result before it exits")?;
-    let mut stdout = Stdout::open()?;
-    stdout.line(format!(
-        "node {node} is now the only voter of the controller quorum; start it first, then the others"
-    ))?;
-    Ok(stdout.flush()?)
+    let node = on_shard(async move || recover_quorum(&config).await)??;
+    Ok(print(format!(
+        "node {node} is now the only voter of the controller quorum; start it first, then the others\n"
+    ))?)
 }
 
 /// Returns the IDs of the other voters whose address accepts a connection.

@@ -15,7 +15,7 @@ use crate::failure::{self, Failure};
 use crate::generate::{self, Generate};
 use crate::group::{self, Group};
 use crate::interrupt::Interrupted;
-use crate::output::Stdout;
+use crate::output::print;
 use crate::produce::{self, Produce};
 use crate::profile::{self, Profile};
 use crate::quota::{self, Quota};
@@ -111,7 +111,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Top(command) => top::run(&command),
         Command::Doctor(command) => doctor::run(&command),
         Command::Debug(Debug::Bundle(command)) => debug::run(&command),
-        Command::Version => version(),
+        Command::Version => print(Args::command().render_version()).map_err(Failure::from),
         Command::Generate(command) => generate::run(&command, Args::command()),
     };
     match done {
@@ -123,11 +123,4 @@ pub fn run(args: Args) -> ExitCode {
             interrupted.map_or(ExitCode::FAILURE, |it| it.exit_code().into())
         }
     }
-}
-
-/// Prints the same as `--version`.
-fn version() -> Result<(), Failure> {
-    let mut stdout = Stdout::open()?;
-    stdout.write(Args::command().render_version().as_bytes())?;
-    Ok(stdout.flush()?)
 }

@@ -23,10 +23,7 @@ pub(crate) fn warn(config: &NodeConfig) {
 
 /// Returns a check for each such file. A node runs with them, so none fails.
 pub(crate) fn checks(config: &NodeConfig) -> impl Iterator<Item = Check> {
-    warnings(config).map(|detail| Check {
-        name: PERMISSIONS,
-        outcome: Outcome::Ok { detail },
-    })
+    warnings(config).map(|detail| Check::new(PERMISSIONS, Outcome::ok(detail)))
 }
 
 fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {

@@ -3,7 +3,7 @@
 use client::consumer::Start;
 use types::{Offset, TimestampMs};
 
-use crate::rfc3339;
+use crate::timestamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -19,7 +19,7 @@ pub(crate) fn parse(text: &str) -> Result<Start, InvalidStart> {
     }
     let time = match text.strip_prefix('@') {
         Some(milliseconds) => digits(milliseconds).map(TimestampMs),
-        None => rfc3339::parse(text),
+        None => timestamp::parse(text),
     };
     let start = time.map(Start::Since);
     start

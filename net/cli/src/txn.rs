@@ -6,17 +6,17 @@ use std::time::Duration;
 use clap::Subcommand;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster, wall_clock};
-use serde_json::{Value, json};
-use types::ErrorCode;
+use serde_json::json;
+use types::{ErrorCode, TimestampMs};
 use wire::messages::describe_producers::Producer;
 use wire::messages::describe_transactions::Transaction;
 
-use crate::args::{Bootstrap, OutputFormat};
-use crate::connect::{connect, partitions_of, reach_topic};
-use crate::duration;
+use crate::args::Common;
+use crate::connect::{connect, partitions_of, reach_topic, refusal_code};
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::table::{Align, Table, escape_control, or_dash};
+use crate::{duration, timestamp};
 
 /// The states in which a transaction holds back `read_committed` consumers.
 const OPEN_STATES: &[&str] = &["Ongoing", "PrepareCommit", "PrepareAbort"];
@@ -38,10 +38,7 @@ pub(crate) struct Txn {
     #[command(subcommand)]
     action: TxnAction,
     #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    output: OutputFormat,
+    common: Common,
 }
 
 #[derive(Debug, Subcommand)]
@@ -75,7 +72,7 @@ enum TxnAction {
 }
 
 pub(crate) fn run(command: &Txn) -> Result<(), Failure> {
-    let cluster = &mut connect(&command.bootstrap)?;
+    let cluster = &mut connect(&command.common.bootstrap)?;
     let report = match &command.action {
         TxnAction::List {
             topic: Some(topic), ..
@@ -92,7 +89,7 @@ pub(crate) fn run(command: &Txn) -> Result<(), Failure> {
             (None, None) => return Err("name a transactional ID to abort".into()),
         },
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 fn described(cluster: &mut Cluster, id: &str) -> Result<Transaction, Failure> {
@@ -106,8 +103,7 @@ fn described(cluster: &mut Cluster, id: &str) -> Result<Transaction, Failure> {
 }
 
 fn is_not_found(error: &client::Error) -> bool {
-    let not_found = Some(ErrorCode::TransactionalIdNotFound);
-    matches!(error, client::Error::Refused { refusal, .. } if refusal.known() == not_found)
+    refusal_code(error) == Some(ErrorCode::TransactionalIdNotFound)
 }
 
 fn is_open(transaction: &Transaction) -> bool {
@@ -116,9 +112,8 @@ fn is_open(transaction: &Transaction) -> bool {
 
 /// Returns the time for which a transaction has been open, by this machine's clock.
 fn age(transaction: &Transaction) -> Option<Duration> {
-    let start = transaction.transaction_start_time_ms;
-    let age = u64::try_from(wall_clock().0.saturating_sub(start)).unwrap_or(0);
-    (is_open(transaction) && start >= 0).then(|| Duration::from_millis(age))
+    let start = TimestampMs(transaction.transaction_start_time_ms);
+    timestamp::age(wall_clock(), start).filter(|_| is_open(transaction))
 }
 
 fn timeout(transaction: &Transaction) -> Duration {
@@ -157,13 +152,12 @@ pub(crate) fn list(cluster: &mut Cluster, only_open: bool) -> Result<Report, Fai
             or_dash(open_for),
         ]);
     }
-    let text = match (rows.is_empty(), only_open) {
-        (true, true) => "no open transactions\n".to_owned(),
-        (true, false) => "no transactional IDs\n".to_owned(),
-        (false, _) => table.to_string(),
+    let if_empty = if only_open {
+        "no open transactions"
+    } else {
+        "no transactional IDs"
     };
-    let json = Value::Array(rows);
-    Ok(Report { text, json })
+    Ok(Report::list(&table, rows, if_empty))
 }
 
 /// Returns the producers with an open transaction in each partition of a topic.
@@ -208,13 +202,8 @@ fn list_in_topic(cluster: &mut Cluster, topic: &str) -> Result<Report, Failure> 
             "transactional_id": id,
         }));
     }
-    let text = if rows.is_empty() {
-        format!("no open transactions in {topic}\n")
-    } else {
-        table.to_string()
-    };
-    let json = Value::Array(rows);
-    Ok(Report { text, json })
+    let if_empty = format!("no open transactions in {topic}");
+    Ok(Report::list(&table, rows, &if_empty))
 }
 
 fn describe(it: &Transaction) -> Result<Report, Failure> {

@@ -11,8 +11,8 @@ use sasl::scram::{self, Hash};
 use serde_json::json;
 use types::Secret;
 
-use crate::args::{Bootstrap, OutputFormat};
-use crate::connect::connect;
+use crate::args::Common;
+use crate::connect::{connect, refusal_code};
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::table::{Align, Table, escape_control};
@@ -25,10 +25,7 @@ pub(crate) struct User {
     #[command(subcommand)]
     action: UserAction,
     #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    output: OutputFormat,
+    common: Common,
 }
 
 #[derive(Debug, Subcommand)]
@@ -71,7 +68,7 @@ enum ScramMechanism {
 }
 
 pub(crate) fn run(command: &User) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
+    let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
         UserAction::List => list(&mut cluster)?,
         UserAction::Add {
@@ -89,7 +86,7 @@ pub(crate) fn run(command: &User) -> Result<(), Failure> {
         }
         UserAction::Remove { name, mechanism } => remove(&mut cluster, name, *mechanism)?,
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
@@ -109,13 +106,8 @@ fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
         }
         rows.push(json!({ "user": user, "credentials": described }));
     }
-    let text = if users.is_empty() {
-        "no SCRAM users; add one: riverrun user add NAME\n".to_owned()
-    } else {
-        table.to_string()
-    };
-    let json = rows.into();
-    Ok(Report { text, json })
+    let if_empty = "no SCRAM users; add one: riverrun user add NAME";
+    Ok(Report::list(&table, rows, if_empty))
 }
 
 fn remove(
@@ -127,8 +119,7 @@ fn remove(
     for hash in hashes(mechanism) {
         match Admin::new(cluster).delete_credential(name, hash) {
             Ok(()) => deleted.push(hash),
-            Err(client::Error::Refused { refusal, .. })
-                if refusal.known() == Some(types::ErrorCode::ResourceNotFound) => {}
+            Err(error) if refusal_code(&error) == Some(types::ErrorCode::ResourceNotFound) => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -66,7 +66,7 @@ impl Properties {
     }
 
     pub fn parse(text: &str) -> Self {
-        let properties = sasl::properties::parse(text).into_iter();
+        let properties = types::properties::parse(text).into_iter();
         Self(properties.map(|it| (it.name, it.value)).collect())
     }
 

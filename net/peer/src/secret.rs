@@ -3,10 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
+use aws_lc_rs::hmac;
 use bytes::Bytes;
-use hmac::{Hmac, Mac as _};
 use runtime::Cipher;
-use sha2::Sha256;
 use tls::NodeKey;
 
 /// The length below which a secret causes a warning.
@@ -72,9 +71,8 @@ impl Secret {
     /// computed from the key would allow guesses to be tested.
     pub fn derive(&self, purpose: &str) -> Option<Vec<u8>> {
         let text = self.texts.first().filter(|it| !is_short(it))?;
-        let mac = Hmac::<Sha256>::new_from_slice(text.as_bytes()).ok()?;
-        let mac = mac.chain_update(b"derived key ").chain_update(purpose);
-        Some(mac.finalize().into_bytes().to_vec())
+        let message = format!("derived key {purpose}");
+        Some(hmac::sign(&key(text), message.as_bytes()).as_ref().to_vec())
     }
 
     /// Returns the accepted secrets in the order in which a dialer tries them. There is at least
@@ -110,33 +108,65 @@ pub(crate) struct Candidate<'a>(&'a str);
 impl Candidate<'_> {
     /// Computes the proof of the secret for one handshake.
     pub(crate) fn prove(self, side: Side, transcript: &[Bytes]) -> Bytes {
-        let proof = self.mac(side, transcript).finalize().into_bytes();
-        Bytes::copy_from_slice(&proof)
+        let proof = hmac::sign(&key(self.0), &message(side, transcript));
+        Bytes::copy_from_slice(proof.as_ref())
     }
 
     /// Verifies the peer's proof in constant time.
     pub(crate) fn accepts(self, side: Side, transcript: &[Bytes], proof: &[u8]) -> bool {
-        self.mac(side, transcript).verify_slice(proof).is_ok()
+        hmac::verify(&key(self.0), &message(side, transcript), proof).is_ok()
     }
+}
 
-    fn mac(self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
-        let mut mac =
-            Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("a key may have any length");
-        mac.update(match side {
-            Side::Dialer => b"riverrun dials",
-            Side::Listener => b"riverrun listens",
-        });
-        for part in transcript {
-            let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
-            mac.update(&length.to_be_bytes());
-            mac.update(part);
-        }
-        mac
+fn key(secret: &str) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())
+}
+
+/// Returns the bytes that a proof covers.
+fn message(side: Side, transcript: &[Bytes]) -> Vec<u8> {
+    let mut message = match side {
+        Side::Dialer => b"riverrun dials".to_vec(),
+        Side::Listener => b"riverrun listens".to_vec(),
+    };
+    for part in transcript {
+        let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
+        message.extend(length.to_be_bytes());
+        message.extend_from_slice(part);
     }
+    message
 }
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of different releases must agree on these. The values come from Python's `hmac`.
+    #[test]
+    fn proofs_and_derived_keys_match_known_values() {
+        const TEXT: &str = "0123456789abcdef0123456789abcdef";
+        let hex = |bytes: &[u8]| format!("{:x}", Bytes::copy_from_slice(bytes));
+        let (secret, transcript) = (Candidate(TEXT), [Bytes::from("hello"), Bytes::new()]);
+        let proof = secret.prove(Side::Dialer, &transcript);
+        assert_eq!(
+            hex(&proof),
+            "93d9f5f4400a93e10ca8ae986c778b6534a296282eee7a81a74b0eac629efc69"
+        );
+        assert_eq!(
+            hex(&secret.prove(Side::Listener, &transcript)),
+            "f1294bb3a846203ed60809891a8ed52a137c1aeb3219b7e0e726364874d308d6"
+        );
+        assert_eq!(
+            hex(&Secret::new(TEXT).derive("x").unwrap()),
+            "c99de705570f9a50930be64def2803706584ecb366435d42d3e9cf3fcd9f34bf"
+        );
+        assert!(secret.accepts(Side::Dialer, &transcript, &proof));
+        assert!(!secret.accepts(Side::Listener, &transcript, &proof));
+        assert!(!secret.accepts(Side::Dialer, &transcript, &proof[..16]));
     }
 }

@@ -17,7 +17,6 @@ pub mod jwt;
 mod mechanism;
 pub mod oauth;
 pub mod plain;
-pub mod properties;
 pub mod providers;
 mod reason;
 pub mod scram;

@@ -10,9 +10,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
-use types::Secret;
-
-use crate::properties;
+use types::{Secret, properties};
 
 /// The setting that lists the providers. It is also the prefix of their own settings.
 const LIST: &str = "config.providers";

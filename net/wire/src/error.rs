@@ -1,14 +1,4 @@
-//! Decoding and encoding errors.
-
-/// The bytes are not valid for the message's version. The connection should be closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed at byte {at_bytes}: expected {want}")]
-pub struct Malformed {
-    /// The position of the error, in bytes from the start of the decoder's input.
-    pub at_bytes: usize,
-    /// A description of the expected input.
-    pub want: &'static str,
-}
+//! Encoding errors.
 
 /// The value cannot be encoded in the requested version.
 ///

@@ -31,5 +31,6 @@ pub mod messages;
 pub mod primitive;
 pub mod schema;
 
-pub use error::{Malformed, Unencodable};
+pub use error::Unencodable;
 pub use schema::{Call, Message};
+pub use types::primitive::Malformed;

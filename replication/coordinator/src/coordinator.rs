@@ -188,10 +188,7 @@ impl<C: Catalog> Coordinator<C> {
                 self.fetches.remove(&(group.clone(), request_id));
                 self.timers
                     .cancel(&TimerKey::Fetch(group.clone(), request_id));
-                actions.push(Action::Reply {
-                    request_id,
-                    response,
-                });
+                actions.push(reply((request_id, response)));
             }
         }
         actions
@@ -270,19 +267,13 @@ impl<C: Catalog> Coordinator<C> {
             }
         }
         if let Some(response) = response {
-            actions.push(Action::Reply {
-                request_id,
-                response,
-            });
+            actions.push(reply((request_id, response)));
             return actions;
         }
         if let Request::TopicsDeleted(deleted) = &request {
             self.delete_topic_offsets(now, deleted, &mut actions);
             let response = Response::TopicsDeleted(Ok(()));
-            actions.push(Action::Reply {
-                request_id,
-                response,
-            });
+            actions.push(reply((request_id, response)));
         } else {
             let group = request
                 .group()
@@ -328,10 +319,7 @@ impl<C: Catalog> Coordinator<C> {
                 });
             }
         }
-        actions.extend(write.reply.map(|(request_id, response)| Action::Reply {
-            request_id,
-            response,
-        }));
+        actions.extend(write.reply.map(reply));
         self.queues.unlock(&group, write.lock_scope);
         self.run_queued(now, &group, &mut actions);
         actions
@@ -422,10 +410,7 @@ impl<C: Catalog> Coordinator<C> {
         match task {
             Task::Request(request_id, request) if is_full || is_shed => {
                 let response = Response::error_for(&request, GroupError::NotAvailable);
-                actions.push(Action::Reply {
-                    request_id,
-                    response,
-                });
+                actions.push(reply((request_id, response)));
             }
             task => {
                 self.queues.push_back(group, now.monotonic, task);
@@ -563,11 +548,7 @@ impl<C: Catalog> Coordinator<C> {
         outbox: Outbox,
         actions: &mut Vec<Action>,
     ) {
-        let replies = outbox.replies.into_iter();
-        actions.extend(replies.map(|(request_id, response)| Action::Reply {
-            request_id,
-            response,
-        }));
+        actions.extend(outbox.replies.into_iter().map(reply));
         self.jobs.extend(outbox.job);
         self.events.extend(outbox.events);
         for wait in outbox.handovers {

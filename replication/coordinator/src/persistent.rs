@@ -186,11 +186,6 @@ impl PersistentState {
         ids
     }
 
-    /// Returns whether any transaction has committed offsets and not yet ended.
-    pub fn has_open_transactions(&self) -> bool {
-        !self.transactions.is_empty()
-    }
-
     fn store(&mut self, record: Record) {
         match record {
             Record::Consumer { group, record } => {

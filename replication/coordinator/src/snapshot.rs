@@ -8,7 +8,7 @@ use rkyv::{Archive, Deserialize};
 use types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::persistent::{PersistentGroup, PersistentState};
-use crate::record::{CommittedOffset, GroupMetadata, Malformed, MemberMetadata};
+use crate::record::{CommittedOffset, GroupMetadata, Malformed, MemberMetadata, parsed};
 use crate::text::Blob;
 
 const MAGIC: [u8; 8] = *b"rr-group";
@@ -117,7 +117,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(PersistentState, Offset), Snapshot
             got: archive.len(),
         });
     }
-    let end = Offset::new(i64::from_le_bytes(end)).ok_or(Malformed { what: "end" })?;
+    let end = Offset::new(i64::from_le_bytes(end)).ok_or(Malformed::Field("end"))?;
     let want = u32::from_le_bytes(want);
     let got = checksum(length, end, archive);
     if want != got {
@@ -132,7 +132,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(PersistentState, Offset), Snapshot
     for group in state.groups {
         let id = parsed(&group.id)?;
         if !persistent.restore(&id, PersistentGroup::try_from(group)?) {
-            return Err(Malformed { what: "groups" }.into());
+            return Err(Malformed::Field("groups").into());
         }
     }
     Ok((persistent, end))
@@ -151,10 +151,6 @@ fn split<const N: usize>(header: &[u8]) -> ([u8; N], &[u8]) {
         .split_first_chunk::<N>()
         .expect("the fields fit in the header");
     (*field, rest)
-}
-
-fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, Malformed> {
-    text.parse().map_err(|_| Malformed { what: "text" })
 }
 
 /// Maps -1 to `None`, because records use it for an unknown time.
@@ -205,11 +201,11 @@ impl TryFrom<GroupV1> for PersistentGroup {
         for offset in stored.offsets {
             let what = "offsets";
             let topic = parsed(&offset.topic)?;
-            let partition = PartitionIndex::new(offset.partition).ok_or(Malformed { what })?;
+            let partition = PartitionIndex::new(offset.partition).ok_or(Malformed::Field(what))?;
             let committed = CommittedOffset::try_from(offset)?;
             let partitions = group.offsets.entry(topic).or_default();
             if partitions.insert(partition, committed).is_some() {
-                return Err(Malformed { what });
+                return Err(Malformed::Field(what));
             }
         }
         Ok(group)

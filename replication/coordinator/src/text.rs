@@ -9,7 +9,7 @@ use std::sync::Arc;
 use types::PartitionIndex;
 
 /// The maximum string length in Kafka's records, in bytes. Lengths are stored as int16.
-pub const TEXT_SIZE_MAX: usize = 32_767;
+pub const TEXT_SIZE_MAX: usize = types::primitive::STRING_SIZE_MAX;
 
 /// A subscription or an assignment, in the client's encoding. Cheap to clone.
 pub type Blob = Arc<[u8]>;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _};
+use types::primitive::{CLASSIC, FLEXIBLE, Malformed, Reader, Writer};
 use types::{
     EpochOffset, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TimestampMs, TopicName,
     TransactionResult,
@@ -48,32 +48,31 @@ pub struct Record {
 #[error("the transaction record has an invalid {0}")]
 pub struct DecodeError(&'static str);
 
-impl From<bytes::TryGetError> for DecodeError {
-    fn from(_: bytes::TryGetError) -> Self {
-        Self("length")
+impl From<Malformed> for DecodeError {
+    fn from(_: Malformed) -> Self {
+        Self("encoding")
     }
 }
 
 impl Record {
     pub fn key(&self) -> Vec<u8> {
-        let id = self.id.as_str().as_bytes();
-        let mut key = Vec::with_capacity(4 + id.len());
-        key.put_i16(KEY_VERSION);
-        key.put_i16(i16::try_from(id.len()).expect("an ID fits in a key"));
-        key.put_slice(id);
-        key
+        let id = self.id.as_str();
+        let mut key = Writer::with_capacity(4 + id.len());
+        key.int16(KEY_VERSION);
+        key.str(id, CLASSIC);
+        key.finish()
     }
 
     pub fn value(&self) -> Option<Vec<u8>> {
         self.state.as_ref().map(encode)
     }
 
-    pub fn decode(mut key: &[u8], value: Option<&[u8]>) -> Result<Self, DecodeError> {
-        if key.try_get_i16()? != KEY_VERSION {
+    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, DecodeError> {
+        let mut key = Reader::new(key);
+        if key.int16()? != KEY_VERSION {
             return Err(DecodeError("key version"));
         }
-        let length = usize::try_from(key.try_get_i16()?);
-        let id = str::from_utf8(key).ok().filter(|id| Ok(id.len()) == length);
+        let id = key.str(CLASSIC).ok().filter(|_| key.remaining() == 0);
         let id = id.and_then(|id| id.parse().ok());
         Ok(Self {
             id: id.ok_or(DecodeError("transactional ID"))?,
@@ -90,110 +89,94 @@ fn encode(state: &Transaction) -> Vec<u8> {
         id: decision.producer.id,
         epoch: decision.marker_epoch,
     });
-    let mut out = Vec::with_capacity(128);
-    out.put_i16(VALUE_VERSION);
+    let mut out = Writer::with_capacity(128);
+    out.int16(VALUE_VERSION);
     put_producer(&mut out, producer);
-    out.put_i32(i32::try_from(state.timeout.as_millis()).unwrap_or(i32::MAX));
-    out.put_u8(state.state() as u8);
+    out.int32(i32::try_from(state.timeout.as_millis()).unwrap_or(i32::MAX));
+    out.int8(state.state() as i8);
     if state.phase == Phase::Empty {
-        put_varint(&mut out, 0);
+        out.nullable_length(None, FLEXIBLE);
     } else {
         let partitions = prepared.map_or(&state.partitions, |it| &it.partitions);
         put_partitions(&mut out, partitions);
     }
-    out.put_i64(state.updated.0);
-    out.put_i64(state.started.unwrap_or(TimestampMs::NONE).0);
+    out.int64(state.updated.0);
+    out.int64(state.started.unwrap_or(TimestampMs::NONE).0);
 
     let is_replaced = producer != state.producer;
     let (next_id, next_epoch) = (state.producer.id.0, state.producer.epoch.0);
     let extension = encode_extension(state);
-    let tags: [(u32, bool, &[u8]); 4] = [
-        (TAG_NEXT_PRODUCER_ID, is_replaced, &next_id.to_be_bytes()),
-        (TAG_PROTOCOL, state.protocol == Protocol::V2, &[0, 2]),
-        (
-            TAG_NEXT_PRODUCER_EPOCH,
-            is_replaced,
-            &next_epoch.to_be_bytes(),
-        ),
-        (TAG_EXTENSION, extension != [0], &extension),
-    ];
-    let present = tags.iter().filter(|(_, is_present, _)| *is_present);
-    put_varint(&mut out, present.clone().count());
-    for &(tag, _, bytes) in present {
-        put_varint(&mut out, tag as usize);
-        put_varint(&mut out, bytes.len());
-        out.put_slice(bytes);
-    }
-    out
+    let (next_id, next_epoch) = (next_id.to_be_bytes(), next_epoch.to_be_bytes());
+    let is_v2 = state.protocol == Protocol::V2;
+    out.tagged_fields(&[
+        (TAG_NEXT_PRODUCER_ID, is_replaced.then_some(&next_id)),
+        (TAG_PROTOCOL, is_v2.then_some(&[0, 2])),
+        (TAG_NEXT_PRODUCER_EPOCH, is_replaced.then_some(&next_epoch)),
+        (TAG_EXTENSION, (extension != [0]).then_some(&extension)),
+    ]);
+    out.finish()
 }
 
 fn encode_extension(state: &Transaction) -> Vec<u8> {
-    let mut out = vec![0];
+    let decision = state.decision.as_ref();
+    let flag = |flag, is_set| if is_set { flag } else { 0 };
+    let flags = flag(HAS_REPLACED, state.replaced.is_some())
+        | decision.map_or(0, |it| {
+            HAS_DECISION
+                | flag(IS_COMMIT, it.result == TransactionResult::Commit)
+                | flag(IS_COMPLETE, it.is_complete)
+        });
+    let mut out = Writer::default();
+    out.bytes(&[flags]);
     if let Some(replaced) = state.replaced {
-        out[0] |= HAS_REPLACED;
         put_producer(&mut out, replaced);
     }
-    let Some(decision) = &state.decision else {
-        return out;
+    let Some(decision) = decision else {
+        return out.finish();
     };
-    out[0] |= HAS_DECISION;
-    if decision.result == TransactionResult::Commit {
-        out[0] |= IS_COMMIT;
-    }
-    if decision.is_complete {
-        out[0] |= IS_COMPLETE;
-    }
-    let decider = DECIDERS.iter().position(|&it| it == decision.by);
-    put_varint(&mut out, decider.expect("every decider is listed"));
+    let decider = (0..).zip(DECIDERS).find(|&(_, it)| it == decision.by);
+    out.varint(decider.expect("every decider is listed").0);
     put_producer(&mut out, decision.producer);
-    out.put_i16(decision.marker_epoch.0);
+    out.int16(decision.marker_epoch.0);
     if state.phase != Phase::Prepare {
-        out.put_i32(decision.at.epoch.get());
-        out.put_i64(decision.at.offset.get());
+        out.int32(decision.at.epoch.get());
+        out.int64(decision.at.offset.get());
         put_partitions(&mut out, &decision.partitions);
     }
-    out
+    out.finish()
 }
 
-fn put_producer(out: &mut Vec<u8>, producer: Producer) {
-    out.put_i64(producer.id.0);
-    out.put_i16(producer.epoch.0);
+fn put_producer(out: &mut Writer, producer: Producer) {
+    out.int64(producer.id.0);
+    out.int16(producer.epoch.0);
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: usize) {
-    while value >= 0x80 {
-        out.put_u8(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value.to_le_bytes()[0]);
-}
-
-fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
+fn put_partitions(out: &mut Writer, partitions: &Partitions) {
     let partitions: Vec<&PartitionName> = partitions.iter().collect();
     let topics = || partitions.chunk_by(|one, other| one.topic == other.topic);
-    put_varint(out, topics().count() + 1);
+    out.length(topics().count(), FLEXIBLE);
     for topic in topics() {
-        let name = topic[0].topic.as_str();
-        put_varint(out, name.len() + 1);
-        out.put_slice(name.as_bytes());
-        put_varint(out, topic.len() + 1);
+        out.str(topic[0].topic.as_str(), FLEXIBLE);
+        out.length(topic.len(), FLEXIBLE);
         for partition in topic {
-            out.put_i32(partition.index.get());
+            out.int32(partition.index.get());
         }
-        put_varint(out, 0);
+        out.tagged_fields(&[]);
     }
 }
 
-fn decode(mut input: &[u8]) -> Result<Transaction, DecodeError> {
+fn decode(input: &[u8]) -> Result<Transaction, DecodeError> {
     use TransactionState as State;
-    let input = &mut input;
-    if input.try_get_i16()? != VALUE_VERSION {
+    let input = &mut Reader::new(input);
+    if input.int16()? != VALUE_VERSION {
         return Err(DecodeError("value version"));
     }
     let producer = get_producer(input)?;
-    let timeout = u64::try_from(input.try_get_i32()?).map_err(|_| DecodeError("timeout"))?;
-    let shown = State::ALL.get(usize::from(input.try_get_u8()?));
-    let shown = *shown.ok_or(DecodeError("state"))?;
+    let timeout = u64::try_from(input.int32()?).map_err(|_| DecodeError("timeout"))?;
+    let [shown] = input.array()?;
+    let shown = *State::ALL
+        .get(usize::from(shown))
+        .ok_or(DecodeError("state"))?;
     let mut state = Transaction {
         producer,
         replaced: None,
@@ -207,31 +190,32 @@ fn decode(mut input: &[u8]) -> Result<Transaction, DecodeError> {
         protocol: Protocol::V1,
         partitions: get_partitions(input)?,
         decision: None,
-        updated: TimestampMs(input.try_get_i64()?),
-        started: Some(TimestampMs(input.try_get_i64()?)).filter(|&it| it != TimestampMs::NONE),
+        updated: TimestampMs(input.int64()?),
+        started: Some(TimestampMs(input.int64()?)).filter(|&it| it != TimestampMs::NONE),
     };
-    for_each_tag(input, |tag, mut field| {
+    for _ in 0..input.varint()? {
+        let (tag, field) = input.next_tagged_field()?;
+        let mut field = Reader::new(field);
         match tag {
-            TAG_NEXT_PRODUCER_ID => state.producer.id.0 = field.try_get_i64()?,
-            TAG_NEXT_PRODUCER_EPOCH => state.producer.epoch.0 = field.try_get_i16()?,
-            TAG_PROTOCOL if field.try_get_i16()? >= 2 => state.protocol = Protocol::V2,
+            TAG_NEXT_PRODUCER_ID => state.producer.id.0 = field.int64()?,
+            TAG_NEXT_PRODUCER_EPOCH => state.producer.epoch.0 = field.int16()?,
+            TAG_PROTOCOL if field.int16()? >= 2 => state.protocol = Protocol::V2,
             TAG_EXTENSION => decode_extension(&mut field, &mut state)?,
             _ => {}
         }
-        Ok(())
-    })?;
+    }
     let is_decided = matches!(state.phase, Phase::Prepare | Phase::Complete);
     if is_decided && (state.decision.is_none() || state.state() != shown) {
         return Err(DecodeError("decision"));
     }
-    if !input.is_empty() {
+    if input.remaining() > 0 {
         return Err(DecodeError("length"));
     }
     Ok(state)
 }
 
-fn decode_extension(input: &mut &[u8], state: &mut Transaction) -> Result<(), DecodeError> {
-    let flags = input.try_get_u8()?;
+fn decode_extension(input: &mut Reader<'_>, state: &mut Transaction) -> Result<(), DecodeError> {
+    let [flags] = input.array()?;
     if flags & HAS_REPLACED != 0 {
         state.replaced = Some(get_producer(input)?);
     }
@@ -239,15 +223,15 @@ fn decode_extension(input: &mut &[u8], state: &mut Transaction) -> Result<(), De
         return Ok(());
     }
     let by = *DECIDERS
-        .get(get_varint(input)?)
+        .get(input.varint()? as usize)
         .ok_or(DecodeError("decision"))?;
     let producer = get_producer(input)?;
-    let marker_epoch = ProducerEpoch(input.try_get_i16()?);
+    let marker_epoch = ProducerEpoch(input.int16()?);
     let (at, partitions) = if state.phase == Phase::Prepare {
         (UNKNOWN_LOCATION, std::mem::take(&mut state.partitions))
     } else {
-        let epoch = LeaderEpoch::new(input.try_get_i32()?);
-        let at = epoch.zip(Offset::new(input.try_get_i64()?));
+        let epoch = LeaderEpoch::new(input.int32()?);
+        let at = epoch.zip(Offset::new(input.int64()?));
         let (epoch, offset) = at.ok_or(DecodeError("decision"))?;
         (EpochOffset { epoch, offset }, get_partitions(input)?)
     };
@@ -267,58 +251,26 @@ fn decode_extension(input: &mut &[u8], state: &mut Transaction) -> Result<(), De
     Ok(())
 }
 
-fn get_producer(input: &mut &[u8]) -> Result<Producer, DecodeError> {
-    Ok(Producer::new(input.try_get_i64()?, input.try_get_i16()?))
+fn get_producer(input: &mut Reader<'_>) -> Result<Producer, DecodeError> {
+    Ok(Producer::new(input.int64()?, input.int16()?))
 }
 
-fn get_varint(input: &mut &[u8]) -> Result<usize, DecodeError> {
-    let mut value = 0;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = input.try_get_u8()?;
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(DecodeError("varint"))
-}
-
-/// Reads the length of a compact array or string. Null counts as empty.
-fn get_length(input: &mut &[u8]) -> Result<usize, DecodeError> {
-    Ok(get_varint(input)?.saturating_sub(1))
-}
-
-fn get_bytes<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8], DecodeError> {
-    input.split_off(..length).ok_or(DecodeError("length"))
-}
-
-fn get_partitions(input: &mut &[u8]) -> Result<Partitions, DecodeError> {
+/// Reads partitions, grouped by topic. A null array counts as empty.
+fn get_partitions(input: &mut Reader<'_>) -> Result<Partitions, DecodeError> {
     let mut partitions = Partitions::new();
-    for _ in 0..get_length(input)? {
-        let length = get_length(input)?;
-        let name = str::from_utf8(get_bytes(input, length)?).ok();
-        let topic = name.and_then(|name| name.parse::<TopicName>().ok());
-        let topic = topic.ok_or(DecodeError("topic name"))?;
-        for _ in 0..get_length(input)? {
-            let index = PartitionIndex::new(input.try_get_i32()?);
+    for _ in 0..input.nullable_count(FLEXIBLE, 1)?.unwrap_or(0) {
+        let topic = input.str(FLEXIBLE)?.parse::<TopicName>();
+        let topic = topic.map_err(|_| DecodeError("topic name"))?;
+        for _ in 0..input.nullable_count(FLEXIBLE, 1)?.unwrap_or(0) {
+            let index = PartitionIndex::new(input.int32()?);
             partitions.insert(PartitionName {
                 topic: topic.clone(),
                 index: index.ok_or(DecodeError("partition"))?,
             });
         }
-        for_each_tag(input, |_, _| Ok(()))?;
+        for _ in 0..input.varint()? {
+            input.next_tagged_field()?;
+        }
     }
     Ok(partitions)
-}
-
-fn for_each_tag(
-    input: &mut &[u8],
-    mut visit: impl FnMut(u32, &[u8]) -> Result<(), DecodeError>,
-) -> Result<(), DecodeError> {
-    for _ in 0..get_varint(input)? {
-        let tag = u32::try_from(get_varint(input)?).map_err(|_| DecodeError("tag"))?;
-        let length = get_varint(input)?;
-        visit(tag, get_bytes(input, length)?)?;
-    }
-    Ok(())
 }

@@ -45,9 +45,8 @@ impl<T> Future for Task<T> {
     fn poll(self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<T> {
         let mut progress = self.progress.borrow_mut();
         match &mut *progress {
-            Progress::Running(Some(waker)) if waker.will_wake(context.waker()) => Poll::Pending,
             Progress::Running(waker) => {
-                *waker = Some(context.waker().clone());
+                crate::waiters::store_waker(waker, context);
                 Poll::Pending
             }
             Progress::Done(_) => match std::mem::replace(&mut *progress, Progress::Taken) {

@@ -22,12 +22,13 @@ use std::task::{Context, Poll, Waker};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode};
+use slab::Slab;
 use types::ByteCount;
 
 use super::buffer::AlignedBuffer;
 use super::descriptor::Descriptor;
-use super::slots::Slots;
 use super::sys;
+use crate::waiters::store_waker;
 
 /// The size of the submission queue.
 const ENTRIES: u32 = 256;
@@ -60,7 +61,7 @@ pub(super) struct DiskRing {
 /// 1. A slot keeps its file and buffer alive from before submission until the completion arrives.
 #[derive(Default)]
 struct Operations {
-    slots: Slots<Slot>,
+    slots: Slab<Slot>,
     /// Entries that did not fit in the submission queue yet, in order.
     unsubmitted: VecDeque<Entry>,
     in_flight: usize,
@@ -323,10 +324,7 @@ impl Future for Operation {
         let slot = slot.expect("an operation has its slot");
         match &mut slot.state {
             State::Waiting(waker) => {
-                match waker {
-                    Some(waker) if waker.will_wake(context.waker()) => {}
-                    _ => *waker = Some(context.waker().clone()),
-                }
+                store_waker(waker, context);
                 Poll::Pending
             }
             State::Done(result) => {

@@ -53,7 +53,6 @@ mod reactor;
 mod residency;
 mod send_file;
 mod shard;
-mod slots;
 mod stream;
 mod supervisor;
 mod sys;

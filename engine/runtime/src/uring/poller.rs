@@ -17,9 +17,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_io::AsyncRead;
+use slab::Slab;
 
-use super::slots::Slots;
 use super::sys::{self, Event};
+use crate::waiters::store_waker;
 
 /// The interval at which sockets are polled when no descriptor is available for waiting on them.
 const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -31,7 +32,7 @@ const EVENTS_MAX: usize = 256;
 pub(super) struct Poller {
     epoll: OwnedFd,
     events: RefCell<Vec<Event>>,
-    sources: RefCell<Slots<Rc<Source>>>,
+    sources: RefCell<Slab<Rc<Source>>>,
 }
 
 /// The readiness of one socket.
@@ -102,7 +103,9 @@ impl Poller {
         let events = self.events.borrow();
         let sources = self.sources.borrow();
         for event in events.iter().take(count) {
-            let source = sources.get(event.key());
+            let source = usize::try_from(event.key())
+                .ok()
+                .and_then(|key| sources.get(key));
             // Closing a socket removes it from epoll, so the key should be current. A stale one
             // only causes a spurious wake-up.
             if let Some(source) = source {
@@ -186,11 +189,7 @@ impl Direction {
         if self.ready.get() {
             return Poll::Ready(());
         }
-        let mut waiting = self.waiting.borrow_mut();
-        match &*waiting {
-            Some(waker) if waker.will_wake(context.waker()) => {}
-            _ => *waiting = Some(context.waker().clone()),
-        }
+        store_waker(&mut self.waiting.borrow_mut(), context);
         Poll::Pending
     }
 

@@ -21,12 +21,11 @@ const LOCKED_MEMORY_MIN: ByteCount = ByteCount::kib(512);
 /// Runs every check that does not need a data directory.
 pub(crate) fn preflight() -> Vec<Check> {
     raise_limits();
-    let check = |name, outcome| Check { name, outcome };
     vec![
-        check("kernel version", kernel()),
-        check("io_uring", ring(sys::probe_ring())),
-        check("locked memory", locked_memory()),
-        check("processors", processors()),
+        Check::new("kernel version", kernel()),
+        Check::new("io_uring", ring(sys::probe_ring())),
+        Check::new("locked memory", locked_memory()),
+        Check::new("processors", processors()),
     ]
 }
 
@@ -43,31 +42,18 @@ pub(super) fn executor_can_start() -> io::Result<()> {
     Ok(())
 }
 
-fn ok(detail: impl Into<String>) -> Outcome {
-    Outcome::Ok {
-        detail: detail.into(),
-    }
-}
-
-fn failed(what: impl Into<String>, fix: impl Into<String>) -> Outcome {
-    Outcome::Failed {
-        what: what.into(),
-        fix: fix.into(),
-    }
-}
-
 fn kernel() -> Outcome {
     let (major_min, minor_min) = KERNEL_MIN;
     match sys::kernel_release() {
         Ok(release) => match version(&release) {
-            Some(version) if version >= KERNEL_MIN => ok(release),
-            Some(_) => failed(
+            Some(version) if version >= KERNEL_MIN => Outcome::ok(release),
+            Some(_) => Outcome::failed(
                 format!("Linux {release} is too old"),
                 format!("run Linux {major_min}.{minor_min} or later"),
             ),
-            None => ok(format!("{release} (unrecognized version)")),
+            None => Outcome::ok(format!("{release} (unrecognized version)")),
         },
-        Err(error) => failed(
+        Err(error) => Outcome::failed(
             format!("cannot determine the kernel version: {error}"),
             format!("run Linux {major_min}.{minor_min} or later"),
         ),
@@ -82,33 +68,33 @@ fn version(release: &str) -> Option<(u32, u32)> {
 
 fn ring(probe: RingProbe) -> Outcome {
     match probe {
-        RingProbe::Works => ok("permitted"),
-        RingProbe::SetupDenied(libc::ENOSYS) => failed(
+        RingProbe::Works => Outcome::ok("permitted"),
+        RingProbe::SetupDenied(libc::ENOSYS) => Outcome::failed(
             "there is no io_uring here",
             "in a container: use a seccomp profile that allows io_uring_*; on the host: run Linux 5.15 or later, \
              built with CONFIG_IO_URING",
         ),
-        RingProbe::SetupDenied(libc::EPERM | libc::EACCES) => failed(
+        RingProbe::SetupDenied(libc::EPERM | libc::EACCES) => Outcome::failed(
             "io_uring_setup is not permitted",
             "in a container: docker run --security-opt seccomp=unconfined (or a profile that allows \
              io_uring_*); on the host: sysctl kernel.io_uring_disabled=0",
         ),
-        RingProbe::SetupDenied(libc::ENOMEM) => failed(
+        RingProbe::SetupDenied(libc::ENOMEM) => Outcome::failed(
             "the limit on locked memory is too low for io_uring",
             "raise the hard limit: ulimit -Hl 8192 as root (systemd: LimitMEMLOCK=8M)",
         ),
-        RingProbe::SetupDenied(libc::EMFILE | libc::ENFILE) => failed(
+        RingProbe::SetupDenied(libc::EMFILE | libc::ENFILE) => Outcome::failed(
             "the limit on open files is too low for io_uring",
             "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536)",
         ),
-        RingProbe::SetupDenied(error) => failed(
+        RingProbe::SetupDenied(error) => Outcome::failed(
             format!(
                 "io_uring_setup failed: {}",
                 io::Error::from_raw_os_error(error)
             ),
             "run on a host or in a container that permits io_uring",
         ),
-        RingProbe::RegisterDenied(error) => failed(
+        RingProbe::RegisterDenied(error) => Outcome::failed(
             format!(
                 "io_uring_register failed: {}",
                 io::Error::from_raw_os_error(error)
@@ -120,9 +106,9 @@ fn ring(probe: RingProbe) -> Outcome {
 
 fn locked_memory() -> Outcome {
     match sys::limit(libc::RLIMIT_MEMLOCK) {
-        Ok(u64::MAX) => ok("unlimited"),
-        Ok(limit) if limit >= LOCKED_MEMORY_MIN.0 => ok(ByteCount(limit).to_string()),
-        Ok(limit) => failed(
+        Ok(u64::MAX) => Outcome::ok("unlimited"),
+        Ok(limit) if limit >= LOCKED_MEMORY_MIN.0 => Outcome::ok(ByteCount(limit).to_string()),
+        Ok(limit) => Outcome::failed(
             format!(
                 "the limit on locked memory is {}, but {LOCKED_MEMORY_MIN} is needed",
                 ByteCount(limit)
@@ -130,14 +116,14 @@ fn locked_memory() -> Outcome {
             "raise the hard limit: ulimit -Hl 8192 as root (systemd: LimitMEMLOCK=8M, docker: --ulimit \
              memlock=8388608)",
         ),
-        Err(error) => ok(format!("unknown: {error}")),
+        Err(error) => Outcome::ok(format!("unknown: {error}")),
     }
 }
 
 fn processors() -> Outcome {
     match super::allowed_cpus() {
-        Ok(cpus) => ok(format!("{} allowed", cpus.len())),
-        Err(error) => failed(
+        Ok(cpus) => Outcome::ok(format!("{} allowed", cpus.len())),
+        Err(error) => Outcome::failed(
             format!("no core is available: {error}"),
             "allow the process to use a core: taskset, cpuset or the container's --cpus",
         ),
@@ -148,7 +134,7 @@ fn processors() -> Outcome {
 pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
     let path = data_dir.join(format!("{PROBE_FILE_PREFIX}{}", std::process::id()));
     match try_direct_io(&path) {
-        Ok(()) => ok(format!("and fdatasync work in {}", data_dir.display())),
+        Ok(()) => Outcome::ok(format!("and fdatasync work in {}", data_dir.display())),
         Err((step, error)) if is_disk_full(&error) => Outcome::Full {
             what: format!("{step} in {} failed: {error}", data_dir.display()),
             fix: "free some space on that disk".to_owned(),
@@ -165,7 +151,7 @@ pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
                 _ => "check dmesg for errors of that disk, or choose another data directory",
             };
             let dir = data_dir.display();
-            failed(format!("{step} in {dir} failed: {error}"), fix)
+            Outcome::failed(format!("{step} in {dir} failed: {error}"), fix)
         }
     }
 }

@@ -42,7 +42,7 @@ mod topic_keys;
 mod typed;
 mod voters;
 
-use sasl::properties;
+use types::properties;
 
 pub use address::{Address, AddressUse, InvalidAddress};
 pub(crate) use authentication::{KeyLocation, SaslConfig};

@@ -1,4 +1,5 @@
-//! The web console's static files, its queries, and the live counters of this node.
+//! The admin port's side of the web console: its routes, and the live counters of this node. The
+//! pages and the code that executes the queries are in `net/cli/src/console`.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -160,51 +161,20 @@ pub(super) fn audit_read(
     Ok(())
 }
 
-/// The path, content type and contents of each static file.
-const FILES: &[(&str, &str, &[u8])] = &[
-    (
-        "/",
-        "text/html; charset=utf-8",
-        include_bytes!("console/index.html"),
-    ),
-    (
-        "/console.css",
-        "text/css; charset=utf-8",
-        include_bytes!("console/console.css"),
-    ),
-    (
-        "/console.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("console/console.js"),
-    ),
-    (
-        "/common.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("console/common.js"),
-    ),
-    (
-        "/incidents.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("console/incidents.js"),
-    ),
-    (
-        "/overview.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("console/overview.js"),
-    ),
-    (
-        "/records.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("console/records.js"),
-    ),
-];
+/// A page, style sheet or script of the console.
+#[derive(Debug)]
+pub struct ConsoleFile {
+    pub path: &'static str,
+    pub content_type: &'static str,
+    pub content: &'static [u8],
+}
 
-pub(super) fn static_file(path: &str) -> Option<Response> {
-    let (_, content_type, content) = FILES.iter().find(|(name, ..)| *name == path)?;
+pub(super) fn static_file(files: &[ConsoleFile], path: &str) -> Option<Response> {
+    let file = files.iter().find(|it| it.path == path)?;
     Some(Response {
         status: "200 OK",
-        content_type,
-        body: Bytes::from_static(content),
+        content_type: file.content_type,
+        body: Bytes::from_static(file.content),
     })
 }
 
@@ -323,15 +293,5 @@ mod tests {
         }
         assert_eq!(ConsoleQuery::parse("/api/topic", ""), None);
         assert_eq!(ConsoleQuery::parse("/api/else", ""), None);
-    }
-
-    #[test]
-    fn the_console_is_small_and_loads_no_external_resources() {
-        let size: usize = FILES.iter().map(|(.., content)| content.len()).sum();
-        assert!(size < 200_000, "{size}");
-        for (name, _, content) in FILES {
-            let text = std::str::from_utf8(content).unwrap();
-            assert!(!text.contains("https://"), "{name}");
-        }
     }
 }

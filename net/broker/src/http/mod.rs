@@ -13,7 +13,7 @@ mod pages;
 mod protocol;
 mod relay;
 
-pub use console::{ConsoleQuery, ConsoleRequest, RecordSearch};
+pub use console::{ConsoleFile, ConsoleQuery, ConsoleRequest, RecordSearch};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
 pub use pages::unknown_logs_notice;
 pub(crate) use pages::{Console, Pages, Sources};

@@ -16,7 +16,9 @@ use server::Acceptor;
 use types::NodeId;
 use wire::api::ApiKey;
 
-use super::console::{ConsoleQuery, ConsoleRequest, audit_read, live_document, static_file};
+use super::console::{
+    ConsoleFile, ConsoleQuery, ConsoleRequest, audit_read, live_document, static_file,
+};
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
 use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
@@ -57,8 +59,9 @@ pub(super) struct Visit {
     pub(super) visitor: Option<Visitor>,
 }
 
-/// What executes the console's queries.
+/// The console's files, and what executes its queries.
 pub(crate) struct Console {
+    pub(crate) files: &'static [ConsoleFile],
     /// Hands a request to a thread that is not a shard.
     pub(crate) submit: Box<dyn Fn(ConsoleRequest)>,
     /// Executes that thread's Kafka requests on this node.
@@ -119,7 +122,8 @@ impl Pages {
         peer: &Peer,
     ) -> Result<Visit, Response> {
         let (shard, path) = (&self.shard, request.path.as_str());
-        let is_console = static_file(path).is_some() || path.starts_with("/api/");
+        let is_console =
+            static_file(self.console.files, path).is_some() || path.starts_with("/api/");
         if is_console && let Some(refusal) = self.deny_console(request, peer.address.ip()) {
             return Err(refusal);
         }
@@ -151,7 +155,7 @@ impl Pages {
     /// query that will produce it.
     pub(super) async fn page(&self, request: &HttpRequest, visit: Visit) -> Page {
         let path = request.path.as_str();
-        if let Some(file) = static_file(path) {
+        if let Some(file) = static_file(self.console.files, path) {
             return Page::Ready(file);
         }
         if path == "/api/live" {

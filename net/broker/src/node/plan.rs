@@ -10,7 +10,7 @@ use types::{NodeId, ShardId};
 
 use crate::config::NodeConfig;
 use crate::controller::{ControlError, ExitReason, MetadataError};
-use crate::http::ConsoleRequest;
+use crate::http::{ConsoleFile, ConsoleRequest};
 use crate::rpc::{CallError, ClusterSettings};
 use crate::security::CertificateError;
 
@@ -26,6 +26,7 @@ pub struct Plan {
     pub admin: Option<SocketAddr>,
     /// Called at each milestone, on shard 0 except for [`Milestone::Hung`].
     pub announce: Box<dyn Fn(Milestone) + Send + Sync>,
+    pub console_files: &'static [ConsoleFile],
     /// Receives the console's requests, which must be served outside the shards.
     pub serve_console: Box<dyn Fn(ConsoleRequest) + Send + Sync>,
     /// The interval between [`Milestone::Alive`] announcements, or `None` to disable them.

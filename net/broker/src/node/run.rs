@@ -267,6 +267,7 @@ async fn listen_admin(
     };
     let (shard, shared) = (&node.shard, Arc::clone(plan));
     let console = Console {
+        files: plan.console_files,
         submit: Box::new(move |request| (shared.serve_console)(request)),
         backend: Box::new(PeerHandler::at(
             node,

@@ -7,7 +7,7 @@ use serde_json::json;
 use types::NodeId;
 
 use super::{description, health, movement, quorum};
-use crate::args::{Bootstrap, OutputFormat};
+use crate::args::Common;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::output::Report;
@@ -18,20 +18,17 @@ use crate::output::Report;
 struct Unhealthy;
 
 pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
-    match command.action {
-        ClusterAction::Describe => {
-            let report = description::describe(&mut cluster)?;
-            Ok(report.print(command.output)?)
-        }
+    let mut cluster = connect(&command.common.bootstrap)?;
+    let report = match command.action {
+        ClusterAction::Describe => description::describe(&mut cluster)?,
         ClusterAction::Health => {
             let health = health::Health::of(&mut cluster)?;
-            health.report().print(command.output)?;
-            if health.problems.is_empty() {
+            health.report().print(command.common.output)?;
+            return if health.problems.is_empty() {
                 Ok(())
             } else {
                 Err(Unhealthy.into())
-            }
+            };
         }
         ClusterAction::Quorum { add, remove } => {
             if let Some(node) = add {
@@ -40,8 +37,7 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
             if let Some(node) = remove {
                 quorum::remove_voter(&mut cluster, NodeId(node))?;
             }
-            let report = quorum::describe(&mut cluster)?;
-            Ok(report.print(command.output)?)
+            quorum::describe(&mut cluster)?
         }
         ClusterAction::Drain {
             broker,
@@ -49,30 +45,27 @@ pub(crate) fn run(command: &Cluster) -> Result<(), Failure> {
             no_wait,
         } => {
             let broker = NodeId(broker);
-            let report = if undo {
+            if undo {
                 movement::undo_drain(&mut cluster, broker)?
             } else {
                 movement::drain(&mut cluster, broker, !no_wait)?
-            };
-            Ok(report.print(command.output)?)
+            }
         }
         ClusterAction::Remove { broker } => {
             Admin::new(&mut cluster).unregister_broker(NodeId(broker))?;
             let text = format!("removed broker {broker}\n");
             let json = json!({ "removed": broker });
-            Ok(Report { text, json }.print(command.output)?)
+            Report { text, json }
         }
         ClusterAction::Upgrade => {
             Admin::new(&mut cluster).upgrade_feature(LEVEL_FEATURE, LEVEL_NEWEST.cast_signed())?;
             let text = format!("{LEVEL_FEATURE} is {LEVEL_NEWEST}\n");
             let json = json!({ "feature": LEVEL_FEATURE, "level": LEVEL_NEWEST });
-            Ok(Report { text, json }.print(command.output)?)
+            Report { text, json }
         }
-        ClusterAction::Rebalance { no_wait } => {
-            let report = movement::rebalance(&mut cluster, !no_wait)?;
-            Ok(report.print(command.output)?)
-        }
-    }
+        ClusterAction::Rebalance { no_wait } => movement::rebalance(&mut cluster, !no_wait)?,
+    };
+    Ok(report.print(command.common.output)?)
 }
 
 /// Arguments of `riverrun cluster`.
@@ -82,10 +75,7 @@ pub(crate) struct Cluster {
     #[command(subcommand)]
     pub(crate) action: ClusterAction,
     #[command(flatten)]
-    pub(crate) bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    pub(crate) output: OutputFormat,
+    pub(crate) common: Common,
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]

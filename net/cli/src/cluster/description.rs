@@ -9,6 +9,7 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
+use crate::admin_port::ADMIN_LISTENER;
 use crate::connect::describe_error;
 use crate::failure::Failure;
 use crate::moves;
@@ -65,9 +66,6 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
 
 /// The name of the listener for traffic between nodes.
 const CLUSTER_LISTENER: &str = "CLUSTER";
-
-/// The name of the listener that serves metrics.
-const ADMIN_LISTENER: &str = "ADMIN";
 
 /// Returns the address of a node's named listener. Clusters other than riverrun may not report it.
 fn address(quorum: &Quorum, node: NodeId, listener: &str) -> Option<String> {

@@ -13,7 +13,7 @@ use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partit
 use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
-use crate::output::Report;
+use crate::output::{Report, counted};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -264,16 +264,16 @@ impl Health {
     pub(crate) fn report(&self) -> Report {
         let totals = format!(
             "{}, {}, {}, {}",
-            pluralize(self.brokers, "broker", "brokers"),
-            pluralize(self.topics, "topic", "topics"),
-            pluralize(self.partitions, "partition", "partitions"),
-            pluralize(self.log_directories, "log directory", "log directories"),
+            counted(self.brokers, "broker"),
+            counted(self.topics, "topic"),
+            counted(self.partitions, "partition"),
+            counted(self.log_directories, "log directory"),
         );
         let lines = self.problems.iter().map(|problem| format!("{problem}\n"));
         let text = match self.problems.len() {
             0 => format!("healthy: {totals}\n"),
             count => {
-                let count = pluralize(count, "problem", "problems");
+                let count = counted(count, "problem");
                 format!("{}\n{count} in {totals}\n", lines.collect::<String>())
             }
         };
@@ -321,8 +321,4 @@ fn parse_faults(text: &str) -> Vec<(NodeId, Fault)> {
     };
     let entries: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
     entries.iter().filter_map(parse).collect()
-}
-
-fn pluralize(count: usize, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
 }

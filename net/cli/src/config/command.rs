@@ -12,7 +12,7 @@ use super::file::{self, ConfigCheck};
 use crate::args::{Bootstrap, OutputFormat, Setting};
 use crate::connect::{connect, topic_error};
 use crate::failure::Failure;
-use crate::output::{Report, Stdout};
+use crate::output::{Report, print};
 use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn run(command: &Config) -> Result<(), Failure> {
@@ -30,9 +30,7 @@ fn print_explanation(key: Option<&str>) -> Result<(), Failure> {
         Some(key) => explain(key)?,
         None => explain_all(),
     };
-    let mut stdout = Stdout::open()?;
-    stdout.write(text.as_bytes())?;
-    Ok(stdout.flush()?)
+    Ok(print(text)?)
 }
 
 fn get(target: &ConfigTarget, keys: &[String], all: bool) -> Result<(), Failure> {

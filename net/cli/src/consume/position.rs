@@ -2,11 +2,10 @@
 
 use std::str::FromStr;
 
-use client::blocking::wall_clock;
 use client::consumer::Start;
-use types::{Offset, OffsetRange, TimestampMs};
+use types::{Offset, OffsetRange};
 
-use crate::{duration, start_at};
+use crate::{duration, start_at, timestamp};
 
 /// Where to start reading each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +37,7 @@ impl FromStr for Position {
         }
         if let Some(age) = text.strip_prefix("@-") {
             let age = duration::parse(age).map_err(|_| InvalidPosition)?;
-            let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-            let time = TimestampMs(wall_clock().0.saturating_sub(age).max(0));
-            return Ok(Self::Absolute(Start::Since(time)));
+            return Ok(Self::Absolute(Start::Since(timestamp::ago(age))));
         }
         // These are the spellings of kcat, rpk and Kafka's console consumer.
         let text = match text {
@@ -72,6 +69,8 @@ impl Position {
 
 #[cfg(test)]
 mod tests {
+    use types::TimestampMs;
+
     use super::*;
 
     #[test]

@@ -158,11 +158,7 @@ impl<'a> IdleCheck<'a> {
                 for topic in topics {
                     let refusal = cluster.metadata().refused.get(topic);
                     if let Some(refusal) = refusal.filter(|refusal| is_final(refusal)).cloned() {
-                        let subject = topic.to_owned();
-                        return Err(topic_error(
-                            topic,
-                            client::Error::Refused { subject, refusal },
-                        ));
+                        return Err(topic_error(topic, client::Error::refused(topic, refusal)));
                     }
                 }
                 Ok(())

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use types::{Offset, TimestampMs};
 
-use crate::args::{Bootstrap, OutputFormat};
-use crate::{duration, rfc3339, start_at};
+use crate::args::Common;
+use crate::{duration, start_at, timestamp};
 
 /// Arguments of `riverrun group`.
 #[derive(Debug, clap::Args)]
@@ -16,10 +16,7 @@ pub(crate) struct Group {
     #[command(subcommand)]
     pub(crate) action: GroupAction,
     #[command(flatten)]
-    pub(crate) bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    pub(crate) output: OutputFormat,
+    pub(crate) common: Common,
 }
 
 #[derive(Debug, Subcommand)]
@@ -126,7 +123,7 @@ fn offset(text: &str) -> Result<Offset, InvalidTarget> {
 }
 
 fn time(text: &str) -> Result<TimestampMs, InvalidTarget> {
-    rfc3339::parse(text).ok_or(InvalidTarget::Time)
+    timestamp::parse(text).ok_or(InvalidTarget::Time)
 }
 
 fn milliseconds(text: &str) -> Result<TimestampMs, InvalidTarget> {

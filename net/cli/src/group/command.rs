@@ -8,13 +8,13 @@ use super::args::{Group, GroupAction};
 use super::lag::lag;
 use super::state::{GroupStatus, no_such_group};
 use super::{description, reset};
-use crate::connect::connect;
+use crate::connect::{connect, refusal_code};
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn run(command: &Group) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
+    let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
         GroupAction::List => list(&mut cluster)?,
         GroupAction::Describe { name } => description::describe(&mut cluster, name)?,
@@ -22,7 +22,7 @@ pub(crate) fn run(command: &Group) -> Result<(), Failure> {
         GroupAction::Reset(args) => reset::reset(&mut cluster, args)?,
         GroupAction::Delete { name } => delete(&mut cluster, name)?,
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
@@ -52,24 +52,13 @@ fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
             or_dash(protocol),
         ]);
     }
-    let text = if groups.is_empty() {
-        "no groups; join one: riverrun consume TOPIC --group NAME\n".to_owned()
-    } else {
-        table.to_string()
-    };
-    Ok(Report {
-        text,
-        json: rows.into(),
-    })
+    let if_empty = "no groups; join one: riverrun consume TOPIC --group NAME";
+    Ok(Report::list(&table, rows, if_empty))
 }
 
 fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
     if let Err(error) = Admin::new(cluster).delete_group(name) {
-        let refusal = match &error {
-            client::Error::Refused { refusal, .. } => refusal.known(),
-            _ => None,
-        };
-        match refusal {
+        match refusal_code(&error) {
             Some(ErrorCode::GroupIdNotFound) => return Err(no_such_group(name)),
             Some(ErrorCode::NonEmptyGroup) => GroupStatus::of(cluster, name)?.check_idle(name)?,
             _ => {}

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::state::{GroupStatus, host, no_such_group};
 use crate::failure::Failure;
-use crate::output::Report;
+use crate::output::{Report, counted};
 use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
@@ -23,9 +23,8 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Fail
         }
         GroupStatus::Described(group) => group,
     };
-    let count = group.members.len();
-    let plural = if count == 1 { "" } else { "s" };
-    let mut text = format!("{name}: {}, {count} member{plural}", group.state);
+    let count = counted(group.members.len(), "member");
+    let mut text = format!("{name}: {}, {count}", group.state);
     if let Some(epochs) = group.epochs {
         write!(
             text,

@@ -12,14 +12,15 @@ use client::admin::{Committed, GroupMember, PartitionKey};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::json;
-use types::{ByteCount, Offset, OffsetRange, TimestampMs};
+use types::{ByteCount, Offset, OffsetRange};
 
 use super::state::{GroupStatus, no_such_group};
 use crate::duration;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
-use crate::output::Report;
+use crate::output::{Report, counted};
 use crate::table::{Align, Table, or_dash};
+use crate::timestamp::age;
 
 /// The state of one partition. Unknown values are `None`.
 #[derive(Debug, Default)]
@@ -147,8 +148,7 @@ fn report(
 fn format_lag(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
     let unknown = rows.values().filter(|row| row.lag().is_none()).count();
     match (total, unknown) {
-        (Some(1), _) => "1 record to read".to_owned(),
-        (Some(total), _) => format!("{total} records to read"),
+        (Some(total), _) => format!("{} to read", counted(total, "record")),
         (None, 0) => "- records to read: the group's partitions are not known".to_owned(),
         (None, _) => format!(
             "- records to read: the lag of {unknown} of {} partitions is not known",
@@ -221,15 +221,6 @@ fn ages(
     Ok(ages)
 }
 
-/// Returns the age of a timestamp, clamped to zero, or `None` if the record has no timestamp.
-fn age(now: TimestampMs, timestamp: TimestampMs) -> Option<Duration> {
-    if timestamp.0 < 0 {
-        return None;
-    }
-    let age = u64::try_from(now.0.saturating_sub(timestamp.0)).unwrap_or(0);
-    Some(Duration::from_millis(age))
-}
-
 /// Returns whether every partition of the topic has a leader in the cached metadata.
 fn has_leaders(cluster: &Cluster, topic: &str) -> bool {
     let metadata = cluster.metadata();
@@ -242,6 +233,7 @@ fn has_leaders(cluster: &Cluster, topic: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use types::TimestampMs;
 
     use super::*;
 

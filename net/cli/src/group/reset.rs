@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use client::admin::{Committed, OffsetQuery, PartitionKey, PartitionResults};
-use client::blocking::{Admin, Cluster, wall_clock};
+use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::{Offset, OffsetRange, TimestampMs};
 
@@ -21,8 +21,9 @@ use super::state::GroupStatus;
 use crate::connect::{partitions_of, topic_error};
 use crate::failure::Failure;
 use crate::offsets::{all_log_ends, offsets, offsets_error};
-use crate::output::Report;
+use crate::output::{Report, counted};
 use crate::table::{Align, Table, or_dash};
+use crate::timestamp::ago;
 
 /// Computes and reports the new offsets, and commits them if `--execute` was given.
 pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Report, Failure> {
@@ -87,10 +88,6 @@ fn selected_partitions(
 
 /// Converts the target arguments. clap ensures that exactly one is given.
 fn target(args: &ResetTarget) -> Target {
-    let ago = |duration: std::time::Duration| {
-        let milliseconds = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        TimestampMs(wall_clock().0.saturating_sub(milliseconds).max(0))
-    };
     let since = args.to_datetime.or(args.to_timestamp);
     let since = since.or_else(|| args.by_duration.map(ago));
     let named = args.to_offset.map(Target::At);
@@ -188,11 +185,10 @@ fn report(args: &Reset, changes: &BTreeMap<PartitionKey, OffsetChange>) -> Resul
             "bounded": planned.is_clamped,
         }));
     }
-    let count = changes.len();
-    let plural = if count == 1 { "" } else { "s" };
+    let count = counted(changes.len(), "partition");
     let mut text = table.to_string();
     if args.execute {
-        writeln!(text, "\nreset {count} partition{plural} of {name}")?;
+        writeln!(text, "\nreset {count} of {name}")?;
     } else {
         writeln!(text, "\nnothing was changed; add --execute to apply")?;
     }

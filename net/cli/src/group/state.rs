@@ -6,6 +6,7 @@ use client::admin::{DescribedGroup, GroupMember};
 use client::blocking::{Admin, Cluster};
 use types::ErrorCode;
 
+use crate::connect::refusal_code;
 use crate::failure::Failure;
 
 /// The maximum number of members listed in an error message.
@@ -46,8 +47,7 @@ impl GroupStatus {
         let mut admin = Admin::new(cluster);
         match admin.describe_group(name) {
             Ok(group) => return Ok(Self::Described(group)),
-            Err(client::Error::Refused { refusal, .. })
-                if refusal.known() == Some(ErrorCode::GroupIdNotFound) => {}
+            Err(error) if refusal_code(&error) == Some(ErrorCode::GroupIdNotFound) => {}
             Err(error) => return Err(error),
         }
         // Only ListGroups finds groups of other types.

@@ -21,7 +21,7 @@ use crate::args::OutputFormat;
 use crate::connect::{connect, reach_topic};
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
-use crate::output::Stdout;
+use crate::output::{Stdout, counted};
 use crate::progress::{Progress, Unit};
 
 pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     };
     if let Some(rejected) = &written.rejected {
         let refusal = rejection_message(rejected, rejected_line, &args.topic);
-        let summary = or_uncommitted(counted(&written, "written"));
+        let summary = or_uncommitted(counted(written.records, "record") + " written");
         return Err(format!("{refusal}; {summary}").into());
     }
     let Err(error) = sent.and(drained) else {
@@ -208,13 +208,6 @@ fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
     format!("line {line}: {refusal}{hint}")
 }
 
-fn counted(written: &Written, verb: &str) -> String {
-    match written.records {
-        1 => format!("1 record {verb}"),
-        count => format!("{count} records {verb}"),
-    }
-}
-
 fn report(
     args: &Produce,
     written: &Written,
@@ -241,8 +234,8 @@ fn report(
                 (count, _) => format!(", {count} partitions"),
             };
             stdout.line(format_args!(
-                "{} to {}{location}",
-                counted(written, "written"),
+                "{} written to {}{location}",
+                counted(written.records, "record"),
                 args.topic
             ))?;
         }

@@ -14,7 +14,7 @@ use super::blocks::{Blocks, IDLE_WAIT, NextBlock};
 use super::parser::{LineParser, lines};
 use super::written::{LineNumbers, Tally, Written};
 use crate::args::RecordFormat;
-use crate::connect::{check_faults, describe_error, partitions_of, topic_error};
+use crate::connect::{check_faults, describe_error, partitions_of, refusal_code, topic_error};
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::progress::Progress;
@@ -220,19 +220,15 @@ impl<'a> Session<'a> {
         if now.since(since) < TOPIC_MISSING_TIME_MAX {
             return Ok(());
         }
-        let (subject, refusal) = (topic.clone(), refusal.clone());
-        let error = topic_error(topic, Error::Refused { subject, refusal });
+        let error = topic_error(topic, Error::refused(topic, refusal.clone()));
         Err(TopicUnavailable(error.to_string()))
     }
 
     /// Fails if a broker reports a fault for a partition that is not accepting records. Unlike a
     /// full disk, such a fault does not clear by itself.
     fn check_partitions(&mut self) -> Result<(), TopicUnavailable> {
-        let refused = matches!(
-            self.producer.last_error(),
-            Some(Error::Refused { refusal, .. })
-                if refusal.known() == Some(ErrorCode::KafkaStorageError)
-        );
+        let code = self.producer.last_error().and_then(refusal_code);
+        let refused = code == Some(ErrorCode::KafkaStorageError);
         let topic = &self.parser.args.topic;
         let cluster = self.producer.cluster();
         let mut keys = partitions_of(cluster, topic);

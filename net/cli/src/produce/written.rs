@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use client::BrokerError;
 use client::producer::Outcome;
 
+use crate::output::counted;
+
 /// The records written to one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
@@ -153,10 +155,7 @@ pub(super) struct Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.written {
-            1 => f.write_str("1 record written")?,
-            count => write!(f, "{count} records written")?,
-        }
+        write!(f, "{} written", counted(self.written, "record"))?;
         match self.pushed.saturating_sub(self.settled) {
             0 => Ok(()),
             unknown => write!(f, ", {unknown} not acknowledged"),

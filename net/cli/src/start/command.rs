@@ -26,7 +26,8 @@ use super::logging::{LogWriter, Logging};
 use super::{dev_cluster, mounts};
 use crate::config::{Loaded, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
-use crate::{port_owner, secret_files, web};
+use crate::output::counted;
+use crate::{console, port_owner, secret_files};
 
 /// Runs a node for development.
 pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
@@ -194,7 +195,8 @@ fn run_node(
         listen,
         admin,
         announce: Box::new(announce),
-        serve_console: Box::new(web::start()?),
+        console_files: console::FILES,
+        serve_console: Box::new(console::start()?),
         heartbeat,
         failure: Mutex::new(None),
         log_lines_lost,
@@ -459,10 +461,7 @@ impl Banner {
             "os" => "written, and on disk within 50 ms",
             _ => "on disk",
         };
-        let shards = match self.shards {
-            1 => "1 shard".to_owned(),
-            count => format!("{count} shards"),
-        };
+        let shards = counted(self.shards, "shard");
         let version = env!("CARGO_PKG_VERSION");
         let data = self.data.iter().map(|path| path.display().to_string());
         let data = data.collect::<Vec<_>>().join(", ");

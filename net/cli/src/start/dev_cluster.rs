@@ -9,7 +9,6 @@
 //! can be moved. A copy has the same cluster ID and knows the original's addresses, and only the new
 //! secret keeps the two apart.
 
-use std::fmt::Write as _;
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
@@ -25,7 +24,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
 
 use super::args::Dev;
-use super::dev_security::{DevSecurity, LISTENER};
+use super::dev_security::{DevSecurity, LISTENER, random_secret};
 use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
 
@@ -162,15 +161,7 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
         voters.push(format!("{number}@{}", listener.local_addr()?));
         reserved.push(listener);
     }
-    let random = fs::File::open("/dev/urandom").and_then(|mut file| {
-        let mut bytes = [0; 16];
-        file.read_exact(&mut bytes).map(|()| bytes)
-    });
-    let mut text = String::new();
-    for byte in random? {
-        write!(text, "{byte:02x}")?;
-    }
-    fs::write(&secret, text + "\n")?;
+    fs::write(&secret, random_secret() + "\n")?;
     let secret = fs::canonicalize(&secret)?;
     let replicas = count.min(REPLICAS_MAX);
     let others = known.unwrap_or_else(|| {

@@ -15,6 +15,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use broker::config::{Address, AddressUse};
+use bytes::Bytes;
 use tls::{Authority, ClientAuth, ServerTls, Settings, StoreContents};
 
 use crate::failure::Failure;
@@ -109,10 +110,7 @@ impl DevSecurity {
         if let Some(password) = known.lines().find_map(|line| line.strip_prefix(&prefix)) {
             return Ok(password.to_owned());
         }
-        let mut bytes = [0; 16];
-        let filled = tls::provider().secure_random.fill(&mut bytes);
-        filled.map_err(|_| "the system has no random numbers")?;
-        let password = format!("{:032x}", u128::from_le_bytes(bytes));
+        let password = random_secret();
         self.write("users", &format!("{prefix}{password}\n"))?;
         Ok(password)
     }
@@ -130,4 +128,10 @@ impl DevSecurity {
             .and_then(|mut it| it.write_all(text.as_bytes()));
         written.map_err(|error| format!("cannot write {path}: {error}").into())
     }
+}
+
+/// Returns 128 random bits in hexadecimal.
+pub(super) fn random_secret() -> String {
+    let bytes = Bytes::copy_from_slice(&client::security::entropy()[..16]);
+    format!("{bytes:x}")
 }

@@ -19,8 +19,9 @@ use broker::config::{LogFormat, NodeConfig};
 use broker::node::AUDIT_CHANGE_FIELD;
 use rustix::event::{PollFd, PollFlags, poll};
 use tracing::Metadata;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::prelude::*;
 use types::ByteCount;
 
 /// A guard that flushes the log when dropped.
@@ -31,17 +32,18 @@ impl Logging {
     /// the writer thread cannot be spawned.
     pub(super) fn start(config: &NodeConfig) -> io::Result<Self> {
         let log = LogWriter::open()?;
-        let filter = EnvFilter::try_new(format!("{},audit=info", config.log_level))
-            .unwrap_or_else(|_| EnvFilter::new("info"));
+        let level = config.log_level.parse().unwrap_or(LevelFilter::INFO);
+        let filter = Targets::new().with_default(level);
+        let filter = filter.with_target("audit", LevelFilter::INFO);
         let writer = log.clone();
         let builder = tracing_subscriber::fmt()
-            .with_env_filter(filter)
+            .with_max_level(level.max(LevelFilter::INFO))
             .with_ansi(is_coloured())
             .log_internal_errors(false)
             .with_writer(writer);
         match config.log_format {
-            LogFormat::Human => builder.with_target(false).init(),
-            LogFormat::Json => builder.json().init(),
+            LogFormat::Human => builder.with_target(false).finish().with(filter).init(),
+            LogFormat::Json => builder.json().finish().with(filter).init(),
         }
         log_panics(log.clone());
         Ok(Self(log))

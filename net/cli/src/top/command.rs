@@ -12,13 +12,13 @@ use types::NodeId;
 use super::counters::Counters;
 use super::terminal::{self, Keyboard};
 use super::view::{Snapshot, text};
+use crate::admin_port::{AdminClient, AdminPort, trusted_users};
 use crate::args::Bootstrap;
 use crate::connect::connect;
+use crate::duration;
 use crate::failure::Failure;
-use crate::http::AdminPort;
 use crate::interrupt::Interrupt;
 use crate::output::Stdout;
-use crate::{duration, http};
 
 /// Arguments of `riverrun top`.
 #[derive(Debug, clap::Args)]
@@ -118,7 +118,7 @@ pub(crate) fn admin_addresses(
     } else {
         Vec::new()
     };
-    let users = http::trusted_users(cluster, &known);
+    let users = trusted_users(cluster, &known);
     let admin = |(node, listeners)| (node, AdminPort::of(listeners, &known, &users));
     Ok(nodes.into_iter().map(admin).collect())
 }
@@ -128,7 +128,7 @@ fn snapshot(cluster: &Cluster, nodes: &BTreeMap<NodeId, Option<AdminPort>>) -> S
     let mut snapshot = Snapshot::new();
     for (&node, address) in nodes {
         let page = match address {
-            Some(address) => http::AdminClient::of(cluster)
+            Some(address) => AdminClient::of(cluster)
                 .get(address, "/metrics")
                 .map_err(|error| error.to_string()),
             None => Err("no metrics; set admin.listen".to_owned()),

@@ -14,7 +14,7 @@ use types::{ErrorCode, NodeId};
 use super::description::{describe, format_size, known_id, size};
 use super::recovery::recover;
 use super::trim::{Trim, trim};
-use crate::args::{Bootstrap, OutputFormat, Setting};
+use crate::args::{Common, OutputFormat, Setting};
 use crate::config::{changes, format_changes, to_json, unknown_key};
 use crate::connect::{connect, find_topic, topic_error};
 use crate::failure::Failure;
@@ -23,16 +23,18 @@ use crate::output::Report;
 use crate::placement::Placement;
 
 pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
-    let mut cluster = connect(&command.bootstrap)?;
+    let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
         TopicAction::Create(args) => {
-            return for_each(&args.names, command.output, |name| {
+            return for_each(&args.names, command.common.output, |name| {
                 create(&mut cluster, name, args)
             });
         }
         TopicAction::List => list(&mut cluster)?,
         TopicAction::Describe { names } => {
-            return for_each(names, command.output, |name| describe(&mut cluster, name));
+            return for_each(names, command.common.output, |name| {
+                describe(&mut cluster, name)
+            });
         }
         TopicAction::Alter {
             names,
@@ -41,7 +43,7 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
             partitions,
         } => {
             let changes = changes(configs, unset);
-            return for_each(names, command.output, |name| {
+            return for_each(names, command.common.output, |name| {
                 alter(&mut cluster, name, &changes, *partitions)
             });
         }
@@ -65,12 +67,12 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
         TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
         TopicAction::Trim(args) => trim(&mut cluster, args)?,
         TopicAction::Delete { names, if_exists } => {
-            return for_each(names, command.output, |name| {
+            return for_each(names, command.common.output, |name| {
                 delete(&mut cluster, name, *if_exists)
             });
         }
     };
-    Ok(report.print(command.output)?)
+    Ok(report.print(command.common.output)?)
 }
 
 /// Runs an action for each topic and prints its report, so JSON output has a line per topic. A
@@ -244,17 +246,12 @@ fn delete(cluster: &mut Cluster, name: &str, if_exists: bool) -> Result<Report, 
                 json: json!({ "name": name, "existed": false }),
             });
         }
-        result.map_err(|refusal| delete_error(name, refusal))?;
+        result.map_err(|refusal| topic_error(name, client::Error::refused(name, refusal)))?;
     }
     Ok(Report {
         text: format!("deleted {name}\n"),
         json: json!({ "name": name }),
     })
-}
-
-fn delete_error(name: &str, refusal: client::BrokerError) -> Failure {
-    let subject = name.to_owned();
-    topic_error(name, client::Error::Refused { subject, refusal })
 }
 
 /// Arguments of `riverrun topic`.
@@ -264,10 +261,7 @@ pub(crate) struct Topic {
     #[command(subcommand)]
     pub(crate) action: TopicAction,
     #[command(flatten)]
-    pub(crate) bootstrap: Bootstrap,
-    /// The output format
-    #[arg(short, long, value_enum, default_value = "text", global = true)]
-    pub(crate) output: OutputFormat,
+    pub(crate) common: Common,
 }
 
 /// Arguments of `riverrun topic create`.

@@ -12,7 +12,7 @@ use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, top
 use crate::failure::Failure;
 use crate::moves::{format_nodes, node_ids};
 use crate::offsets::known_log_ends;
-use crate::output::Report;
+use crate::output::{Report, counted};
 use crate::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
@@ -107,12 +107,10 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Fail
 
 /// Formats a partition count and a replication factor.
 pub(super) fn format_size(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
-    let (partitions, replication) = (partitions.into(), replication.into());
-    let plural = |count: i64| if count == 1 { "" } else { "s" };
+    let partitions = counted(partitions.into(), "partition");
     format!(
-        "{partitions} partition{}, {replication} replica{} each",
-        plural(partitions),
-        plural(replication)
+        "{partitions}, {} each",
+        counted(replication.into(), "replica")
     )
 }
 

@@ -1,5 +1,6 @@
 //! AlterClientQuotas (49) sets or removes client quotas (KIP-546).
 
+pub use crate::messages::describe_client_quotas::EntityPart;
 use crate::primitive::Float64;
 use crate::schema::{call, message};
 
@@ -17,15 +18,6 @@ message! {
     pub struct Entry {
         pub entity: Vec<EntityPart> [0+],
         pub ops: Vec<Change> [0+],
-    }
-}
-
-message! {
-    pub struct EntityPart {
-        /// One of the `ENTITY_` constants in `describe_client_quotas`.
-        pub entity_type: String [0+],
-        /// Null selects the default entity.
-        pub entity_name: Option<String> [0+] null [0+],
     }
 }
 

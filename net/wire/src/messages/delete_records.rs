@@ -4,9 +4,6 @@ use crate::schema::{call, message};
 
 call!(DeleteRecords);
 
-/// Deletes all records below the high watermark.
-pub const UP_TO_HIGH_WATERMARK: i64 = -1;
-
 /// Makes the receiving broker, whether or not it is the leader, discard those damaged or missing
 /// records of its replica that no other replica has. This is a riverrun extension, and Kafka
 /// responds with `OFFSET_OUT_OF_RANGE`.
@@ -29,7 +26,7 @@ message! {
 message! {
     pub struct Partition {
         pub partition_index: i32 [0+],
-        /// The first offset to keep, [`UP_TO_HIGH_WATERMARK`] or [`ONLY_LOST_RECORDS`].
+        /// The first offset to keep, -1 for the high watermark, or [`ONLY_LOST_RECORDS`].
         pub offset: i64 [0+],
     }
 }

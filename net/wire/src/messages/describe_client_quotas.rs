@@ -9,10 +9,6 @@ use crate::schema::{call, message};
 
 call!(DescribeClientQuotas);
 
-pub const ENTITY_USER: &str = "user";
-pub const ENTITY_CLIENT_ID: &str = "client-id";
-pub const ENTITY_IP: &str = "ip";
-
 /// Matches the component with the given name.
 pub const MATCH_NAME: i8 = 0;
 /// Matches the default entity.
@@ -31,7 +27,7 @@ message! {
 
 message! {
     pub struct Component {
-        /// One of the `ENTITY_` constants.
+        /// `user`, `client-id` or `ip`.
         pub entity_type: String [0+],
         /// One of the `MATCH_` constants.
         pub match_type: i8 [0+],
@@ -61,7 +57,7 @@ message! {
 
 message! {
     pub struct EntityPart {
-        /// One of the `ENTITY_` constants.
+        /// `user`, `client-id` or `ip`.
         pub entity_type: String [0+],
         /// Null for the default entity.
         pub entity_name: Option<String> [0+] null [0+],

@@ -22,20 +22,7 @@ pub const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
 pub const SOURCE_STATIC_BROKER: i8 = 4;
 pub const SOURCE_DEFAULT: i8 = 5;
 
-pub const TYPE_BOOLEAN: i8 = 1;
 pub const TYPE_STRING: i8 = 2;
-/// A 32-bit integer.
-pub const TYPE_INT: i8 = 3;
-/// A 16-bit integer.
-pub const TYPE_SHORT: i8 = 4;
-/// A 64-bit integer.
-pub const TYPE_LONG: i8 = 5;
-pub const TYPE_DOUBLE: i8 = 6;
-/// A comma-separated list of strings.
-pub const TYPE_LIST: i8 = 7;
-/// A Java class name.
-pub const TYPE_CLASS: i8 = 8;
-pub const TYPE_PASSWORD: i8 = 9;
 
 message! {
     pub struct Request {
@@ -87,7 +74,7 @@ message! {
         pub is_sensitive: bool [0+],
         /// The values from all sources in order of precedence, starting with the effective one.
         pub synonyms: Vec<Synonym> [1+ ignorable],
-        /// One of the `TYPE_` constants.
+        /// The number of Kafka's `ConfigType`, such as [`TYPE_STRING`].
         pub config_type: i8 [3+ ignorable] default (0),
         pub documentation: Option<String> [3+ ignorable] null [0+],
     }

@@ -1,6 +1,7 @@
 //! IncrementalAlterConfigs (44) changes individual configs and leaves the others unchanged
 //! (KIP-339).
 
+pub use crate::messages::alter_configs::ResourceResult;
 use crate::schema::{call, message};
 
 call!(IncrementalAlterConfigs);
@@ -44,15 +45,5 @@ message! {
         pub throttle_time_ms: i32 [0+],
         /// The results, in request order.
         pub responses: Vec<ResourceResult> [0+],
-    }
-}
-
-message! {
-    pub struct ResourceResult {
-        pub error_code: i16 [0+],
-        pub error_message: Option<String> [0+] null [0+],
-        /// One of the `RESOURCE_` constants in `describe_configs`.
-        pub resource_type: i8 [0+],
-        pub resource_name: String [0+],
     }
 }

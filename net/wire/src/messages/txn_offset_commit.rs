@@ -2,6 +2,7 @@
 //!
 //! From version 5 it also adds the group's partition to the transaction (KIP-890).
 
+pub use crate::messages::offset_commit::PartitionResult;
 use crate::schema::{call, message};
 
 call!(TxnOffsetCommit);
@@ -52,12 +53,5 @@ message! {
     pub struct TopicResult {
         pub name: String [0+],
         pub partitions: Vec<PartitionResult> [0+],
-    }
-}
-
-message! {
-    pub struct PartitionResult {
-        pub partition_index: i32 [0+],
-        pub error_code: i16 [0+],
     }
 }

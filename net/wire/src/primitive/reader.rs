@@ -1,5 +1,4 @@
-//! The decoder for primitive types. Every length is checked against the remaining input before it
-//! is used.
+//! The decoder for messages.
 
 #![expect(
     clippy::inline_always,
@@ -8,15 +7,14 @@
 )]
 
 use std::borrow::Cow;
+use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
+use types::primitive;
 use types::size::ByteCount;
 
 use crate::Malformed;
 use crate::primitive::wrappers::{Text, text_of};
-
-/// The maximum string size in bytes, set by the int16 length of the classic encoding.
-const STRING_SIZE_MAX: usize = 32767;
 
 /// The version-dependent encoding of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,15 +24,15 @@ pub struct Layout {
     pub flexible: bool,
 }
 
-/// A cursor that moves forward through a message.
+/// A cursor that moves forward through a message. It accepts whatever Kafka accepts.
 ///
 /// Invariants:
-/// 1. `rest` is a suffix of `frame`.
+/// 1. `input` reads `frame`.
 /// 2. `memory_left` is the number of bytes that decoding may still allocate for array elements.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
-    rest: &'a [u8],
+    input: primitive::Reader<'a>,
     memory_left: u64,
 }
 
@@ -50,19 +48,9 @@ impl<'a> Reader<'a> {
     pub fn new(frame: &'a Bytes, memory_max: ByteCount) -> Self {
         Self {
             frame,
-            rest: frame,
+            input: primitive::Reader::lenient(frame),
             memory_left: memory_max.0,
         }
-    }
-
-    /// Returns the current position, in bytes from the start of the frame.
-    pub fn at_bytes(&self) -> usize {
-        self.frame.len() - self.rest.len()
-    }
-
-    /// Returns the number of unread bytes.
-    pub fn remaining(&self) -> usize {
-        self.rest.len()
     }
 
     /// Saves the current position.
@@ -79,118 +67,17 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    /// Creates an error at the current position. `want` describes the expected input.
-    #[cold]
-    pub fn malformed(&self, want: &'static str) -> Malformed {
-        Malformed {
-            at_bytes: self.at_bytes(),
-            want,
-        }
-    }
-
-    #[inline(always)]
-    pub fn bytes(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(count)
-            .ok_or_else(|| self.malformed("as many bytes as declared"))?;
-        self.rest = rest;
-        Ok(taken)
-    }
-
-    #[inline(always)]
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (taken, rest) = self
-            .rest
-            .split_first_chunk()
-            .ok_or_else(|| self.malformed("a complete fixed-size value"))?;
-        self.rest = rest;
-        Ok(*taken)
-    }
-
-    #[inline(always)]
-    pub fn int8(&mut self) -> Result<i8, Malformed> {
-        self.array().map(i8::from_be_bytes)
-    }
-
-    #[inline(always)]
-    pub fn int16(&mut self) -> Result<i16, Malformed> {
-        self.array().map(i16::from_be_bytes)
-    }
-
-    #[inline(always)]
-    pub fn int32(&mut self) -> Result<i32, Malformed> {
-        self.array().map(i32::from_be_bytes)
-    }
-
-    #[inline(always)]
-    pub fn int64(&mut self) -> Result<i64, Malformed> {
-        self.array().map(i64::from_be_bytes)
-    }
-
-    /// Reads an unsigned LEB128 varint of at most five bytes. Bits beyond the 32nd are discarded.
-    #[inline(always)]
-    pub fn varint(&mut self) -> Result<u32, Malformed> {
-        match self.rest.split_first() {
-            Some((&byte, rest)) if byte < 0x80 => {
-                self.rest = rest;
-                Ok(u32::from(byte))
-            }
-            _ => self.long_varint(),
-        }
-    }
-
-    fn long_varint(&mut self) -> Result<u32, Malformed> {
-        let mut value: u32 = 0;
-        let mut rest = self.rest;
-        for shift in [0, 7, 14, 21, 28] {
-            let Some((&byte, after)) = rest.split_first() else {
-                break;
-            };
-            value |= u32::from(byte & 0x7f) << shift;
-            rest = after;
-            if byte < 0x80 {
-                self.rest = rest;
-                return Ok(value);
-            }
-        }
-        Err(self.malformed("a varint of at most five bytes"))
-    }
-
-    /// Reads a length or count. Any negative value means null.
-    #[inline(always)]
-    fn length(&mut self, flexible: bool, classic: Classic) -> Result<Option<usize>, Malformed> {
-        let length = if flexible {
-            self.varint()?.cast_signed().wrapping_sub(1)
-        } else {
-            match classic {
-                Classic::Int16 => self.int16()?.into(),
-                Classic::Int32 => self.int32()?,
-            }
-        };
-        Ok(usize::try_from(length).ok())
-    }
-
     /// Reads a nullable string. Invalid UTF-8 is replaced rather than rejected, because Kafka
     /// decodes strings with Java's `new String(bytes, UTF_8)`.
     #[inline(always)]
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>, Malformed> {
-        let Some(length) = self.length(flexible, Classic::Int16)? else {
+        let Some(bytes) = self.nullable_string_bytes(flexible)? else {
             return Ok(None);
         };
-        self.check_string_size(length)?;
-        let text = text_of(self.bytes(length)?);
+        let text = text_of(bytes);
         // Replacement characters can make the string longer, and it must still be encodable.
         self.check_string_size(text.len())?;
         Ok(Some(text))
-    }
-
-    #[inline(always)]
-    fn check_string_size(&self, size: usize) -> Result<(), Malformed> {
-        if size > STRING_SIZE_MAX {
-            return Err(self.malformed("a string of at most 32767 bytes"));
-        }
-        Ok(())
     }
 
     /// Like [`Reader::nullable_string`], but rejects null.
@@ -206,61 +93,35 @@ impl<'a> Reader<'a> {
         let bytes = match self.nullable_string(flexible)? {
             None => return Ok(None),
             Some(Cow::Owned(repaired)) => Bytes::from(repaired),
-            Some(Cow::Borrowed(text)) => {
-                let end = self.at_bytes();
-                self.frame.slice(end - text.len()..end)
-            }
+            Some(Cow::Borrowed(text)) => self.share_last(text.len()),
         };
         Ok(Text::new(bytes))
     }
 
     /// Reads a nullable byte string without copying it.
     pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Bytes>, Malformed> {
-        match self.length(flexible, Classic::Int32)? {
-            None => Ok(None),
-            Some(length) => Ok(Some(self.shared(length)?)),
-        }
+        let bytes = self.nullable_slice(flexible)?;
+        Ok(bytes.map(|bytes| self.share_last(bytes.len())))
     }
 
     /// Skips a nullable records field.
     #[inline(always)]
     pub fn skip_records(&mut self, flexible: bool) -> Result<(), Malformed> {
-        match self.length(flexible, Classic::Int32)? {
-            None => Ok(()),
-            Some(length) => self.bytes(length).map(|_| ()),
-        }
+        self.nullable_slice(flexible).map(drop)
     }
 
     /// Reads `count` bytes without copying them.
     #[inline(always)]
     pub fn shared(&mut self, count: usize) -> Result<Bytes, Malformed> {
-        let start = self.at_bytes();
         self.bytes(count)?;
-        Ok(self.frame.slice(start..start + count))
+        Ok(self.share_last(count))
     }
 
-    /// Reads the length of a nullable array. Fails if that many elements of at least
-    /// `element_size_min` bytes cannot fit in the remaining input.
+    /// Returns the `count` bytes that were read last, as a slice of the frame.
     #[inline(always)]
-    pub fn nullable_count(
-        &mut self,
-        flexible: bool,
-        element_size_min: usize,
-    ) -> Result<Option<usize>, Malformed> {
-        let Some(count) = self.length(flexible, Classic::Int32)? else {
-            return Ok(None);
-        };
-        if count > self.rest.len() / element_size_min.max(1) {
-            return Err(self.malformed("an array that fits in the remaining bytes"));
-        }
-        Ok(Some(count))
-    }
-
-    /// Like [`Reader::nullable_count`], but rejects null.
-    #[inline(always)]
-    pub fn count(&mut self, flexible: bool, element_size_min: usize) -> Result<usize, Malformed> {
-        let count = self.nullable_count(flexible, element_size_min)?;
-        count.ok_or_else(|| self.malformed("an array, not null"))
+    fn share_last(&self, count: usize) -> Bytes {
+        let end = self.at_bytes();
+        self.frame.slice(end - count..end)
     }
 
     /// Charges `count` decoded elements to the memory limit before they are allocated. Fails if
@@ -300,22 +161,27 @@ impl<'a> Reader<'a> {
     /// Skips the tagged fields of a flexible structure that defines no tags.
     #[inline(always)]
     pub fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), Malformed> {
-        match self.rest.split_first() {
-            _ if !flexible => Ok(()),
-            Some((0, rest)) => {
-                self.rest = rest;
-                Ok(())
-            }
-            _ => self.tagged_fields(|_, _| Ok(false)),
+        if !flexible || self.accept(0) {
+            return Ok(());
         }
+        self.tagged_fields(|_, _| Ok(false))
     }
 }
 
-/// The width of a length field in the non-flexible encoding.
-#[derive(Clone, Copy)]
-enum Classic {
-    Int16,
-    Int32,
+impl<'a> Deref for Reader<'a> {
+    type Target = primitive::Reader<'a>;
+
+    #[inline(always)]
+    fn deref(&self) -> &Self::Target {
+        &self.input
+    }
+}
+
+impl DerefMut for Reader<'_> {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.input
+    }
 }
 
 #[cfg(test)]

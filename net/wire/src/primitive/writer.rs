@@ -1,6 +1,9 @@
-//! The encoder for primitive types. It writes to one buffer but does not copy large byte strings.
+//! The encoder for messages. It writes to one buffer but does not copy large byte strings.
+
+use std::ops::{Deref, DerefMut};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use types::primitive::{self, STRING_SIZE_MAX};
 
 use crate::Unencodable;
 use crate::api::ApiKey;
@@ -10,19 +13,17 @@ use crate::error_codes::known_error_code;
 /// a vectored write.
 const BYTES_COPIED_MAX: usize = 4096;
 
-/// The maximum string size in bytes, set by the int16 length of the classic encoding.
-const STRING_SIZE_MAX: usize = 32767;
-
 /// The maximum length of an array or byte string, set by its int32 length field.
 const COUNT_MAX: usize = 2_147_483_647;
 
-/// A message that is being encoded.
+/// A message that is being encoded. Write lengths only with its own methods, which return an error
+/// where those of [`primitive::Writer`] panic.
 ///
 /// Invariants:
 /// 1. `insertions` are sorted by position, and every position is within `buffer`.
 #[derive(Debug, Default)]
 pub struct Writer {
-    buffer: Vec<u8>,
+    buffer: primitive::Writer,
     insertions: Vec<Insertion>,
     /// The API, if this is a broker's response. Error codes are only downgraded when it is set.
     response_of: Option<ApiKey>,
@@ -42,7 +43,7 @@ impl Writer {
 
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
-            buffer: Vec::with_capacity(capacity),
+            buffer: primitive::Writer::with_capacity(capacity),
             ..Self::default()
         }
     }
@@ -59,7 +60,7 @@ impl Writer {
     /// Downgrades the error code that was just written, if the response version does not define it.
     pub(crate) fn adapt_error_code(&mut self, version: i16) {
         if let Some(key) = self.response_of
-            && let Some(code) = self.buffer.last_chunk_mut::<2>()
+            && let Some(code) = self.buffer.written_mut().last_chunk_mut::<2>()
         {
             *code = known_error_code(key, version, i16::from_be_bytes(*code)).to_be_bytes();
         }
@@ -68,13 +69,13 @@ impl Writer {
     /// Returns the number of bytes written so far.
     pub fn size(&self) -> usize {
         let inserted = self.insertions.iter().map(|it| it.bytes.len());
-        inserted.sum::<usize>() + self.buffer.len()
+        inserted.sum::<usize>() + self.buffer.size()
     }
 
     /// Returns the message as one buffer. This copies only if the message has several parts.
     pub fn into_bytes(self) -> Bytes {
         if self.insertions.is_empty() {
-            return Bytes::from(self.buffer);
+            return Bytes::from(self.buffer.finish());
         }
         let mut whole = BytesMut::with_capacity(self.size());
         for part in self.into_parts() {
@@ -86,7 +87,7 @@ impl Writer {
     /// Returns the message as a list of buffers, without copying large byte strings.
     pub fn into_parts(self) -> Vec<Bytes> {
         let mut parts = Vec::with_capacity(2 * self.insertions.len() + 1);
-        let mut rest = Bytes::from(self.buffer);
+        let mut rest = Bytes::from(self.buffer.finish());
         let mut start = 0;
         for insertion in self.insertions {
             let before = rest.split_to(insertion.at_bytes - start); // invariant 1
@@ -99,43 +100,6 @@ impl Writer {
         parts
     }
 
-    /// Writes raw bytes without a length prefix.
-    #[inline]
-    pub fn bytes(&mut self, bytes: &[u8]) {
-        self.buffer.extend_from_slice(bytes);
-    }
-
-    #[inline]
-    pub fn int8(&mut self, value: i8) {
-        self.bytes(&value.to_be_bytes());
-    }
-
-    #[inline]
-    pub fn int16(&mut self, value: i16) {
-        self.bytes(&value.to_be_bytes());
-    }
-
-    #[inline]
-    pub fn int32(&mut self, value: i32) {
-        self.bytes(&value.to_be_bytes());
-    }
-
-    #[inline]
-    pub fn int64(&mut self, value: i64) {
-        self.bytes(&value.to_be_bytes());
-    }
-
-    /// Writes an unsigned varint in its shortest form.
-    #[inline]
-    pub fn varint(&mut self, value: u32) {
-        let mut left = value;
-        while left >= 0x80 {
-            self.buffer.push(low_seven_bits(left) | 0x80);
-            left >>= 7;
-        }
-        self.buffer.push(low_seven_bits(left));
-    }
-
     /// Writes a nullable string. Fails if it is longer than 32,767 bytes.
     #[inline]
     pub fn nullable_string(
@@ -143,17 +107,8 @@ impl Writer {
         value: Option<&str>,
         flexible: bool,
     ) -> Result<(), Unencodable> {
-        let size = value.map(|text| checked(text.len(), STRING_SIZE_MAX));
-        let size = size.transpose()?;
-        if flexible {
-            self.varint(size.map_or(0, |size| size + 1));
-        } else {
-            let size = size.map_or(-1, |size| {
-                i16::try_from(size).expect("checked against STRING_SIZE_MAX")
-            });
-            self.int16(size);
-        }
-        self.bytes(value.unwrap_or_default().as_bytes());
+        checked(value.map_or(0, str::len), STRING_SIZE_MAX)?;
+        self.nullable_str(value, flexible);
         Ok(())
     }
 
@@ -164,14 +119,8 @@ impl Writer {
         count: Option<usize>,
         flexible: bool,
     ) -> Result<(), Unencodable> {
-        let count = count.map(|count| checked(count, COUNT_MAX)).transpose()?;
-        if flexible {
-            self.varint(count.map_or(0, |count| count + 1));
-        } else {
-            self.int32(count.map_or(-1, |count| {
-                i32::try_from(count).expect("checked against COUNT_MAX")
-            }));
-        }
+        checked(count.unwrap_or(0), COUNT_MAX)?;
+        self.nullable_length(count, flexible);
         Ok(())
     }
 
@@ -190,7 +139,7 @@ impl Writer {
             self.bytes(bytes);
         } else {
             self.insertions.push(Insertion {
-                at_bytes: self.buffer.len(),
+                at_bytes: self.buffer.size(),
                 bytes: bytes.clone(),
             });
         }
@@ -216,10 +165,23 @@ impl Writer {
     }
 }
 
-fn low_seven_bits(value: u32) -> u8 {
-    u8::try_from(value & 0x7f).expect("masked to seven bits")
+impl Deref for Writer {
+    type Target = primitive::Writer;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &self.buffer
+    }
 }
 
+impl DerefMut for Writer {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.buffer
+    }
+}
+
+#[inline]
 fn checked(size: usize, size_max: usize) -> Result<u32, Unencodable> {
     match u32::try_from(size) {
         Ok(narrow) if size <= size_max => Ok(narrow),

@@ -111,8 +111,9 @@ impl<T: Structure> Nullable for T {
     }
 }
 
+/// Takes each type with its kind, its size, and its conversions from and to bytes.
 macro_rules! fixed_size_values {
-    ($($type:ty, $kind:ident, $size:literal, $read:ident, |$writer:ident, $value:ident| $write:expr;)*) => {
+    ($($type:ty, $kind:ident, $size:literal, $from_bytes:expr, $to_bytes:expr;)*) => {
         $(impl Value for $type {
             const KIND: Kind = Kind::$kind;
 
@@ -121,12 +122,12 @@ macro_rules! fixed_size_values {
             }
 
             fn decode(reader: &mut Reader<'_>, _: Layout) -> Result<Self, Malformed> {
-                $read(reader)
+                reader.array::<$size>().map($from_bytes)
             }
 
-            fn encode(&self, $writer: &mut Writer, _: Layout) -> Result<(), Unencodable> {
-                let $value = self;
-                $write;
+            fn encode(&self, writer: &mut Writer, _: Layout) -> Result<(), Unencodable> {
+                let to_bytes: fn(Self) -> [u8; $size] = $to_bytes;
+                writer.bytes(&to_bytes(*self));
                 Ok(())
             }
         })*
@@ -134,51 +135,15 @@ macro_rules! fixed_size_values {
 }
 
 fixed_size_values! {
-    bool, Bool, 1, read_bool, |writer, value| writer.int8((*value).into());
-    i8, Int8, 1, read_i8, |writer, value| writer.int8(*value);
-    i16, Int16, 2, read_i16, |writer, value| writer.int16(*value);
-    u16, Uint16, 2, read_u16, |writer, value| writer.bytes(&value.to_be_bytes());
-    i32, Int32, 4, read_i32, |writer, value| writer.int32(*value);
-    i64, Int64, 8, read_i64, |writer, value| writer.int64(*value);
-    Float64, Float64, 8, read_float64, |writer, value| writer.bytes(&value.0.to_be_bytes());
-    [u8; 16], Uuid, 16, read_uuid, |writer, value| writer.bytes(value);
-    TopicId, Uuid, 16, read_topic_id, |writer, value| writer.bytes(&value.0);
-}
-
-fn read_bool(reader: &mut Reader<'_>) -> Result<bool, Malformed> {
-    reader.int8().map(|byte| byte != 0)
-}
-
-fn read_i8(reader: &mut Reader<'_>) -> Result<i8, Malformed> {
-    reader.int8()
-}
-
-fn read_i16(reader: &mut Reader<'_>) -> Result<i16, Malformed> {
-    reader.int16()
-}
-
-fn read_u16(reader: &mut Reader<'_>) -> Result<u16, Malformed> {
-    reader.array().map(u16::from_be_bytes)
-}
-
-fn read_i32(reader: &mut Reader<'_>) -> Result<i32, Malformed> {
-    reader.int32()
-}
-
-fn read_i64(reader: &mut Reader<'_>) -> Result<i64, Malformed> {
-    reader.int64()
-}
-
-fn read_float64(reader: &mut Reader<'_>) -> Result<Float64, Malformed> {
-    reader.array().map(f64::from_be_bytes).map(Float64)
-}
-
-fn read_uuid(reader: &mut Reader<'_>) -> Result<[u8; 16], Malformed> {
-    reader.array()
-}
-
-fn read_topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Malformed> {
-    reader.array().map(TopicId)
+    bool, Bool, 1, |[byte]| byte != 0, |it| [it.into()];
+    i8, Int8, 1, Self::from_be_bytes, Self::to_be_bytes;
+    i16, Int16, 2, Self::from_be_bytes, Self::to_be_bytes;
+    u16, Uint16, 2, Self::from_be_bytes, Self::to_be_bytes;
+    i32, Int32, 4, Self::from_be_bytes, Self::to_be_bytes;
+    i64, Int64, 8, Self::from_be_bytes, Self::to_be_bytes;
+    Float64, Float64, 8, |it| Self(f64::from_be_bytes(it)), |it| it.0.to_be_bytes();
+    [u8; 16], Uuid, 16, |it| it, |it| it;
+    TopicId, Uuid, 16, Self, |it| it.0;
 }
 
 impl Value for String {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use types::primitive::{CLASSIC, Reader};
 use types::{TimestampMs, TopicName};
 
 use crate::consumer::ConsumerGroup;
@@ -11,7 +12,7 @@ use crate::group::member::{Member, milliseconds};
 use crate::group::state::{Group, Phase};
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentGroup;
-use crate::record::{GroupMetadata, Malformed, MemberMetadata, Reader};
+use crate::record::{GroupMetadata, Malformed, MemberMetadata};
 use crate::request::Protocol;
 use crate::response::Joined;
 use crate::text::{Blob, MemberId, Text};
@@ -201,14 +202,15 @@ impl Group {
 /// topic names. Like Kafka, this function ignores the fields that later versions add.
 fn collect_topics(subscription: &[u8], topics: &mut BTreeSet<String>) -> Result<(), Malformed> {
     let mut reader = Reader::new(subscription);
-    if reader.i16()? < 0 {
-        return Err(Malformed { what: "version" });
+    if reader.int16()? < 0 {
+        return Err(Malformed::Field("version"));
     }
-    for _ in 0..reader.array_length()? {
-        topics.insert(reader.string()?.to_owned());
+    for _ in 0..reader.count(CLASSIC, 1)? {
+        topics.insert(reader.str(CLASSIC)?.to_owned());
     }
     // Version 0 ends with the user data, and is a prefix of every later version.
-    reader.nullable_bytes().map(drop)
+    reader.nullable_slice(CLASSIC)?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use types::primitive::{CLASSIC, FLEXIBLE, Reader, Writer};
 use types::{PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
-use crate::record::bytes::{Malformed, Reader, Writer};
+use crate::record::field::{Malformed, parsed};
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Protocol, Text};
 
 pub type Partitions = BTreeSet<TopicPartition>;
@@ -155,14 +156,14 @@ impl ConsumerRecord {
             Self::Current(id, _) => (CURRENT, Some(id.as_str())),
             Self::Pattern(text, _) => (PATTERN, Some(text.as_str())),
         };
-        key.i16(kind);
-        key.string(group.as_str());
+        key.int16(kind);
+        key.str(group.as_str(), CLASSIC);
         if let Some(name) = name {
-            key.string(name);
+            key.str(name, CLASSIC);
         }
         let mut value = Writer::default();
         let writer = &mut value;
-        writer.i16(0);
+        writer.int16(0);
         match self {
             Self::Epoch(it) => write_epoch(writer, it.as_ref()?.epoch, it.as_ref()?.topics_hash),
             Self::TargetEpoch(it) => {
@@ -171,25 +172,25 @@ impl ConsumerRecord {
             Self::Member(_, member) => write_member(writer, member.as_ref()?),
             Self::Target(_, target) => {
                 write_partitions(writer, target.as_ref()?.iter().map(|&it| (it, None)));
-                writer.tagged_field(None);
+                writer.tagged_fields(&[]);
             }
             Self::Current(_, current) => {
                 let current = current.as_ref()?;
-                writer.i32(current.epoch);
-                writer.i32(current.previous_epoch);
-                writer.raw(&[current.state as u8]);
+                writer.int32(current.epoch);
+                writer.int32(current.previous_epoch);
+                writer.bytes(&[current.state as u8]);
                 for owned in [&current.assigned, &current.revoking] {
                     write_partitions(writer, owned.iter().map(|(&it, &at)| (it, Some(at))));
                 }
-                writer.tagged_field(None);
+                writer.tagged_fields(&[]);
             }
             Self::Pattern(_, matches) => {
                 let matches = matches.as_ref()?;
                 write_texts(writer, &matches.topics);
                 // Kafka stores the version of its metadata here.
-                writer.i64(0);
-                writer.i64(matches.resolved_at.0);
-                writer.tagged_field(None);
+                writer.int64(0);
+                writer.int64(matches.resolved_at.0);
+                writer.tagged_fields(&[]);
             }
         }
         Some(value.finish())
@@ -200,10 +201,10 @@ impl ConsumerRecord {
         Ok(match kind {
             EPOCH => Self::Epoch(None),
             TARGET_EPOCH => Self::TargetEpoch(None),
-            MEMBER => Self::Member(parsed(key.string()?)?, None),
-            TARGET => Self::Target(parsed(key.string()?)?, None),
-            CURRENT => Self::Current(parsed(key.string()?)?, None),
-            _ => Self::Pattern(parsed(key.string()?)?, None),
+            MEMBER => Self::Member(parsed(key.str(CLASSIC)?)?, None),
+            TARGET => Self::Target(parsed(key.str(CLASSIC)?)?, None),
+            CURRENT => Self::Current(parsed(key.str(CLASSIC)?)?, None),
+            _ => Self::Pattern(parsed(key.str(CLASSIC)?)?, None),
         })
     }
 
@@ -222,7 +223,7 @@ impl ConsumerRecord {
             Self::Member(id, _) => Self::Member(id.clone(), Some(Arc::new(read_member(reader)?))),
             Self::Target(id, _) => {
                 let target = read_partitions(reader, 0)?.into_keys().collect();
-                reader.tagged_fields(0)?;
+                reader.tagged_field(0)?;
                 Self::Target(id.clone(), Some(Arc::new(target)))
             }
             Self::Current(id, _) => {
@@ -230,9 +231,9 @@ impl ConsumerRecord {
             }
             Self::Pattern(text, _) => {
                 let topics = read_texts(reader)?;
-                reader.i64()?;
-                let resolved_at = TimestampMs(reader.i64()?);
-                reader.tagged_fields(0)?;
+                reader.int64()?;
+                let resolved_at = TimestampMs(reader.int64()?);
+                reader.tagged_field(0)?;
                 let matches = Matches {
                     topics,
                     resolved_at,
@@ -244,53 +245,53 @@ impl ConsumerRecord {
 }
 
 fn write_epoch(writer: &mut Writer, epoch: i32, tagged: i64) {
-    writer.i32(epoch);
-    writer.tagged_field((tagged != 0).then(|| tagged.to_be_bytes().to_vec()));
+    writer.int32(epoch);
+    writer.tagged_fields(&[(0, (tagged != 0).then_some(&tagged.to_be_bytes()))]);
 }
 
 fn read_epoch(reader: &mut Reader<'_>) -> Result<(i32, i64), Malformed> {
-    let epoch = reader.i32()?;
-    let tagged = reader.tagged_fields(0)?;
-    Ok((epoch, tagged.map_or(Ok(0), |it| Reader::new(it).i64())?))
+    let epoch = reader.int32()?;
+    let tagged = reader.tagged_field(0)?;
+    Ok((epoch, tagged.map_or(Ok(0), |it| Reader::new(it).int64())?))
 }
 
 fn write_member(writer: &mut Writer, member: &Subscription) {
-    writer.nullable_compact_string(member.instance.as_ref().map(InstanceId::as_str));
-    writer.nullable_compact_string(member.rack.as_ref().map(Text::as_str));
-    writer.compact_string(member.client_id.as_str());
-    writer.compact_string(member.client_host.as_str());
+    writer.nullable_str(member.instance.as_ref().map(InstanceId::as_str), FLEXIBLE);
+    writer.nullable_str(member.rack.as_ref().map(Text::as_str), FLEXIBLE);
+    writer.str(member.client_id.as_str(), FLEXIBLE);
+    writer.str(member.client_host.as_str(), FLEXIBLE);
     write_texts(writer, &member.topics);
-    writer.compact_string(member.pattern.as_ref().map_or("", Text::as_str));
-    writer.i32(member.rebalance_timeout_ms);
-    writer.nullable_compact_string(member.assignor.as_ref().map(Text::as_str));
-    writer.tagged_field(member.classic.as_ref().map(|classic| {
+    writer.str(member.pattern.as_ref().map_or("", Text::as_str), FLEXIBLE);
+    writer.int32(member.rebalance_timeout_ms);
+    writer.nullable_str(member.assignor.as_ref().map(Text::as_str), FLEXIBLE);
+    let classic = member.classic.as_ref().map(|classic| {
         let mut field = Writer::default();
         // A nullable structure starts with 1 if it is present.
-        field.unsigned_varint(1);
-        field.i32(classic.session_timeout_ms);
-        field.compact_count(classic.protocols.len());
+        field.varint(1);
+        field.int32(classic.session_timeout_ms);
+        field.length(classic.protocols.len(), FLEXIBLE);
         for protocol in &classic.protocols {
-            field.compact_string(protocol.name.as_str());
-            field.compact_count(protocol.metadata.len());
-            field.raw(&protocol.metadata);
-            field.tagged_field(None);
+            field.str(protocol.name.as_str(), FLEXIBLE);
+            field.slice(&protocol.metadata, FLEXIBLE);
+            field.tagged_fields(&[]);
         }
-        field.tagged_field(None);
+        field.tagged_fields(&[]);
         field.finish()
-    }));
+    });
+    writer.tagged_fields(&[(0, classic.as_deref())]);
 }
 
 fn read_member(reader: &mut Reader<'_>) -> Result<Subscription, Malformed> {
     Ok(Subscription {
         instance: read_optional(reader)?,
         rack: read_optional(reader)?,
-        client_id: parsed(reader.compact_string()?)?,
-        client_host: parsed(reader.compact_string()?)?,
+        client_id: parsed(reader.str(FLEXIBLE)?)?,
+        client_host: parsed(reader.str(FLEXIBLE)?)?,
         topics: Arc::new(read_texts(reader)?),
         pattern: read_optional::<Text>(reader)?.filter(|it| !it.is_empty()),
-        rebalance_timeout_ms: reader.i32()?,
+        rebalance_timeout_ms: reader.int32()?,
         assignor: read_optional(reader)?,
-        classic: match reader.tagged_fields(0)? {
+        classic: match reader.tagged_field(0)? {
             Some([1, field @ ..]) => Some(read_classic(&mut Reader::new(field))?),
             _ => None,
         },
@@ -298,14 +299,14 @@ fn read_member(reader: &mut Reader<'_>) -> Result<Subscription, Malformed> {
 }
 
 fn read_classic(reader: &mut Reader<'_>) -> Result<ClassicMember, Malformed> {
-    let session_timeout_ms = reader.i32()?;
+    let session_timeout_ms = reader.int32()?;
     let mut protocols = Vec::new();
-    for _ in 0..reader.compact_array_length()? {
+    for _ in 0..reader.count(FLEXIBLE, 1)? {
         protocols.push(Protocol {
-            name: parsed(reader.compact_string()?)?,
-            metadata: Blob::from(reader.compact_bytes()?),
+            name: parsed(reader.str(FLEXIBLE)?)?,
+            metadata: Blob::from(reader.slice(FLEXIBLE)?),
         });
-        reader.tagged_fields(0)?;
+        reader.tagged_field(0)?;
     }
     Ok(ClassicMember {
         session_timeout_ms,
@@ -314,20 +315,20 @@ fn read_classic(reader: &mut Reader<'_>) -> Result<ClassicMember, Malformed> {
 }
 
 fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment, Malformed> {
-    let epoch = reader.i32()?;
+    let epoch = reader.int32()?;
     let current = CurrentAssignment {
         epoch,
-        previous_epoch: reader.i32()?,
-        state: match reader.unsigned_varint()? {
+        previous_epoch: reader.int32()?,
+        state: match reader.varint()? {
             0 => MemberState::Stable,
             1 => MemberState::Unrevoked,
             2 => MemberState::Unreleased,
-            _ => return Err(Malformed { what: "state" }),
+            _ => return Err(Malformed::Field("state")),
         },
         assigned: read_partitions(reader, epoch.max(0))?,
         revoking: read_partitions(reader, epoch.max(0))?,
     };
-    reader.tagged_fields(0)?;
+    reader.tagged_field(0)?;
     Ok(current)
 }
 
@@ -338,38 +339,39 @@ fn write_partitions(
 ) {
     let partitions: Vec<_> = partitions.collect();
     let topics = || partitions.chunk_by(|left, right| left.0.topic == right.0.topic);
-    writer.compact_count(topics().count());
+    writer.length(topics().count(), FLEXIBLE);
     for topic in topics() {
         let (first, first_epoch) = topic[0];
-        writer.raw(&first.topic.0);
-        writer.compact_count(topic.len());
+        writer.bytes(&first.topic.0);
+        writer.length(topic.len(), FLEXIBLE);
         let mut epochs = Writer::default();
-        epochs.compact_count(topic.len());
+        epochs.length(topic.len(), FLEXIBLE);
         for (partition, epoch) in topic {
-            writer.i32(partition.partition.get());
-            epochs.i32(epoch.unwrap_or(0));
+            writer.int32(partition.partition.get());
+            epochs.int32(epoch.unwrap_or(0));
         }
-        writer.tagged_field(first_epoch.map(|_| epochs.finish()));
+        let epochs = first_epoch.map(|_| epochs.finish());
+        writer.tagged_fields(&[(0, epochs.as_deref())]);
     }
 }
 
 /// Reads partitions. Those without a stored epoch get `default_epoch`.
 fn read_partitions(reader: &mut Reader<'_>, default_epoch: i32) -> Result<Owned, Malformed> {
     let numbers = |reader: &mut Reader<'_>| -> Result<Vec<i32>, Malformed> {
-        let count = reader.compact_array_length()?;
-        (0..count).map(|_| reader.i32()).collect()
+        let count = reader.count(FLEXIBLE, 1)?;
+        (0..count).map(|_| Ok(reader.int32()?)).collect()
     };
     let mut owned = Owned::new();
-    for _ in 0..reader.compact_array_length()? {
-        let topic = TopicId(reader.uuid()?);
+    for _ in 0..reader.count(FLEXIBLE, 1)? {
+        let topic = TopicId(reader.array()?);
         let indexes = numbers(reader)?;
-        let epochs = match reader.tagged_fields(0)? {
+        let epochs = match reader.tagged_field(0)? {
             None | Some([0]) => Vec::new(),
             Some(field) => numbers(&mut Reader::new(field))?,
         };
         let epochs = epochs.into_iter().chain(std::iter::repeat(default_epoch));
         for (index, epoch) in indexes.into_iter().zip(epochs) {
-            let partition = PartitionIndex::new(index).ok_or(Malformed { what: "partition" })?;
+            let partition = PartitionIndex::new(index).ok_or(Malformed::Field("partition"))?;
             owned.insert(TopicPartition { topic, partition }, epoch);
         }
     }
@@ -377,22 +379,18 @@ fn read_partitions(reader: &mut Reader<'_>, default_epoch: i32) -> Result<Owned,
 }
 
 fn write_texts(writer: &mut Writer, texts: &BTreeSet<Text>) {
-    writer.compact_count(texts.len());
+    writer.length(texts.len(), FLEXIBLE);
     for text in texts {
-        writer.compact_string(text.as_str());
+        writer.str(text.as_str(), FLEXIBLE);
     }
 }
 
 fn read_texts(reader: &mut Reader<'_>) -> Result<BTreeSet<Text>, Malformed> {
-    let count = reader.compact_array_length()?;
-    let texts = (0..count).map(|_| parsed(reader.compact_string()?));
+    let count = reader.count(FLEXIBLE, 1)?;
+    let texts = (0..count).map(|_| parsed(reader.str(FLEXIBLE)?));
     texts.collect()
 }
 
 fn read_optional<T: FromStr>(reader: &mut Reader<'_>) -> Result<Option<T>, Malformed> {
-    reader.nullable_compact_string()?.map(parsed).transpose()
-}
-
-pub(crate) fn parsed<T: FromStr>(text: &str) -> Result<T, Malformed> {
-    text.parse().map_err(|_| Malformed { what: "string" })
+    reader.nullable_str(FLEXIBLE)?.map(parsed).transpose()
 }

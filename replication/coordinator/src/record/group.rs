@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 
 use types::TimestampMs;
+use types::primitive::{CLASSIC, Reader, Writer};
 
-use crate::record::bytes::{Malformed, Reader, Writer};
+use crate::record::field::{Malformed, parsed};
 use crate::text::{Blob, InstanceId, MemberId, Text};
+
+/// The first version with the flexible encoding. It defines no tags.
+const FLEXIBLE_VERSION: i16 = 4;
 
 /// One generation of a group.
 ///
@@ -59,47 +63,49 @@ impl GroupMetadata {
     /// Encodes version 3, as Kafka 4.3 does.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::default();
-        writer.i16(3);
-        writer.string(self.protocol_type.as_ref().map_or("", Text::as_str));
-        writer.i32(self.generation);
-        writer.nullable_string(self.protocol.as_ref().map(Text::as_str));
-        writer.nullable_string(self.leader.as_ref().map(MemberId::as_str));
-        writer.i64(self.since.unwrap_or(TimestampMs::NONE).0);
-        writer.count(self.members.len());
+        writer.int16(3);
+        writer.str(
+            self.protocol_type.as_ref().map_or("", Text::as_str),
+            CLASSIC,
+        );
+        writer.int32(self.generation);
+        writer.nullable_str(self.protocol.as_ref().map(Text::as_str), CLASSIC);
+        writer.nullable_str(self.leader.as_ref().map(MemberId::as_str), CLASSIC);
+        writer.int64(self.since.unwrap_or(TimestampMs::NONE).0);
+        writer.length(self.members.len(), CLASSIC);
         for member in &self.members {
-            writer.string(member.member.as_str());
-            writer.nullable_string(member.instance.as_ref().map(InstanceId::as_str));
-            writer.string(member.client_id.as_str());
-            writer.string(member.client_host.as_str());
-            writer.i32(member.rebalance_timeout_ms);
-            writer.i32(member.session_timeout_ms);
-            writer.bytes(&member.subscription);
-            writer.bytes(&member.assignment);
+            writer.str(member.member.as_str(), CLASSIC);
+            writer.nullable_str(member.instance.as_ref().map(InstanceId::as_str), CLASSIC);
+            writer.str(member.client_id.as_str(), CLASSIC);
+            writer.str(member.client_host.as_str(), CLASSIC);
+            writer.int32(member.rebalance_timeout_ms);
+            writer.int32(member.session_timeout_ms);
+            writer.slice(&member.subscription, CLASSIC);
+            writer.slice(&member.assignment, CLASSIC);
         }
         writer.finish()
     }
 
     /// Decodes versions 0 to 4. The caller has already read the version field.
     pub(crate) fn decode(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let fields = &mut Fields { version, reader };
-        let protocol_type: Text = parsed(fields.string()?)?;
-        let generation = fields.reader.i32()?;
-        let protocol = fields.nullable_string()?.map(parsed).transpose()?;
-        let leader = fields.nullable_string()?.map(parsed).transpose()?;
+        let flexible = version >= FLEXIBLE_VERSION;
+        let protocol_type: Text = parsed(reader.str(flexible)?)?;
+        let generation = reader.int32()?;
+        let protocol = reader.nullable_str(flexible)?.map(parsed).transpose()?;
+        let leader = reader.nullable_str(flexible)?.map(parsed).transpose()?;
         let since = match version {
-            2.. => Some(TimestampMs(fields.reader.i64()?)).filter(|&at| at != TimestampMs::NONE),
+            2.. => Some(TimestampMs(reader.int64()?)).filter(|&at| at != TimestampMs::NONE),
             _ => None,
         };
-        let count = match version {
-            4.. => fields.reader.compact_array_length()?,
-            _ => fields.reader.array_length()?,
-        };
+        let count = reader.count(flexible, 1)?;
         // The count is untrusted, so do not preallocate.
         let mut members = Vec::new();
         for _ in 0..count {
-            members.push(MemberMetadata::decode(fields)?);
+            members.push(MemberMetadata::decode(version, reader)?);
         }
-        fields.end()?;
+        if flexible {
+            reader.tagged_field(0)?;
+        }
         members.sort_by(|left, right| left.member.cmp(&right.member));
         let group = Self {
             protocol_type: Some(protocol_type).filter(|text| !text.is_empty()),
@@ -117,44 +123,44 @@ impl GroupMetadata {
     pub(crate) fn check(&self) -> Result<(), Malformed> {
         let rising = |left: &MemberMetadata, right: &MemberMetadata| left.member < right.member;
         if !self.members.is_sorted_by(rising) {
-            return Err(Malformed { what: "member ids" }); // invariant 1
+            return Err(Malformed::Field("member ids")); // invariant 1
         }
         let mut instances = BTreeSet::new();
         let mut named = self.members.iter().filter_map(|m| m.instance.as_ref());
         if !named.all(|instance| instances.insert(instance)) {
-            return Err(Malformed {
-                what: "instance ids",
-            }); // invariant 1
+            return Err(Malformed::Field("instance ids")); // invariant 1
         }
         let described = self.protocol.is_some() && self.protocol_type.is_some();
         if !self.members.is_empty() && !described {
-            return Err(Malformed { what: "protocol" }); // invariant 2
+            return Err(Malformed::Field("protocol")); // invariant 2
         }
         if self.generation < 0 {
-            return Err(Malformed { what: "generation" }); // invariant 3
+            return Err(Malformed::Field("generation")); // invariant 3
         }
         Ok(())
     }
 }
 
 impl MemberMetadata {
-    fn decode(fields: &mut Fields<'_, '_>) -> Result<Self, Malformed> {
-        let version = fields.version;
-        let member = parsed(fields.string()?)?;
+    fn decode(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let flexible = version >= FLEXIBLE_VERSION;
+        let member = parsed(reader.str(flexible)?)?;
         let instance = match version {
-            3.. => fields.nullable_string()?.map(parsed).transpose()?,
+            3.. => reader.nullable_str(flexible)?.map(parsed).transpose()?,
             _ => None,
         };
-        let client_id = parsed(fields.string()?)?;
-        let client_host = parsed(fields.string()?)?;
+        let client_id = parsed(reader.str(flexible)?)?;
+        let client_host = parsed(reader.str(flexible)?)?;
         let rebalance_timeout_ms = match version {
-            1.. => fields.reader.i32()?,
+            1.. => reader.int32()?,
             _ => -1,
         };
-        let session_timeout_ms = fields.reader.i32()?;
-        let subscription = Blob::from(fields.bytes()?);
-        let assignment = Blob::from(fields.bytes()?);
-        fields.end()?;
+        let session_timeout_ms = reader.int32()?;
+        let subscription = Blob::from(reader.slice(flexible)?);
+        let assignment = Blob::from(reader.slice(flexible)?);
+        if flexible {
+            reader.tagged_field(0)?;
+        }
         Ok(Self {
             member,
             instance,
@@ -169,46 +175,5 @@ impl MemberMetadata {
             subscription,
             assignment,
         })
-    }
-}
-
-fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, Malformed> {
-    text.parse().map_err(|_| Malformed { what: "string" })
-}
-
-/// Selects the encoding by version. Versions 4 and later are flexible.
-struct Fields<'r, 'a> {
-    version: i16,
-    reader: &'r mut Reader<'a>,
-}
-
-impl<'a> Fields<'_, 'a> {
-    fn string(&mut self) -> Result<&'a str, Malformed> {
-        match self.version {
-            4.. => self.reader.compact_string(),
-            _ => self.reader.string(),
-        }
-    }
-
-    fn nullable_string(&mut self) -> Result<Option<&'a str>, Malformed> {
-        match self.version {
-            4.. => self.reader.nullable_compact_string(),
-            _ => self.reader.nullable_string(),
-        }
-    }
-
-    fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
-        match self.version {
-            4.. => self.reader.compact_bytes(),
-            _ => self.reader.bytes(),
-        }
-    }
-
-    /// Skips the tagged fields at the end of a structure. No tags are defined.
-    fn end(&mut self) -> Result<(), Malformed> {
-        match self.version {
-            4.. => self.reader.tagged_fields(u32::MAX).map(drop),
-            _ => Ok(()),
-        }
     }
 }

@@ -7,22 +7,20 @@
 //! A valid checksum does not make the bytes trusted. Every length is checked against the remaining
 //! input, and every field is validated when it is converted to its type.
 
-mod bytes;
 mod consumer;
+mod field;
 mod group;
 mod offset;
 mod stored;
 
-pub use bytes::Malformed;
-pub(crate) use consumer::parsed;
 pub(crate) use consumer::text_bytes;
 pub use consumer::{
     ClassicMember, ConsumerRecord, CurrentAssignment, GroupEpoch, Matches, MemberState, Owned,
     Partitions, Subscription, TargetEpoch, TopicNames,
 };
+pub use field::Malformed;
+pub(crate) use field::parsed;
 pub use group::{GroupMetadata, MemberMetadata};
 pub use offset::{CommittedOffset, Offsets};
 pub(crate) use offset::{offset_weight, written_bytes};
 pub use stored::{DecodeError, Record, RecordBytes};
-
-pub(crate) use bytes::{Reader, Writer};

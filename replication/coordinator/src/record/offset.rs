@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use types::primitive::{CLASSIC, FLEXIBLE, Reader, Writer};
 use types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicName};
 
-use crate::record::bytes::{Malformed, Reader, Writer};
+use crate::record::field::Malformed;
 use crate::text::{GroupId, Text};
 
 /// The committed offsets of one group.
@@ -60,26 +61,20 @@ impl CommittedOffset {
         let mut writer = Writer::default();
         if let Some(expire_at) = self.expire_at {
             assert_eq!(self.check(), Ok(()));
-            writer.i16(1);
-            writer.i64(self.offset);
-            writer.string(self.metadata.as_str());
-            writer.i64(self.committed_at.0);
-            writer.i64(expire_at.0);
+            writer.int16(1);
+            writer.int64(self.offset);
+            writer.str(self.metadata.as_str(), CLASSIC);
+            writer.int64(self.committed_at.0);
+            writer.int64(expire_at.0);
             return writer.finish();
         }
-        writer.i16(4);
-        writer.i64(self.offset);
-        writer.i32(self.leader_epoch.map_or(-1, LeaderEpoch::get));
-        writer.compact_string(self.metadata.as_str());
-        writer.i64(self.committed_at.0);
-        if self.topic_id.is_zero() {
-            writer.unsigned_varint(0);
-        } else {
-            writer.unsigned_varint(1);
-            writer.unsigned_varint(TOPIC_ID_TAG);
-            writer.unsigned_varint(16);
-            writer.raw(&self.topic_id.0);
-        }
+        writer.int16(4);
+        writer.int64(self.offset);
+        writer.int32(self.leader_epoch.map_or(-1, LeaderEpoch::get));
+        writer.str(self.metadata.as_str(), FLEXIBLE);
+        writer.int64(self.committed_at.0);
+        let topic_id = (!self.topic_id.is_zero()).then_some(&self.topic_id.0[..]);
+        writer.tagged_fields(&[(TOPIC_ID_TAG, topic_id)]);
         writer.finish()
     }
 
@@ -89,31 +84,28 @@ impl CommittedOffset {
         if self.expire_at.is_none() || bare {
             Ok(())
         } else {
-            Err(Malformed { what: "expiry" })
+            Err(Malformed::Field("expiry"))
         }
     }
 
     /// Decodes versions 0 to 4. The caller has already read the version field.
     pub(crate) fn decode(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let offset = reader.i64()?;
+        let offset = reader.int64()?;
         let leader_epoch = match version {
-            3.. => LeaderEpoch::new(reader.i32()?),
+            3.. => LeaderEpoch::new(reader.int32()?),
             _ => None,
         };
-        let metadata = match version {
-            4.. => reader.compact_string()?,
-            _ => reader.string()?,
-        };
-        let committed_at = TimestampMs(reader.i64()?);
+        let metadata = reader.str(version >= 4)?;
+        let committed_at = TimestampMs(reader.int64()?);
         let expire_at = match version {
-            1 => Some(TimestampMs(reader.i64()?)).filter(|&at| at != TimestampMs::NONE),
+            1 => Some(TimestampMs(reader.int64()?)).filter(|&at| at != TimestampMs::NONE),
             _ => None,
         };
         let topic_id = match version {
-            4.. => match reader.tagged_fields(TOPIC_ID_TAG)? {
+            4.. => match reader.tagged_field(TOPIC_ID_TAG)? {
                 Some(field) => {
                     let mut field = Reader::new(field);
-                    let id = TopicId(field.uuid()?);
+                    let id = TopicId(field.array()?);
                     field.finish()?;
                     id
                 }
@@ -124,9 +116,7 @@ impl CommittedOffset {
         Ok(Self {
             offset,
             leader_epoch,
-            metadata: metadata
-                .parse()
-                .map_err(|_| Malformed { what: "metadata" })?,
+            metadata: metadata.parse().map_err(|_| Malformed::Field("metadata"))?,
             committed_at,
             expire_at,
             topic_id,

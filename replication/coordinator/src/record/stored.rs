@@ -1,9 +1,10 @@
 //! Converts records to and from their key and value bytes.
 
+use types::primitive::{CLASSIC, Reader, Writer};
 use types::{PartitionIndex, TopicName};
 
-use crate::record::bytes::{Malformed, Reader, Writer};
 use crate::record::consumer::{self, ConsumerRecord};
+use crate::record::field::Malformed;
 use crate::record::group::GroupMetadata;
 use crate::record::offset::CommittedOffset;
 use crate::text::GroupId;
@@ -93,15 +94,15 @@ impl Record {
                 partition,
                 value,
             } => {
-                key.i16(kind::OFFSET);
-                key.string(group.as_str());
-                key.string(topic.as_str());
-                key.i32(partition.get());
+                key.int16(kind::OFFSET);
+                key.str(group.as_str(), CLASSIC);
+                key.str(topic.as_str(), CLASSIC);
+                key.int32(partition.get());
                 value.as_ref().map(CommittedOffset::encode)
             }
             Self::Group { group, value } => {
-                key.i16(kind::GROUP);
-                key.string(group.as_str());
+                key.int16(kind::GROUP);
+                key.str(group.as_str(), CLASSIC);
                 value.as_ref().map(GroupMetadata::encode)
             }
             Self::Consumer { group, record } => record.encode(group, &mut key),
@@ -119,9 +120,10 @@ impl Record {
     /// means corruption.
     pub fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<Self>, DecodeError> {
         let mut reader = Reader::new(key.ok_or(DecodeError::KeyMissing)?);
-        let kind = reader
-            .i16()
-            .map_err(|source| DecodeError::Key { kind: -1, source })?;
+        let kind = reader.int16().map_err(|error| DecodeError::Key {
+            kind: -1,
+            source: error.into(),
+        })?;
         let damaged = |source| DecodeError::Key { kind, source };
         let record = match kind {
             kind::LEGACY_OFFSET | kind::OFFSET => {
@@ -146,22 +148,22 @@ impl Record {
             }
             _ => return Ok(None),
         };
-        reader.finish().map_err(damaged)?;
+        reader.finish().map_err(|error| damaged(error.into()))?;
         Ok(Some(record))
     }
 }
 
 fn group_id(reader: &mut Reader<'_>) -> Result<GroupId, Malformed> {
-    let text = reader.string()?;
-    text.parse().map_err(|_| Malformed { what: "group" })
+    let text = reader.str(CLASSIC)?;
+    text.parse().map_err(|_| Malformed::Field("group"))
 }
 
 fn offset_key(reader: &mut Reader<'_>) -> Result<(GroupId, TopicName, PartitionIndex), Malformed> {
     let group = group_id(reader)?;
-    let topic = reader.string()?;
-    let topic = topic.parse().map_err(|_| Malformed { what: "topic" })?;
-    let partition = PartitionIndex::new(reader.i32()?);
-    let partition = partition.ok_or(Malformed { what: "partition" })?;
+    let topic = reader.str(CLASSIC)?;
+    let topic = topic.parse().map_err(|_| Malformed::Field("topic"))?;
+    let partition = PartitionIndex::new(reader.int32()?);
+    let partition = partition.ok_or(Malformed::Field("partition"))?;
     Ok((group, topic, partition))
 }
 
@@ -174,10 +176,10 @@ fn decode_value<T>(
         return Ok(None);
     };
     let mut reader = Reader::new(bytes);
-    let version = reader.i16().map_err(|source| DecodeError::Value {
+    let version = reader.int16().map_err(|error| DecodeError::Value {
         kind,
         version: -1,
-        source,
+        source: error.into(),
     })?;
     let newest = if kind <= kind::GROUP {
         VALUE_VERSION_NEWEST
@@ -188,7 +190,7 @@ fn decode_value<T>(
         return Err(DecodeError::UnknownVersion { kind, version });
     }
     let decoded = decode(version, &mut reader);
-    let whole = decoded.and_then(|value| reader.finish().map(|()| value));
+    let whole = decoded.and_then(|value| Ok(reader.finish().map(|()| value)?));
     whole.map(Some).map_err(|source| DecodeError::Value {
         kind,
         version,

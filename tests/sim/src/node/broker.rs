@@ -247,6 +247,7 @@ impl Process {
             admin: None,
             announce: Box::new(announce),
             // The simulator does not use the console.
+            console_files: &[],
             serve_console: Box::new(drop),
             heartbeat: None,
             failure: Mutex::default(),

@@ -343,6 +343,7 @@ fn start_node(simulation: &Simulation) -> SocketAddr {
         admin: None,
         announce: Box::new(|_| ()),
         // The simulator does not use the console.
+        console_files: &[],
         serve_console: Box::new(drop),
         heartbeat: None,
         failure: Mutex::default(),

@@ -7,11 +7,14 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use slab::Slab;
+
 use crate::contract::PeerGone;
+use crate::waiters::store_waker;
 
 /// Identifies a call between two shards. It is reused after the response has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct CallId(u32);
+pub(super) struct CallId(usize);
 
 /// One shard's outstanding calls to one peer.
 ///
@@ -19,12 +22,10 @@ pub(super) struct CallId(u32);
 /// 2. A slot is freed only when its response has arrived and its `Reply` has been consumed or
 ///    dropped.
 pub(super) struct Calls<R> {
-    slots: Vec<Slot<R>>,
-    free: Vec<u32>,
+    slots: Slab<Slot<R>>,
 }
 
 enum Slot<R> {
-    Free,
     Waiting(Option<Waker>),
     /// Holds `None` if the peer stopped or dropped the request.
     Completed(Option<R>),
@@ -34,21 +35,12 @@ enum Slot<R> {
 
 impl<R> Calls<R> {
     pub(super) fn new() -> Self {
-        Self {
-            slots: Vec::new(),
-            free: Vec::new(),
-        }
+        Self { slots: Slab::new() }
     }
 
     /// Allocates an ID for a request that is about to be sent.
     pub(super) fn open(&mut self) -> CallId {
-        let id = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot::Free);
-            u32::try_from(self.slots.len() - 1)
-                .expect("outstanding calls are bounded by connection limits")
-        });
-        *self.slot(CallId(id)) = Slot::Waiting(None);
-        CallId(id)
+        CallId(self.slots.insert(Slot::Waiting(None)))
     }
 
     /// Frees the ID of a request that was not sent.
@@ -66,7 +58,7 @@ impl<R> Calls<R> {
                 }
             }
             Slot::Abandoned => self.release(id),
-            Slot::Free | Slot::Completed(_) => {
+            Slot::Completed(_) => {
                 unreachable!("a call completes only once (invariant 1)")
             }
         }
@@ -74,20 +66,17 @@ impl<R> Calls<R> {
 
     /// Fails all outstanding calls, because the peer has stopped.
     pub(super) fn peer_gone(&mut self) {
-        for id in (0..).map(CallId).take(self.slots.len()) {
-            if matches!(self.slot(id), Slot::Waiting(_) | Slot::Abandoned) {
-                self.complete(id, None);
-            }
+        let slots = self.slots.iter();
+        let open = slots.filter(|(_, slot)| !matches!(slot, Slot::Completed(_)));
+        for id in open.map(|(key, _)| CallId(key)).collect::<Vec<_>>() {
+            self.complete(id, None);
         }
     }
 
     fn poll(&mut self, id: CallId, context: &Context<'_>) -> Poll<Option<R>> {
         match self.slot(id) {
             Slot::Waiting(waker) => {
-                match waker {
-                    Some(waker) if waker.will_wake(context.waker()) => {}
-                    _ => *waker = Some(context.waker().clone()),
-                }
+                store_waker(waker, context);
                 Poll::Pending
             }
             Slot::Completed(response) => {
@@ -95,7 +84,7 @@ impl<R> Calls<R> {
                 self.release(id);
                 Poll::Ready(response)
             }
-            Slot::Free | Slot::Abandoned => unreachable!("a reply holds its slot (invariant 2)"),
+            Slot::Abandoned => unreachable!("a reply holds its slot (invariant 2)"),
         }
     }
 
@@ -103,20 +92,17 @@ impl<R> Calls<R> {
         match self.slot(id) {
             slot @ Slot::Waiting(_) => *slot = Slot::Abandoned,
             Slot::Completed(_) => self.release(id),
-            Slot::Free | Slot::Abandoned => unreachable!("a reply holds its slot (invariant 2)"),
+            Slot::Abandoned => unreachable!("a reply holds its slot (invariant 2)"),
         }
     }
 
     fn release(&mut self, CallId(id): CallId) {
-        *self.slot(CallId(id)) = Slot::Free;
-        self.free.push(id);
+        self.slots.remove(id);
     }
 
     fn slot(&mut self, CallId(id): CallId) -> &mut Slot<R> {
-        usize::try_from(id)
-            .ok()
-            .and_then(|index| self.slots.get_mut(index))
-            .expect("ids come from `open`")
+        let slot = self.slots.get_mut(id);
+        slot.expect("an ID is in use until it is released (invariants 1 and 2)")
     }
 }
 

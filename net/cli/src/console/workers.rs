@@ -18,6 +18,7 @@ use types::NodeId;
 use super::{groups, nodes, records, search, topics};
 use crate::cluster::{describe, health, quorum};
 use crate::config::source;
+use crate::connect::refusal_code;
 use crate::failure::Failure;
 use crate::txn;
 
@@ -67,10 +68,8 @@ fn serve_requests(requests: &Mutex<Receiver<ConsoleRequest>>) {
 
 /// Returns whether the ACLs have refused a query.
 fn is_forbidden(error: &Failure) -> bool {
-    let Some(client::Error::Refused { refusal, .. }) = error.downcast_ref() else {
-        return false;
-    };
-    (refusal.known()).is_some_and(|code| code.name().ends_with("_AUTHORIZATION_FAILED"))
+    let code = error.downcast_ref().and_then(refusal_code);
+    code.is_some_and(|code| code.name().ends_with("_AUTHORIZATION_FAILED"))
 }
 
 /// Lets the client send its requests as the console's user.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use client::blocking::{Cluster, wall_clock};
 use serde_json::{Value, json};
 
+use crate::admin_port::{AdminClient, AdminPort};
 use crate::failure::Failure;
-use crate::http::{self, AdminPort};
 use crate::top::{Counters, Histogram, admin_addresses};
 
 /// A node that hangs must not delay the charts of the others for long.
@@ -19,7 +19,7 @@ const NODES_AT_ONCE: usize = 16;
 /// Reads the metrics of every node. A node that protects them is reported with its refusal.
 pub(super) fn counters(cluster: &mut Cluster) -> Result<Value, Failure> {
     let (nodes, now) = (Vec::from_iter(admin_addresses(cluster)?), cluster.now());
-    let client = http::AdminClient::of(cluster).within(TIMEOUT);
+    let client = AdminClient::of(cluster).within(TIMEOUT);
     let read = |address: Option<&AdminPort>| {
         let address = address.ok_or("it has no admin.listen")?;
         let page = client

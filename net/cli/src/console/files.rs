@@ -1,0 +1,38 @@
+//! The console's static files, which the node's admin port serves.
+
+use broker::http::ConsoleFile;
+
+macro_rules! page {
+    ($path:literal, $name:literal, $kind:literal) => {
+        ConsoleFile {
+            path: $path,
+            content_type: concat!("text/", $kind, "; charset=utf-8"),
+            content: include_bytes!(concat!("pages/", $name)),
+        }
+    };
+}
+
+pub(crate) const FILES: &[ConsoleFile] = &[
+    page!("/", "index.html", "html"),
+    page!("/console.css", "console.css", "css"),
+    page!("/console.js", "console.js", "javascript"),
+    page!("/common.js", "common.js", "javascript"),
+    page!("/incidents.js", "incidents.js", "javascript"),
+    page!("/overview.js", "overview.js", "javascript"),
+    page!("/records.js", "records.js", "javascript"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_console_is_small_and_loads_no_external_resources() {
+        let size: usize = FILES.iter().map(|it| it.content.len()).sum();
+        assert!(size < 200_000, "{size}");
+        for ConsoleFile { path, content, .. } in FILES {
+            let text = std::str::from_utf8(content).unwrap();
+            assert!(!text.contains("https://"), "{path}");
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The web console: its pages, and the back end that executes their queries. The queries run as a
+//! Kafka client on dedicated threads, so a slow broker delays only the console. The broker's admin
+//! port routes and authorizes the requests.
+
+mod files;
+mod groups;
+mod nodes;
+mod records;
+mod search;
+mod topics;
+mod workers;
+
+pub(crate) use files::FILES;
+pub(crate) use workers::{execute_query, start};
