@@ -38,7 +38,7 @@ runs:
         command -v valgrind >/dev/null || { sudo apt-get update -q; sudo apt-get install -q -y --no-install-recommends valgrind; }
         source=$(cd "$GITHUB_ACTION_PATH/../.." && pwd)
         # Build in the action's directory to pick up its toolchain. The repository under test uses its own.
-        (cd "$source" && CARGO_TARGET_DIR="$RUNNER_TEMP/riverrun-perf" cargo build --release --locked --bin riverrun-perf --bin riverrun-bench)
+        (cd "$source" && CARGO_TARGET_DIR="$RUNNER_TEMP/riverrun-perf" cargo build --release --locked --package riverrun-perf --package riverrun-bench --bins)
     - name: Compare
       id: compare
       shell: bash
