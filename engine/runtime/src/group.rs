@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 
 use crate::contract::Queue;
@@ -41,6 +42,12 @@ impl TaskGroup {
 
     /// Spawns a task that belongs to this group.
     pub fn spawn<F: Future<Output = ()> + 'static>(&self, queue: Queue, future: F) {
+        self.spawn_boxed(queue, Box::pin(future));
+    }
+
+    /// This is not generic, so the executor's code for a task is compiled once for all groups.
+    /// Without the box, the async block would also store the future twice.
+    fn spawn_boxed(&self, queue: Queue, future: Pin<Box<dyn Future<Output = ()>>>) {
         self.reap();
         let key = {
             let mut started = self.progress.started.borrow_mut();
@@ -49,9 +56,6 @@ impl TaskGroup {
         };
         self.progress.running.update(|running| *running += 1);
         let progress = Rc::clone(&self.progress);
-        // Box the future first. The async block would otherwise store it twice, once as a capture
-        // and once while awaiting it.
-        let future = Box::pin(future);
         let task = crate::spawn(queue, async move {
             future.await;
             progress.ended.borrow_mut().push(key);
