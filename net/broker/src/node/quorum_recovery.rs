@@ -1,5 +1,6 @@
 //! Recovers the controller quorum from one node after a majority of the voters is permanently lost.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use controller::{RecoveryTime, snapshot};
@@ -17,7 +18,14 @@ use crate::mutants::{Mutant, is_on};
 ///
 /// Fails with [`StartError::Storage`] if the node is running, and with
 /// [`StartError::NothingToRecover`] if it has no metadata.
-pub async fn recover_quorum(config: &Arc<NodeConfig>) -> Result<NodeId, StartError> {
+pub fn recover_quorum(
+    config: &Arc<NodeConfig>,
+) -> Pin<Box<dyn Future<Output = Result<NodeId, StartError>> + '_>> {
+    // Without the box, the caller's crate would compile the storage engine's futures again.
+    Box::pin(recover(config))
+}
+
+async fn recover(config: &Arc<NodeConfig>) -> Result<NodeId, StartError> {
     let (path, others) = config.first_data_dir();
     let data = DataDirs::open_first(path, others, config.node_id).await?;
     let id = VoterId::new(data.node(), data.directory_id().0);
