@@ -7,7 +7,7 @@ use runtime::Queue;
 use server::Endpoint;
 
 use super::plan::StartError;
-use super::services::Services;
+use super::services::{Services, set_once};
 use crate::config::ListenerAddress;
 use crate::security::Certificates;
 use crate::shard::{Shard, Sharded};
@@ -51,7 +51,7 @@ pub(super) async fn open(
         .collect();
     let started = services.logins.start(shard, &services.controller);
     started.await.map_err(StartError::Security)?;
-    services.certificates.get_or_init(|| Rc::new(certificates));
+    set_once(&services.certificates, Rc::new(certificates));
     Ok(endpoints)
 }
 

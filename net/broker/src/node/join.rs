@@ -19,7 +19,7 @@ use wire::cluster::calls::{self, RegisterBroker};
 
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
-use super::services::Services;
+use super::services::{Services, set_once};
 use super::worker::Worker;
 use crate::controller::{
     ActiveController, BrokerHealth, BrokerLifecycle, ControllerDriver, LevelError, MessageQueue,
@@ -409,7 +409,7 @@ impl Joined {
         });
         self.service.set_backend(Box::new(PeerHandler::of(node)));
         let local = &node.services.local_controller;
-        local.lifecycle.get_or_init(|| Rc::clone(&self.broker));
+        set_once(&local.lifecycle, Rc::clone(&self.broker));
         let voters = wanted_voters(&self.controller.image(), &self.settings.voter_ids());
         let warnings = warn_about_settings(Rc::clone(shard), voters.contains(&shard.node()));
         shard.tasks.spawn(Queue::Background, warnings);

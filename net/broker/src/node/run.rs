@@ -35,7 +35,7 @@ use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, MESSAGES_MAX, admin_endpoint, join};
 use super::peer_handler::PeerHandler;
 use super::plan::{Milestone, Plan, StartError};
-use super::services::Services;
+use super::services::{Services, set_once};
 use super::supervisor::{Listening, run_ticks, supervise};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
@@ -84,7 +84,7 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
         runtime::offload_disk_operations();
     }
     let node = Rc::new(Worker::new(Rc::clone(&shard), local));
-    (shard.audit.backlog).get_or_init(|| Arc::clone(&plan.audit_backlog));
+    set_once(&shard.audit.backlog, Arc::clone(&plan.audit_backlog));
     node.start_background();
     let ticks = run_ticks(Rc::clone(&shard), Arc::clone(&plan));
     shard.tasks.spawn(Queue::Latency, ticks);
@@ -451,7 +451,7 @@ async fn open_logs(
     )
     .await?;
     data.clear_power_failure().await?;
-    node.services.local_controller.driver.get_or_init(|| driver);
+    set_once(&node.services.local_controller.driver, driver);
     // Serve only after registration. Metadata without this broker would leave its clients with no
     // address.
     let health = Arc::clone(&shard.health());

@@ -84,8 +84,14 @@ impl Services {
     }
 
     pub(super) fn certificates(&self) -> Rc<Certificates> {
-        self.certificates.get().cloned().unwrap_or_default()
+        // A default would turn TLS off.
+        Rc::clone(self.certificates.get().expect("shard 0 has loaded them"))
     }
+}
+
+/// Sets a service that is created during startup.
+pub(super) fn set_once<T>(cell: &OnceCell<T>, service: T) {
+    assert!(cell.set(service).is_ok(), "a service is set once");
 }
 
 /// Recovers the services that `mesh::serve` passes to the work of other shards.

@@ -10,7 +10,7 @@ use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics};
 use types::{ByteCount, ShardId};
 
 use super::dispatch::Handlers;
-use super::services::Services;
+use super::services::{Services, set_once};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, Pool};
 use crate::controller::LocalController;
@@ -57,8 +57,8 @@ impl Worker {
         let services = Services::new(&shard, local);
         let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
         let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
-        (services.unauthenticated).get_or_init(|| server.unauthenticated().clone());
-        services.logins.pacer.get_or_init(|| server.pacer().clone());
+        set_once(&services.unauthenticated, server.unauthenticated().clone());
+        set_once(&services.logins.pacer, server.pacer().clone());
         Self {
             services,
             handlers,
@@ -323,7 +323,7 @@ impl Worker {
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
-            expiries: self.services.certificates().expiries(),
+            expiries: (self.services.certificates.get()).map_or_else(Vec::new, |it| it.expiries()),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             partitions: partitions.collect(),
             faults,

@@ -140,7 +140,8 @@ impl Logins {
         check: impl Fn(&KeySet) -> T + 'static,
         is_unknown: impl Fn(&T) -> bool,
     ) -> Option<T> {
-        let (check, pacer) = (Rc::new(check), self.pacer.get_or_init(Pacer::new));
+        let pacer = self.pacer.get().expect("the shard has its server");
+        let check = Rc::new(check);
         let paced = |keys: Arc<KeySet>| {
             let check = Rc::clone(&check);
             pacer.run(move || check(&keys))

@@ -17,8 +17,9 @@ use crate::node::script::{Directories, FIRST_DIRECTORY};
 use crate::node::transactions::group_timeout_ms;
 use crate::rng::Rng;
 
-/// The shards of every node that is running and ready.
 pub(super) type Controllers = BTreeMap<NodeId, Rc<ControllerDriver>>;
+
+/// The shards of every node that is running and ready.
 pub(super) type Shards = BTreeMap<NodeId, Vec<Rc<Shard>>>;
 
 pub(super) struct Host<'a> {
