@@ -215,6 +215,21 @@ fn every_module_begins_with_its_documentation() {
     report("modules that do not begin with `//!`", &violations);
 }
 
+/// The packages turn doctests off, because each would cost a run of rustdoc.
+#[test]
+fn documentation_has_no_examples_that_would_go_untested() {
+    let mut violations = Vec::new();
+    for (path, text) in files("rs") {
+        let comments = text.lines().map(str::trim_start);
+        let fences =
+            comments.filter_map(|it| it.strip_prefix("//")?.get(1..)?.strip_prefix(" ```"));
+        if fences.step_by(2).any(|language| language != "text") {
+            violations.push(path);
+        }
+    }
+    report("code blocks that are not marked `text`", &violations);
+}
+
 #[test]
 fn roots_of_modules_hold_no_logic() {
     let mut violations = Vec::new();

@@ -20,6 +20,8 @@
 mod calls;
 mod handshake;
 mod secret;
+#[cfg(test)]
+mod tests;
 
 pub use calls::{Caller, Lost, Service, serve_calls};
 pub use handshake::{

@@ -24,6 +24,8 @@ mod pss;
 mod server;
 mod settings;
 mod stores;
+#[cfg(test)]
+mod tests;
 mod verifier;
 
 pub use authority::{Authority, Issued};

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use peer::{
-    Admitted, Caller, Connected, Error, Identity, Policy, Purpose, Secret, Service, dial,
-    queue_frame,
-};
 use runtime::{Accepted, Chunk, ChunkWriter, FrameReader, Listener, Pacer, Queue, Records};
 use types::{ByteCount, NodeId, ShardId};
 use wire::cluster::{Challenge, Hello, Proof, decode, encode};
 
+use crate::{
+    Admitted, Caller, Connected, Error, Identity, Policy, Purpose, Secret, Service, dial,
+    queue_frame,
+};
+
 async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
-    peer::admit(
+    crate::admit(
         accepted,
         own,
         secret,
@@ -202,7 +203,7 @@ async fn relayed<F: Future<Output = ()> + 'static>(
     let admitted = runtime::spawn(Queue::Latency, async move {
         let accepted = back.accept().await.expect("the relay connects");
         let (own, secret) = (node(2, 7), Secret::new("s"));
-        peer::admit(accepted, &own, &secret, policies[1], &Pacer::new(), |_| {}).await
+        crate::admit(accepted, &own, &secret, policies[1], &Pacer::new(), |_| {}).await
     });
     let (own, secret) = (node(1, 7), Secret::new("s"));
     let connected = dial(address, &own, &secret, policies[0], purpose, ShardId(0)).await;
@@ -369,7 +370,7 @@ runtime::both_backends!(
         let (connected, admitted) = handshake((node(1, 7), "s"), (node(2, 7), "s")).await;
         let caller = Caller::new(connected.unwrap());
         let serving = admitted.unwrap().into_connected().unwrap();
-        let serving = runtime::spawn(Queue::Latency, peer::serve_calls(serving, Rc::new(Echo)));
+        let serving = runtime::spawn(Queue::Latency, crate::serve_calls(serving, Rc::new(Echo)));
         let (long, short) = (Bytes::from(vec![1; 30]), Bytes::from(vec![2; 3]));
         let long = async { (caller.call(long).await.unwrap().len(), runtime::now()) };
         let short = async { (caller.call(short).await.unwrap().len(), runtime::now()) };
@@ -384,7 +385,7 @@ runtime::both_backends!(
             [7, 34]
         );
         drop(serving);
-        assert_eq!(caller.call(Bytes::new()).await, Err(peer::Lost));
+        assert_eq!(caller.call(Bytes::new()).await, Err(crate::Lost));
         assert!(caller.is_lost());
     }
 );
@@ -396,7 +397,7 @@ runtime::both_backends!(a_refusal_frame_carries_its_reason, |_| async {
         let accepted = listener.accept().await.and_then(Accepted::into_connection);
         let mut halves = accepted.expect("the dialer connects").split();
         receive(&mut halves).await;
-        let frame = peer::refusal_frame(NodeId(2), "why".to_owned());
+        let frame = crate::refusal_frame(NodeId(2), "why".to_owned());
         halves.1.queue(Chunk::Memory(frame.into()));
         halves.1.flush().await.expect("the dialer waits");
         halves

@@ -7,13 +7,14 @@ use std::path::Path;
 use std::process::Command;
 
 use proptest::prelude::*;
-use tls::rustls::pki_types::CertificateDer;
-use tls::rustls::pki_types::pem::PemObject as _;
-use tls::{
+use types::cipher::{Cipher, Records};
+
+use crate::rustls::pki_types::CertificateDer;
+use crate::rustls::pki_types::pem::PemObject as _;
+use crate::{
     Authority, Certificate, ClientAuth, ClientTls, HttpClient, Issued, NodeKey, ServerTls,
     Settings, StoreContents, now,
 };
-use types::cipher::{Cipher, Records};
 
 type Properties = BTreeMap<&'static str, String>;
 
@@ -29,11 +30,11 @@ fn stores(own: Option<&Issued>, trusted: &Authority) -> Properties {
     set
 }
 
-fn settings(properties: &Properties) -> Result<Settings, tls::Error> {
+fn settings(properties: &Properties) -> Result<Settings, crate::Error> {
     Settings::from_properties(|key| properties.get(key).map(String::as_str))
 }
 
-fn server(properties: &Properties, auth: ClientAuth) -> Result<ServerTls, tls::Error> {
+fn server(properties: &Properties, auth: ClientAuth) -> Result<ServerTls, crate::Error> {
     let settings = settings(properties)?;
     ServerTls::new(&settings, &StoreContents::read(&settings)?, auth, now())
 }
