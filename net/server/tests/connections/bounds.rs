@@ -229,7 +229,7 @@ runtime::both_backends!(
             fast.send(&[produce(2, b"n", SIZE)]).await;
             fast.response().await.0
         };
-        let first = runtime::race(served, trickle).await;
+        let first = Box::pin(runtime::race(served, trickle)).await;
         assert!(matches!(first, runtime::Either::Left(2)));
     }
 );
