@@ -33,7 +33,7 @@ pub(super) fn decode<T: FromBytes + Immutable>(
 ) -> Result<&[T], DecodeError> {
     let (header, _) = RawHeader::read_from_prefix(bytes).map_err(|_| DecodeError::INVALID)?;
     let (found, supported) = (header.version.get(), VERSION);
-    if header.magic != magic {
+    if header.magic != magic || found == 0 {
         return Err(DecodeError::INVALID);
     } else if found > supported {
         return Err(DecodeError::NewerFormat { found, supported });

@@ -119,7 +119,8 @@ impl Log {
         segment::complete_direct_write(&self.shared, &self.core);
         let in_tail = {
             let state = self.core.state.borrow();
-            (to >= state.offsets.written()).then(|| position_in_tail(&state, to))
+            let span = (state.written_at, state.active.at);
+            (to >= state.offsets.written()).then(|| state.tail.truncation_point(span, to))
         };
         let (at, end) = match in_tail {
             Some(found) => found,
@@ -264,15 +265,6 @@ impl Log {
             file.allocated.set(block_ceil(size));
         }
         runtime::sync_dir(&directory).await
-    }
-}
-
-/// Returns the position and the new end offset for a truncation to an offset that is not written to
-/// a segment yet.
-fn position_in_tail(state: &LogState, to: Offset) -> (SegmentPosition, Offset) {
-    match state.tail.from(to).next() {
-        Some(batch) => (batch.at(), batch.first.min(to)),
-        None => (state.active.at, to),
     }
 }
 

@@ -101,6 +101,10 @@ impl TailBatch {
         SegmentPosition::new(self.segment, self.position)
     }
 
+    fn end(&self) -> SegmentPosition {
+        SegmentPosition::new(self.segment, self.position + self.size())
+    }
+
     /// Returns the size in bytes.
     pub(crate) fn size(&self) -> u64 {
         u64::try_from(self.bytes.len()).expect("a batch's size fits in 64 bits")
@@ -159,8 +163,7 @@ impl Tail {
         if let Some(last) = self.batches.back() {
             assert!(last.next <= batch.first);
             // A segment has no gaps between its batches, and a new one starts at its beginning.
-            let is_next =
-                batch.at() == SegmentPosition::new(last.segment, last.position + last.size());
+            let is_next = batch.at() == last.end();
             assert!(is_next || (batch.segment > last.segment && batch.position == 0));
         }
         self.size = self.size.plus(batch.footprint());
@@ -172,6 +175,25 @@ impl Tail {
     pub(crate) fn from(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> {
         let index = self.batches.partition_point(|batch| batch.next <= offset);
         self.batches.range(index..)
+    }
+
+    /// Returns the position and the new end offset for a truncation to `to`. The tail lies between
+    /// the positions `start` and `end`.
+    pub(crate) fn truncation_point(
+        &self,
+        (start, end): (SegmentPosition, SegmentPosition),
+        to: Offset,
+    ) -> (SegmentPosition, Offset) {
+        let (at, to) = match self.from(to).next() {
+            Some(batch) => (batch.at(), batch.first.min(to)),
+            None => (end, to),
+        };
+        if at.segment <= to {
+            return (at, to);
+        }
+        // `to` is in the gap before that segment, which could not hold the log's next batch.
+        let before = self.batches.iter().rfind(|batch| batch.next <= to);
+        (before.map_or(start, TailBatch::end), to)
     }
 
     /// Moves the batches from `base` to the end of their segment into a new segment that starts at
@@ -269,11 +291,12 @@ fn memory_of(run: &[TailBatch]) -> u64 {
 mod tests {
     use super::*;
 
-    fn batch(first: i64, next: i64) -> TailBatch {
+    /// Returns a batch that follows the others in their segment.
+    fn batch(tail: &Tail, first: i64, next: i64) -> TailBatch {
         TailBatch {
             bytes: Bytes::from_static(b"0123456789"),
-            segment: Offset::new(first).unwrap(),
-            position: 0,
+            segment: Offset::ZERO,
+            position: tail.size(),
             first: Offset::new(first).unwrap(),
             next: Offset::new(next).unwrap(),
             epoch: LeaderEpoch::ZERO,
@@ -287,7 +310,7 @@ mod tests {
     fn a_tail_is_searched_released_and_truncated_by_offset() {
         let mut tail = Tail::default();
         for (first, next) in [(0, 3), (3, 4), (4, 9)] {
-            tail.push(batch(first, next));
+            tail.push(batch(&tail, first, next));
         }
         let at = |offset| tail.from(Offset::new(offset).unwrap()).count();
         assert_eq!((at(0), at(2), at(3), at(8), at(9)), (3, 3, 2, 1, 0));
@@ -308,6 +331,26 @@ mod tests {
     }
 
     #[test]
+    fn a_truncation_into_the_gap_before_a_segment_ends_in_the_previous_one() {
+        let offset = |offset| Offset::new(offset).unwrap();
+        let at = |segment, position| SegmentPosition::new(offset(segment), position);
+        let mut tail = Tail::default();
+        tail.push(batch(&tail, 0, 10));
+        tail.push(batch(&tail, 20, 21));
+        tail.move_to_segment(offset(15));
+        let span = (at(0, 0), at(15, 10));
+        for (to, expected) in [(12, at(0, 10)), (15, at(15, 0)), (20, at(15, 0))] {
+            assert_eq!(
+                tail.truncation_point(span, offset(to)),
+                (expected, offset(to))
+            );
+        }
+        tail.release_below(offset(10));
+        let span = (at(0, 10), at(15, 10));
+        assert_eq!(tail.truncation_point(span, offset(12)).0, at(0, 10));
+    }
+
+    #[test]
     fn a_small_batch_keeps_only_its_own_memory() {
         let (small, _neighbour) = (copy_batch(b"he", b"ad"), copy_batch(b"x", b""));
         let own = small.try_into_mut().expect("nothing shares it");
@@ -318,7 +361,7 @@ mod tests {
     fn a_tail_accounts_for_its_overhead_and_frees_its_capacity() {
         let mut tail = Tail::default();
         for first in 0..1_000 {
-            tail.push(batch(first, first + 1));
+            tail.push(batch(&tail, first, first + 1));
         }
         assert_eq!(tail.memory(), 1_000 * (10 + BATCH_OVERHEAD));
         tail.release_below(Offset::new(1_000).unwrap());
