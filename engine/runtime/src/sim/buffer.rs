@@ -1,7 +1,5 @@
 //! Simulated I/O buffers: heap memory with the same alignment as real ones.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 /// The alignment of direct I/O, in bytes.
@@ -31,12 +29,6 @@ impl AlignedBuffer {
 
     pub(crate) fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + self.len]
-    }
-}
-
-impl fmt::Debug for AlignedBuffer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "AlignedBuffer({})", self.len)
     }
 }
 

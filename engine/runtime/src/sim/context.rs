@@ -1,7 +1,6 @@
 //! Tracks the simulation, host and shard of the currently running code.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::rc::Rc;
 
 use super::executor::{Event, Owner};
@@ -50,12 +49,6 @@ impl Context {
             let context = current.as_ref();
             f(context.expect("the simulator sets the context around every poll"))
         })
-    }
-}
-
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Context({:?})", self.owner)
     }
 }
 

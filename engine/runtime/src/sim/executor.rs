@@ -11,7 +11,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -267,12 +266,6 @@ impl Executor {
 
     fn lock_ready(&self) -> std::sync::MutexGuard<'_, Vec<Arc<TaskWaker>>> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl fmt::Debug for Executor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Executor({} tasks)", self.tasks.borrow().len())
     }
 }
 

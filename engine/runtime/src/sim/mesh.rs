@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -196,12 +195,6 @@ impl<Q, R> Clone for Mesh<Q, R> {
             inboxes: Rc::clone(&self.inboxes),
             close_guard: Rc::clone(&self.close_guard),
         }
-    }
-}
-
-impl<Q, R> fmt::Debug for Mesh<Q, R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Mesh({} of {})", self.own, self.inboxes.len())
     }
 }
 

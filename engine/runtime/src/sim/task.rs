@@ -1,7 +1,6 @@
 //! Tasks of simulated shards.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -63,12 +62,6 @@ impl<T> Drop for Task<T> {
         if !self.detached {
             drop(self.world.executor.remove(self.id));
         }
-    }
-}
-
-impl<T> fmt::Debug for Task<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Task({:?})", self.id)
     }
 }
 

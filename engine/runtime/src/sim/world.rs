@@ -1,7 +1,6 @@
 //! The state of a simulation: its hosts, network and executor.
 
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
@@ -79,14 +78,7 @@ impl Host {
     }
 }
 
-impl fmt::Debug for Host {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Host({} at {})", self.name, self.address)
-    }
-}
-
 /// The state shared by all tasks of a simulation.
-#[derive(Debug)]
 pub(crate) struct World {
     pub(crate) executor: Executor,
     pub(crate) network: Network,

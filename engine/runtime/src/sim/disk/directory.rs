@@ -1,6 +1,5 @@
 //! Directory operations, lock files and whole-file I/O on simulated hosts.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -215,12 +214,6 @@ impl Drop for DirLock {
         if self.disk.generation() == self.generation {
             self.disk.locks.borrow_mut().remove(&self.node);
         }
-    }
-}
-
-impl fmt::Debug for DirLock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DirLock({})", self.path.display())
     }
 }
 

@@ -1,6 +1,5 @@
 //! Simulated file operations. Each takes effect atomically after a random delay.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -336,12 +335,6 @@ impl File {
             OpenMode::ReadOnly => Err(io::ErrorKind::PermissionDenied.into()),
             OpenMode::Existing | OpenMode::Create | OpenMode::CreateNew => Ok(()),
         }
-    }
-}
-
-impl fmt::Debug for File {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "File({})", self.handle.path.display())
     }
 }
 

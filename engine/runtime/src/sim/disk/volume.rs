@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -182,12 +181,6 @@ impl Disk {
         self.locks.borrow_mut().clear();
         self.drop_held();
         self.free_at.set(Monotonic::ZERO);
-    }
-}
-
-impl fmt::Debug for Disk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Disk(generation {})", self.generation.get())
     }
 }
 

@@ -1,6 +1,5 @@
 //! Listeners and connections of simulated shards.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -74,12 +73,6 @@ impl Drop for Listener {
         self.world
             .network
             .stop_listening(self.host, self.address.port());
-    }
-}
-
-impl fmt::Debug for Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Listener({})", self.address)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Tracks the calls from one shard to another that are awaiting a response.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -144,11 +143,5 @@ impl<R> Drop for Reply<R> {
         if let Some((calls, id)) = self.open.take() {
             calls.borrow_mut().drop_reply(id);
         }
-    }
-}
-
-impl<R> fmt::Debug for Reply<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Reply")
     }
 }
