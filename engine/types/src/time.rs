@@ -1,7 +1,8 @@
 //! Separate types for monotonic time, used by timers, and wall-clock time, used by records.
 
-use std::fmt;
 use std::time::Duration;
+
+use crate::ids::display_as_number;
 
 /// A point on the monotonic clock, for timers and latencies. The origin is arbitrary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,8 +46,4 @@ impl TimestampMs {
     pub const NONE: Self = Self(-1);
 }
 
-impl fmt::Display for TimestampMs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(TimestampMs);
