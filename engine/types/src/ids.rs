@@ -3,6 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine as _;
+use base64::display::Base64Display;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
 /// Displays a newtype like the number that it wraps.
 macro_rules! display_as_number {
     ($name:ident) => {
@@ -40,8 +44,6 @@ display_as_number!(ShardId);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub [u8; 16]);
 
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 impl TopicId {
     /// The value that means "no topic ID" on the wire.
     pub const ZERO: Self = Self([0; 16]);
@@ -65,19 +67,7 @@ impl TopicId {
 
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let number = u128::from_be_bytes(self.0);
-        for position in 0..22 {
-            // 22 digits hold 132 bits, so the last digit has 2 bits of the number and 4 of padding.
-            let shift = 122 - 6 * position;
-            let digit = if shift >= 0 {
-                number >> shift
-            } else {
-                number << -shift
-            } & 63;
-            let index = usize::try_from(digit).expect("a digit is below 64");
-            write!(f, "{}", char::from(BASE64_URL[index]))?;
-        }
-        Ok(())
+        write!(f, "{}", Base64Display::new(&self.0, &URL_SAFE_NO_PAD))
     }
 }
 
@@ -103,29 +93,9 @@ impl FromStr for TopicId {
     type Err = InvalidTopicId;
 
     fn from_str(text: &str) -> Result<Self, InvalidTopicId> {
-        if text.len() != 22 {
-            return Err(InvalidTopicId);
-        }
-        let mut number: u128 = 0;
-        for (position, byte) in text.bytes().enumerate() {
-            let digit = BASE64_URL
-                .iter()
-                .position(|&known| known == byte)
-                .ok_or(InvalidTopicId)?;
-            let digit = u128::try_from(digit).expect("a digit is below 64");
-            number = if position < 21 {
-                (number << 6) | digit
-            } else {
-                (number << 2) | (digit >> 4)
-            };
-        }
-        let id = Self(number.to_be_bytes());
-        // Reject nonzero padding bits, so that each ID has exactly one text form.
-        if id.to_string() == text {
-            Ok(id)
-        } else {
-            Err(InvalidTopicId)
-        }
+        // The decoder rejects nonzero padding bits, so each ID has exactly one text form.
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidTopicId)?;
+        bytes.try_into().map(Self).map_err(|_| InvalidTopicId)
     }
 }
 

@@ -2,8 +2,8 @@
 //! codes. It also has the two encodings that several layers read: Kafka's primitive types and Java's
 //! properties files.
 //!
-//! The crate depends only on `bytes`, and has no `unsafe`, no clock and no I/O. Numbers with
-//! different meanings get different types, so the compiler catches mix-ups.
+//! The crate has no `unsafe`, no clock and no I/O. Numbers with different meanings get different
+//! types, so the compiler catches mix-ups.
 
 pub mod cipher;
 pub mod error_code;
