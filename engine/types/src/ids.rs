@@ -78,16 +78,9 @@ impl fmt::Debug for TopicId {
 }
 
 /// The text is not 22 characters of URL-safe base64.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a topic ID must be 22 characters of URL-safe base64")]
 pub struct InvalidTopicId;
-
-impl fmt::Display for InvalidTopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a topic ID must be 22 characters of URL-safe base64")
-    }
-}
-
-impl std::error::Error for InvalidTopicId {}
 
 impl FromStr for TopicId {
     type Err = InvalidTopicId;

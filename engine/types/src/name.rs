@@ -32,41 +32,22 @@ impl std::borrow::Borrow<str> for TopicName {
 }
 
 /// The reason a topic name is invalid. Its `Display` text is sent to the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicName {
+    #[error("a topic name cannot be empty")]
     Empty,
+    #[error("a topic name cannot be '.' or '..'")]
     Dots,
     /// The name is longer than 249 bytes.
-    TooLong {
-        length: usize,
-    },
+    #[error("a topic name can have at most {TOPIC_NAME_LENGTH_MAX} characters, not {length}")]
+    TooLong { length: usize },
     /// The name has a character outside `a-z A-Z 0-9 . _ -`.
+    #[error("a topic name can contain only letters, digits, '.', '_' and '-', not {found:?}")]
     Character {
         /// The first such character.
         found: char,
     },
 }
-
-impl fmt::Display for InvalidTopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("a topic name cannot be empty"),
-            Self::Dots => f.write_str("a topic name cannot be '.' or '..'"),
-            Self::TooLong { length } => {
-                write!(
-                    f,
-                    "a topic name can have at most {TOPIC_NAME_LENGTH_MAX} characters, not {length}"
-                )
-            }
-            Self::Character { found } => write!(
-                f,
-                "a topic name can contain only letters, digits, '.', '_' and '-', not {found:?}"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for InvalidTopicName {}
 
 impl FromStr for TopicName {
     type Err = InvalidTopicName;

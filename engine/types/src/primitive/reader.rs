@@ -8,27 +8,17 @@
               parsing 100 partitions costs twice as much"
 )]
 
-use std::fmt;
-
 use super::STRING_SIZE_MAX;
 
 /// The input is truncated, or is not valid for its version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed at byte {at_bytes}: expected {want}")]
 pub struct Malformed {
     /// The position of the error, in bytes from the start of the decoder's input.
     pub at_bytes: usize,
     /// A description of the expected input.
     pub want: &'static str,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { at_bytes, want } = self;
-        write!(f, "malformed at byte {at_bytes}: expected {want}")
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// A cursor that moves forward through untrusted bytes.
 #[derive(Clone, Debug)]
