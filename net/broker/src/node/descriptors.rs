@@ -8,8 +8,6 @@
 //! | segment files | `segment.files.max`, lowered if necessary |
 //! | client connections: the remainder | `connections.max`, lowered if necessary |
 
-use std::fmt;
-
 use runtime::{Check, FILE_DESCRIPTORS, Outcome, SHARD_DESCRIPTORS};
 use types::ByteCount;
 
@@ -37,7 +35,8 @@ pub struct DescriptorBudget {
 }
 
 /// The limit on open files is too low for the node to start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}; {FIX}", self.what())]
 pub struct LimitTooLow {
     limit: u64,
     needed: u64,
@@ -59,14 +58,6 @@ impl LimitTooLow {
         )
     }
 }
-
-impl fmt::Display for LimitTooLow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {FIX}", self.what())
-    }
-}
-
-impl std::error::Error for LimitTooLow {}
 
 const FIX: &str = "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536, docker: \
                    --ulimit nofile=65536), or use fewer cores";
