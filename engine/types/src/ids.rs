@@ -104,6 +104,19 @@ impl PartitionIndex {
         (index >= 0).then_some(Self(index))
     }
 
+    /// Returns the partition of an internal topic that stores a group or a transactional ID.
+    ///
+    /// As in Kafka's `GroupCoordinatorService.partitionFor`, this is the absolute value of Java's
+    /// string hash, modulo the partition count. Panics if the count is not positive.
+    pub fn of_key(key: &str, partition_count: i32) -> Self {
+        assert!(partition_count > 0, "a topic has partitions");
+        let hash = key.encode_utf16().fold(0_i32, |hash, unit| {
+            hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+        });
+        // `i32::MIN` has no absolute value, and Kafka maps it to 0.
+        Self(hash.checked_abs().unwrap_or(0) % partition_count)
+    }
+
     pub fn get(self) -> i32 {
         self.0
     }

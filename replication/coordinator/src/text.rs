@@ -134,18 +134,8 @@ impl fmt::Display for Uuid {
 impl GroupId {
     /// Returns the partition of `__consumer_offsets` that stores this group, which also determines
     /// its coordinator.
-    ///
-    /// As in Kafka's `GroupCoordinatorService.partitionFor`, this is the absolute value of Java's
-    /// string hash, modulo the partition count. Panics if the count is not positive.
     pub fn partition(&self, partition_count: i32) -> PartitionIndex {
-        assert!(partition_count > 0, "a topic has partitions");
-        let units = self.as_str().encode_utf16();
-        let hash = units.fold(0_i32, |hash, unit| {
-            hash.wrapping_mul(31).wrapping_add(i32::from(unit))
-        });
-        // `i32::MIN` has no absolute value, and Kafka maps it to 0.
-        let index = hash.checked_abs().unwrap_or(0) % partition_count;
-        PartitionIndex::new(index).expect("the hash is not negative")
+        PartitionIndex::of_key(self.as_str(), partition_count)
     }
 }
 

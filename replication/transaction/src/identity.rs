@@ -36,16 +36,8 @@ impl TransactionalId {
     }
 
     /// Returns the partition of `__transaction_state` that holds this ID.
-    ///
-    /// As in Kafka, this is the absolute value of Java's string hash, modulo the partition count.
-    /// Panics if the count is not positive.
     pub fn partition(&self, partition_count: i32) -> PartitionIndex {
-        assert!(partition_count > 0, "a topic has partitions");
-        let hash = self.0.encode_utf16().fold(0_i32, |hash, unit| {
-            hash.wrapping_mul(31).wrapping_add(i32::from(unit))
-        });
-        let index = hash.checked_abs().unwrap_or(0) % partition_count;
-        PartitionIndex::new(index).expect("the hash is not negative")
+        PartitionIndex::of_key(self.as_str(), partition_count)
     }
 }
 
