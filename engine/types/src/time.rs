@@ -47,3 +47,12 @@ impl TimestampMs {
 }
 
 display_as_number!(TimestampMs);
+
+/// The current time on both clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    /// Used for timers.
+    pub monotonic: Monotonic,
+    /// Used for timestamps in records.
+    pub wall: TimestampMs,
+}

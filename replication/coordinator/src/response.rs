@@ -3,22 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::{Monotonic, PartitionIndex, TimestampMs, TopicName};
+pub use types::time::Now;
+use types::{PartitionIndex, TopicName};
 
 use crate::assignor::Assignor;
 use crate::error::GroupError;
 use crate::record::{CommittedOffset, CurrentAssignment, Partitions, RecordBytes, Subscription};
 use crate::request::{Producer, Request, RequestId};
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
-
-/// The current time on both clocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// Used for timers.
-    pub monotonic: Monotonic,
-    /// Used for timestamps in records.
-    pub wall: TimestampMs,
-}
 
 /// Identifies an append until it succeeds or fails. IDs increase with each append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use types::time::Now;
 use types::{
     ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs, TransactionResult,
 };
@@ -19,12 +20,6 @@ pub struct Settings {
     pub ids_max: usize,
     /// This coordinator's share of `transaction.memory.max.bytes`.
     pub memory_max: ByteCount,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    pub monotonic: Monotonic,
-    pub wall: TimestampMs,
 }
 
 /// Identifies a request until its response.

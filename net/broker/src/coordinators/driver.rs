@@ -23,7 +23,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{Queue, Semaphore, TaskGroup, Watch};
-use types::{LeaderEpoch, Monotonic, PartitionIndex, TimestampMs};
+use types::time::Now;
+use types::{LeaderEpoch, Monotonic, PartitionIndex};
 
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role};
@@ -39,18 +40,15 @@ pub(crate) trait Feature: Sized + 'static {
     const CONTENTS: &str;
 
     type Machine;
-    type Now;
     type Action;
     /// Where the response to a request goes. Dropping it must fail the request with
     /// `NOT_COORDINATOR`.
     type Waiter;
 
-    fn now(monotonic: Monotonic, wall: TimestampMs) -> Self::Now;
-
     /// Returns the time at which [`Self::expire`] is due.
     fn deadline(machine: &Self::Machine) -> Option<Monotonic>;
 
-    fn expire(machine: &mut Self::Machine, now: Self::Now) -> Vec<Self::Action>;
+    fn expire(machine: &mut Self::Machine, now: Now) -> Vec<Self::Action>;
 
     /// Spawns the task that calls [`Driver::load`], [`Driver::activate`], [`Driver::start_timer`]
     /// and [`Driver::serve`].
@@ -221,7 +219,7 @@ impl<F: Feature> Driver<F> {
     /// Resumes the work on what was loaded, by calling `next` until it returns `None`.
     pub(crate) async fn activate(
         self: &Rc<Self>,
-        next: impl Fn(&mut F::Machine, F::Now) -> Option<Vec<F::Action>>,
+        next: impl Fn(&mut F::Machine, Now) -> Option<Vec<F::Action>>,
     ) {
         let mut has_more = true;
         while std::mem::take(&mut has_more) {
@@ -270,11 +268,11 @@ impl<F: Feature> Driver<F> {
     }
 
     /// Runs `step` on the state machine, if there is one, and executes the resulting actions.
-    pub(crate) fn step(
-        self: &Rc<Self>,
-        step: impl FnOnce(&mut F::Machine, F::Now) -> Vec<F::Action>,
-    ) {
-        let now = F::now(runtime::now(), runtime::wall_clock());
+    pub(crate) fn step(self: &Rc<Self>, step: impl FnOnce(&mut F::Machine, Now) -> Vec<F::Action>) {
+        let now = Now {
+            monotonic: runtime::now(),
+            wall: runtime::wall_clock(),
+        };
         let Some(actions) = self.machine_mut().map(|mut it| step(&mut it, now)) else {
             return;
         };

@@ -28,7 +28,7 @@ use record::Invalid;
 use runtime::{LocalQueue, Queue, Receiver, Sender, Watch, oneshot};
 use storage::{AppendError, FirstSequence};
 use transaction::Protocol;
-use types::{Marker, Monotonic, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
+use types::{Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
 use super::jobs::JobRunner;
@@ -105,14 +105,9 @@ impl Feature for Groups {
     const CONTENTS: &str = "consumer groups";
 
     type Machine = Coordinator;
-    type Now = Now;
     type Action = Action;
     /// A response's error is logged under the group.
     type Waiter = (Sender<Response>, Option<GroupId>);
-
-    fn now(monotonic: Monotonic, wall: TimestampMs) -> Now {
-        Now { monotonic, wall }
-    }
 
     fn deadline(coordinator: &Coordinator) -> Option<Monotonic> {
         coordinator.deadline()

@@ -15,9 +15,7 @@ use transaction::{
     Action, Coordinator, Counts, Listed, Now, PartitionName, Partitions, Record, Request,
     RequestId, Response, Settings, TransactionError, TransactionalId,
 };
-use types::{
-    ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TimestampMs, TopicPartition,
-};
+use types::{ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TopicPartition};
 
 use super::markers;
 use super::peers::Peers;
@@ -50,14 +48,9 @@ impl Feature for TransactionalIds {
     const CONTENTS: &str = "transactional IDs";
 
     type Machine = Coordinator;
-    type Now = Now;
     type Action = Action;
     /// It also passes on whether the response needs a leadership check.
     type Waiter = Sender<(Outcome, bool)>;
-
-    fn now(monotonic: Monotonic, wall: TimestampMs) -> Now {
-        Now { monotonic, wall }
-    }
 
     fn deadline(coordinator: &Coordinator) -> Option<Monotonic> {
         coordinator.deadline()
