@@ -6,6 +6,7 @@ use types::{ErrorCode, NodeId};
 use wire::Call;
 use wire::api::ApiKey;
 use wire::messages::consumer_group_describe;
+use wire::messages::find_coordinator::KEY_GROUP;
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
@@ -83,8 +84,8 @@ impl Admin<'_> {
     /// Returns all committed offsets of a group.
     pub fn committed_offsets(&mut self, group: &str) -> Result<PartitionResults<Committed>, Error> {
         let attempt = |cluster: &mut Cluster| {
-            let coordinator = match coordinator(cluster, group)? {
-                Ok(coordinator) => coordinator,
+            let coordinator = match cluster.find_coordinator(KEY_GROUP, group)? {
+                Ok(node) => Peer::Node(node),
                 Err(refusal) => return Ok(Err(refusal)),
             };
             let version = cluster.version(coordinator, ApiKey::OffsetFetch)?;
@@ -131,9 +132,9 @@ impl Admin<'_> {
         version_max: i16,
         read: impl Fn(C::Response) -> Result<T, BrokerError>,
     ) -> Result<T, Error> {
-        let attempt = |cluster: &mut Cluster| match coordinator(cluster, group)? {
-            Ok(coordinator) => {
-                let response = cluster.call_at_most(coordinator, request, version_max)?;
+        let attempt = |cluster: &mut Cluster| match cluster.find_coordinator(KEY_GROUP, group)? {
+            Ok(node) => {
+                let response = cluster.call_at_most(Peer::Node(node), request, version_max)?;
                 Ok(read(response))
             }
             Err(refusal) => Ok(Err(refusal)),
@@ -161,19 +162,25 @@ impl Admin<'_> {
     }
 }
 
-/// Looks up the coordinator of a group. The inner error is the broker's error code.
-fn coordinator(cluster: &mut Cluster, group: &str) -> Result<Result<Peer, BrokerError>, Error> {
-    let version = cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
-    let request = admin::find_coordinator(group, version);
-    let response = cluster.call(Peer::Any, &request)?;
-    let found = match admin::coordinator_found(response) {
-        Ok(node) => node,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    if !cluster.metadata().brokers.contains_key(&found) {
-        cluster.refresh(Some(&[]), false)?;
+impl Cluster {
+    /// Looks up the coordinator of a group or a transactional ID. The inner error is the broker's
+    /// error code.
+    pub(super) fn find_coordinator(
+        &mut self,
+        key_type: i8,
+        key: &str,
+    ) -> Result<Result<NodeId, BrokerError>, Error> {
+        let version = self.version(Peer::Any, ApiKey::FindCoordinator)?;
+        let mut request = admin::find_coordinator(key, version);
+        request.key_type = key_type;
+        let found = admin::coordinator_found(self.call(Peer::Any, &request)?);
+        if let Ok(node) = &found
+            && !self.metadata().brokers.contains_key(node)
+        {
+            self.refresh(Some(&[]), false)?;
+        }
+        Ok(found)
     }
-    Ok(Ok(Peer::Node(found)))
 }
 
 /// Returns whether the error means that the coordinator is loading, unavailable or on another

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, TransactionResult};
 use wire::Call;
-use wire::api::ApiKey;
+use wire::messages::find_coordinator::KEY_TRANSACTION;
 use wire::messages::{
-    add_partitions_to_txn, describe_producers, describe_transactions, end_txn, find_coordinator,
-    init_producer_id, list_transactions, write_txn_markers,
+    add_partitions_to_txn, describe_producers, describe_transactions, end_txn, init_producer_id,
+    list_transactions, write_txn_markers,
 };
 
 use super::admin::Admin;
@@ -55,7 +55,9 @@ impl Coordinator {
             let refused = |refusal| Error::refused(&subject, refusal);
             let node = match self.node.take() {
                 Some(node) => node,
-                None => find(cluster, &self.id)?.map_err(refused)?,
+                None => cluster
+                    .find_coordinator(KEY_TRANSACTION, &self.id)?
+                    .map_err(refused)?,
             };
             let response = cluster.call_at_most(Peer::Node(node), request, version_max)?;
             let result = read(response).map_err(refused)?;
@@ -86,22 +88,6 @@ impl Coordinator {
             ))
         })
     }
-}
-
-fn find(cluster: &mut Cluster, id: &str) -> Result<Result<NodeId, BrokerError>, Error> {
-    let version = cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
-    let request = find_coordinator::Request {
-        key_type: find_coordinator::KEY_TRANSACTION,
-        ..admin::find_coordinator(id, version)
-    };
-    let found = admin::coordinator_found(cluster.call(Peer::Any, &request)?);
-    if found
-        .as_ref()
-        .is_ok_and(|node| !cluster.metadata().brokers.contains_key(node))
-    {
-        cluster.refresh(Some(&[]), false)?;
-    }
-    Ok(found)
 }
 
 /// Repeats `attempt` after retriable errors and broken connections, for `coordinator_timeout`.
