@@ -70,15 +70,6 @@ pub(super) fn unknown(resource: &ConfigResource, key: &str) -> Failure {
         ConfigResource::Broker(node) => format!("--broker {node}"),
         ConfigResource::Brokers => return format!("{key} is not set for all brokers").into(),
     };
-    let name = name(resource);
+    let name = resource.subject();
     format!("{name} has no configuration {key}; see: riverrun config get {option} --all").into()
-}
-
-/// Returns the name of a resource for use in messages.
-pub(super) fn name(resource: &ConfigResource) -> String {
-    match resource {
-        ConfigResource::Topic(name) => name.clone(),
-        ConfigResource::Broker(node) => format!("broker {node}"),
-        ConfigResource::Brokers => "all brokers".to_owned(),
-    }
 }

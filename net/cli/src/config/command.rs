@@ -7,7 +7,7 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Map, Value, json};
 use types::NodeId;
 
-use super::changes::{changes, format_changes, name, to_json, unknown, unknown_key};
+use super::changes::{changes, format_changes, to_json, unknown, unknown_key};
 use super::file::{self, ConfigCheck};
 use crate::args::{Bootstrap, OutputFormat, Setting};
 use crate::connect::{connect, topic_error};
@@ -52,7 +52,7 @@ fn get(target: &ConfigTarget, keys: &[String], all: bool) -> Result<(), Failure>
     configs.retain(is_wanted);
     let report = Report {
         text: text(&resource, &configs),
-        json: json!({ "resource": name(&resource), "configs": object(&configs) }),
+        json: json!({ "resource": resource.subject(), "configs": object(&configs) }),
     };
     Ok(report.print(target.output)?)
 }
@@ -114,7 +114,7 @@ fn alter(target: &ConfigTarget, changes: &[ConfigChange]) -> Result<(), Failure>
     }
     let altered = Admin::new(&mut cluster).alter_configs(&resource, changes);
     altered.map_err(|error| resource_error(&cluster, &resource, error))?;
-    let name = name(&resource);
+    let name = resource.subject();
     let report = Report {
         text: format_changes(&name, changes),
         json: json!({ "resource": name, "configs": to_json(changes) }),

@@ -17,6 +17,15 @@ pub enum ConfigResource {
 }
 
 impl ConfigResource {
+    /// Returns the name of the resource for use in messages.
+    pub fn subject(&self) -> String {
+        match self {
+            Self::Topic(name) => name.clone(),
+            Self::Broker(node) => format!("broker {node}"),
+            Self::Brokers => "all brokers".to_owned(),
+        }
+    }
+
     /// Returns the resource type and name used on the wire.
     fn wire(&self) -> (i8, String) {
         match self {

@@ -84,7 +84,7 @@ impl<'a> Admin<'a> {
         let request = admin::describe_configs(std::slice::from_ref(resource), None);
         let peer = broker_of(resource).unwrap_or(Peer::Any);
         let response = self.cluster.call(peer, &request)?;
-        only(&subject(resource), admin::configs(response))
+        only(&resource.subject(), admin::configs(response))
     }
 
     /// Returns the value of the config `key` for each of the topics.
@@ -113,7 +113,7 @@ impl<'a> Admin<'a> {
         let resource = ConfigResource::Broker(node);
         let request = admin::describe_configs(std::slice::from_ref(&resource), Some(&[key]));
         let response = self.cluster.call(Peer::Node(node), &request)?;
-        let configs = only(&subject(&resource), admin::configs(response))?;
+        let configs = only(&resource.subject(), admin::configs(response))?;
         let found = configs.into_iter().find(|it| it.name == key);
         Ok(found.and_then(|it| it.value))
     }
@@ -129,7 +129,7 @@ impl<'a> Admin<'a> {
             Some(broker) => self.cluster.call(broker, &request)?,
             None => self.call_controller(&request)?,
         };
-        only(&subject(resource), admin::configs_altered(response))
+        only(&resource.subject(), admin::configs_altered(response))
     }
 
     /// Changes a broker's configs through the controller, which works even while the broker is
@@ -141,7 +141,7 @@ impl<'a> Admin<'a> {
     ) -> Result<(), Error> {
         let resource = ConfigResource::Broker(node);
         let response = self.call_controller(&admin::alter_configs(&resource, changes))?;
-        only(&subject(&resource), admin::configs_altered(response))
+        only(&resource.subject(), admin::configs_altered(response))
     }
 
     /// Raises the finalized level of a feature.
@@ -405,15 +405,6 @@ fn broker_of(resource: &ConfigResource) -> Option<Peer> {
     match resource {
         ConfigResource::Broker(node) => Some(Peer::Node(*node)),
         ConfigResource::Topic(_) | ConfigResource::Brokers => None,
-    }
-}
-
-/// Describes a resource for use in an error message.
-fn subject(resource: &ConfigResource) -> String {
-    match resource {
-        ConfigResource::Topic(name) => name.clone(),
-        ConfigResource::Broker(node) => format!("broker {node}"),
-        ConfigResource::Brokers => "all brokers".to_owned(),
     }
 }
 
