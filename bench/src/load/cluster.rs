@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use types::name::host_and_port;
 use types::{ErrorCode, Monotonic};
 use wire::api::ApiKey;
 use wire::messages::list_offsets;
@@ -213,7 +214,7 @@ impl Topology {
         for broker in response.brokers {
             topology
                 .nodes
-                .insert(broker.node_id, address(&broker.host, broker.port));
+                .insert(broker.node_id, host_and_port(&broker.host, broker.port));
         }
         for described_topic in response.topics {
             let index = topics
@@ -256,15 +257,6 @@ impl Topology {
             }
         }
         Ok(ends)
-    }
-}
-
-/// Joins a host and a port. IPv6 addresses need brackets.
-fn address(host: &str, port: i32) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Client-supplied names, validated once when they are parsed.
+//! Client-supplied names, validated once when they are parsed, and the text of an address.
 
 use std::fmt;
 use std::str::FromStr;
@@ -88,6 +88,15 @@ impl ClientId {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+/// Formats `host:port`, with brackets around an IPv6 address.
+pub fn host_and_port(host: &str, port: impl fmt::Display) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use types::name::host_and_port;
 use types::{ErrorCode, Monotonic, NodeId};
 use wire::Call;
 use wire::api::ApiKey;
@@ -221,13 +222,13 @@ impl Cluster {
         let addresses = match node {
             None => {
                 let known = self.metadata.brokers.values();
-                let known = known.map(|endpoint| join(&endpoint.host, endpoint.port));
+                let known = known.map(|endpoint| host_and_port(&endpoint.host, endpoint.port));
                 self.bootstrap.iter().cloned().chain(known).collect()
             }
             Some(node) => {
                 let endpoint = self.metadata.brokers.get(&node);
                 let endpoint = endpoint.ok_or(Error::UnknownNode { node })?;
-                vec![join(&endpoint.host, endpoint.port)]
+                vec![host_and_port(&endpoint.host, endpoint.port)]
             }
         };
         let mut failure = Error::InvalidAddress {
@@ -250,15 +251,6 @@ impl Cluster {
 fn is_host_and_port(address: &str) -> bool {
     let parts = address.rsplit_once(':');
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-}
-
-/// Formats `host:port`, with brackets around an IPv6 address.
-fn join(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
 }
 
 #[cfg(test)]
@@ -284,8 +276,8 @@ mod tests {
                 "{bad}"
             );
         }
-        assert_eq!(join("::1", 9092), "[::1]:9092");
-        assert_eq!(join("host", 9092), "host:9092");
+        assert_eq!(host_and_port("::1", 9092), "[::1]:9092");
+        assert_eq!(host_and_port("host", 9092), "host:9092");
     }
 
     #[test]
