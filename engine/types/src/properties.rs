@@ -38,6 +38,11 @@ pub fn parse(text: &str) -> Vec<Property> {
     properties
 }
 
+/// Returns the trimmed items of a comma-separated value, without the empty ones.
+pub fn split_list(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
 fn is_blank(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\u{c}')
 }

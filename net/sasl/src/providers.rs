@@ -82,10 +82,6 @@ fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|it| !it.is_empty())
-}
-
 impl Providers {
     /// Creates the providers that `settings` describe. The last occurrence of a name wins, and
     /// other settings are skipped.
@@ -99,7 +95,8 @@ impl Providers {
             .collect();
         settings.retain(|_, value| !value.is_empty());
         let mut providers = BTreeMap::new();
-        let aliases = items(settings.remove(LIST).unwrap_or_default()).map(normalized);
+        let aliases =
+            properties::split_list(settings.remove(LIST).unwrap_or_default()).map(normalized);
         for alias in aliases.collect::<BTreeSet<_>>() {
             let prefix = format!("{LIST}.{alias}.");
             providers.insert(alias, Provider::new(&prefix, &mut settings, environment)?);
@@ -194,7 +191,7 @@ impl Provider {
             }
         };
         let key = "param.allowed.paths";
-        let paths: Vec<_> = items(take(key).unwrap_or_default())
+        let paths: Vec<_> = properties::split_list(take(key).unwrap_or_default())
             .map(PathBuf::from)
             .collect();
         if paths.iter().any(|it| it.is_relative()) {

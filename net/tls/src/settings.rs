@@ -9,6 +9,7 @@ use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use types::Secret;
+use types::properties::split_list;
 
 use crate::error::Error;
 
@@ -164,10 +165,6 @@ fn store(
     }))
 }
 
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|it| !it.is_empty())
-}
-
 /// Returns the listed versions that have a cipher suite.
 fn versions(
     list: Option<&str>,
@@ -175,7 +172,7 @@ fn versions(
 ) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
     const KEY: &str = "ssl.enabled.protocols";
     let mut versions = Vec::new();
-    for name in items(list.unwrap_or("TLSv1.2,TLSv1.3")) {
+    for name in split_list(list.unwrap_or("TLSv1.2,TLSv1.3")) {
         match name {
             _ if name.eq_ignore_ascii_case("TLSv1.2") => versions.push(&TLS12),
             _ if name.eq_ignore_ascii_case("TLSv1.3") => versions.push(&TLS13),
@@ -208,9 +205,9 @@ fn suites(list: Option<&str>) -> Result<Vec<SupportedCipherSuite>, Error> {
         name.replace("TLS13_", "TLS_")
     };
     let find = |wanted: &str| all.iter().copied().find(|suite| name(suite) == wanted);
-    let suites: Vec<_> = items(list).filter_map(find).collect();
+    let suites: Vec<_> = split_list(list).filter_map(find).collect();
     let is_name = |it: &str| it.starts_with("TLS_") || it.starts_with("SSL_");
-    let problem = match items(list).find(|it| !is_name(it)) {
+    let problem = match split_list(list).find(|it| !is_name(it)) {
         Some(other) => format!("{other:?} is not the standard name of a suite"),
         None if suites.is_empty() => "none of these suites is supported".to_owned(),
         None => return Ok(suites),

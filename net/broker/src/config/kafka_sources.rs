@@ -73,8 +73,7 @@ impl KafkaSetting {
 
     /// Returns the items of a comma-separated value.
     pub(super) fn items(&self) -> impl Iterator<Item = &str> {
-        let items = self.value().split(',').map(str::trim);
-        items.filter(|item| !item.is_empty())
+        properties::split_list(self.value())
     }
 
     /// Derives another setting, whose errors point at this one.

@@ -4,6 +4,7 @@
 //! is always allowed, so that a config unknown to this release can be removed.
 
 use types::limits::CONFIG_VALUE_LENGTH_MAX;
+use types::properties::split_list;
 use types::{NodeId, TopicId};
 
 use crate::decide::changes::Changes;
@@ -268,7 +269,7 @@ fn edit(
                 let mut list = current_list(context, resource, name)?;
                 check_length(name, items)?;
                 // As in Kafka, an empty item is appended too, which makes the list invalid.
-                for item in split(items).chain(items.trim().is_empty().then_some("")) {
+                for item in split_list(items).chain(items.trim().is_empty().then_some("")) {
                     if !list.contains(&item) {
                         list.push(item);
                     }
@@ -278,7 +279,7 @@ fn edit(
             ConfigOperation::Subtract(items) => {
                 let mut list = current_list(context, resource, name)?;
                 check_length(name, items)?;
-                let removed: Vec<_> = split(items).collect();
+                let removed: Vec<_> = split_list(items).collect();
                 list.retain(|item| !removed.contains(item));
                 Some(list.join(","))
             }
@@ -313,13 +314,7 @@ fn current_list<'a>(
         return Err(DecideError::NotAList { name });
     };
     let value = resource.configs.get(name).map_or(default, String::as_str);
-    Ok(split(value).collect())
-}
-
-fn split(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
+    Ok(split_list(value).collect())
 }
 
 fn check_unique<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), DecideError> {
