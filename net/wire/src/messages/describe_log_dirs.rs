@@ -1,5 +1,6 @@
 //! DescribeLogDirs (35) returns a broker's log directories and the size of each log in them.
 
+pub use crate::messages::elect_leaders::Topic;
 use crate::schema::{call, message};
 
 call!(DescribeLogDirs);
@@ -8,13 +9,6 @@ message! {
     pub struct Request {
         /// Null selects all topics.
         pub topics: Option<Vec<Topic>> [0+] null [0+],
-    }
-}
-
-message! {
-    pub struct Topic {
-        pub topic: String [0+],
-        pub partitions: Vec<i32> [0+],
     }
 }
 

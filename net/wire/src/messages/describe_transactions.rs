@@ -1,5 +1,6 @@
 //! DescribeTransactions (65) returns the state of transactions (KIP-664).
 
+pub use crate::messages::elect_leaders::Topic;
 use crate::schema::{call, message};
 
 call!(DescribeTransactions);
@@ -32,12 +33,5 @@ message! {
         pub producer_epoch: i16 [0+],
         /// The partitions in the transaction that have not received an end marker yet.
         pub topics: Vec<Topic> [0+],
-    }
-}
-
-message! {
-    pub struct Topic {
-        pub topic: String [0+],
-        pub partitions: Vec<i32> [0+],
     }
 }

@@ -1,5 +1,6 @@
 //! ListPartitionReassignments (46) lists the reassignments in progress (KIP-455).
 
+pub use crate::messages::describe_producers::Topic;
 use crate::schema::{call, message};
 
 call!(ListPartitionReassignments);
@@ -9,13 +10,6 @@ message! {
         pub timeout_ms: i32 [0+] default (60_000),
         /// Null selects all topics.
         pub topics: Option<Vec<Topic>> [0+] null [0+],
-    }
-}
-
-message! {
-    pub struct Topic {
-        pub name: String [0+],
-        pub partition_indexes: Vec<i32> [0+],
     }
 }
 

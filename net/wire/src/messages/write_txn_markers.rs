@@ -1,5 +1,7 @@
 //! WriteTxnMarkers (27) lets an operator abort a transaction that is open in a partition (KIP-664).
 
+pub use crate::messages::describe_producers::Topic;
+pub use crate::messages::offset_commit::PartitionResult;
 use crate::schema::{call, message};
 
 call!(WriteTxnMarkers);
@@ -23,13 +25,6 @@ message! {
 }
 
 message! {
-    pub struct Topic {
-        pub name: String [0+],
-        pub partition_indexes: Vec<i32> [0+],
-    }
-}
-
-message! {
     pub struct Response {
         pub markers: Vec<MarkerResult> [0+],
     }
@@ -46,12 +41,5 @@ message! {
     pub struct TopicResult {
         pub name: String [0+],
         pub partitions: Vec<PartitionResult> [0+],
-    }
-}
-
-message! {
-    pub struct PartitionResult {
-        pub partition_index: i32 [0+],
-        pub error_code: i16 [0+],
     }
 }
