@@ -113,13 +113,7 @@ impl Consumer {
     /// Refreshes the partition leaders. On failure, the state machine requests another refresh
     /// after its backoff.
     fn refresh(&mut self) {
-        let names: Vec<String> = self
-            .machine
-            .topics()
-            .into_iter()
-            .map(str::to_owned)
-            .collect();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let names: Vec<&str> = self.machine.topics().into_iter().collect();
         let _retried_later = self.cluster.refresh(Some(&names), false);
     }
 

@@ -258,13 +258,7 @@ impl Producer {
     /// Refreshes the partition leaders. On failure, the state machine requests another refresh
     /// after its backoff.
     fn refresh(&mut self) {
-        let names: Vec<String> = self
-            .machine
-            .topics()
-            .into_iter()
-            .map(str::to_owned)
-            .collect();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let names = self.machine.topics();
         if let Err(error) = self.cluster.refresh(Some(&names), false) {
             self.last_error = Some(error);
         }
