@@ -10,7 +10,7 @@
 //! | fetch and lookup frames | Fetch and ListOffsets requests | 1/16 each | |
 //! | large frames | any request above [`SMALL_FRAME_MAX`] | 1/4 | |
 //! | slow frames | any request that arrives slowly | 1/4 | |
-//! | parked frames | the received part of slow frames that wait for their account | 1/16 | |
+//! | parked frames | the received part of slow frames that wait for their account | 3/16 | |
 //! | light and heavy work | decoded requests other than Produce and Fetch | 1/32 and 1/8 | 1/32 (light) |
 //! | light and heavy fetch work | decoded Fetch requests | 1/32 and 1/8 | |
 //! | produce work | decoded Produce requests | 1/16 | |
@@ -108,9 +108,10 @@ impl Account {
             | Self::SlowFrames
             | Self::ControlResponses => total / 4,
             Self::HeavyWork | Self::HeavyFetchWork => total / 8,
-            Self::FetchFrames | Self::LookupFrames | Self::ParkedFrames | Self::ProduceWork => {
-                total / 16
-            }
+            // This is the most that leaves memory for Produce frames beside slow frames, slow
+            // readers and the reserved shares.
+            Self::ParkedFrames => total / 16 * 3,
+            Self::FetchFrames | Self::LookupFrames | Self::ProduceWork => total / 16,
             Self::LightWork | Self::LightFetchWork => total / 32,
         }
     }

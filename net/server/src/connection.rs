@@ -39,8 +39,6 @@ pub(crate) struct Connection<S> {
     pub(crate) traffic: Traffic,
     /// The time until which its Produce requests use the account for stalled frames.
     pub(crate) stalled_until: Cell<Monotonic>,
-    /// Whether a frame has arrived slowly since the latest Produce frame began.
-    pub(crate) was_slow: Cell<bool>,
     /// Set if the connection is new and its listener is secured.
     pub(crate) ticket: Option<Ticket>,
 }

@@ -3,9 +3,7 @@
 //! A frame is charged in full before it is read. One that turns out to arrive slowly moves to the
 //! account for slow frames. While it waits for that account it is *parked*: nothing more is read,
 //! and it holds only the bytes that have arrived. If even those do not fit, it keeps its charge,
-//! and its connection is closed as soon as another request waits for that memory, unless it is
-//! almost complete. After a slow Produce frame, the connection's next one waits for the account for
-//! slow frames from the start, so that lasting slow senders need no parking.
+//! and its connection is closed if it would keep other requests waiting for long.
 //!
 //! A Produce frame is held until it is appended, and only its content tells which disk it needs. A
 //! connection whose last appends had to wait therefore uses the account for stalled frames, so that
@@ -68,30 +66,24 @@ pub(crate) async fn receive<S>(
             reading.set(Reading::Serving);
         }
         let key = reader.peek().map(i16::from_be_bytes);
-        let account = match Account::of_frame(length, key.and_then(ApiKey::from_wire)) {
-            Account::ProduceFrames if connection.was_slow.take() && !reader.has_frame() => {
-                Account::SlowFrames
+        let key = key.and_then(ApiKey::from_wire);
+        match Account::of_frame(length, key) {
+            Account::ProduceFrames if is_stalled => {
+                budget.charge(Account::StalledFrames, length).await
             }
-            Account::ProduceFrames if is_stalled => Account::StalledFrames,
-            account => account,
-        };
-        budget.charge(account, length).await
+            account => budget.charge(account, length).await,
+        }
     };
     if !reader.has_frame() {
         begin_frame(connection, length);
     }
     let (mut slow_steps, mut before_slow) = (0, reader.buffered());
-    let mut must_give_way = false;
     loop {
         let before = reader.buffered();
-        let is_watched = match charge.account() {
-            Account::TinyFrames => false,
-            Account::SlowFrames => !connection.was_slow.get(),
-            _ => true,
-        };
+        let may_be_slow = !matches!(charge.account(), Account::TinyFrames | Account::SlowFrames);
         // The timer is only set if the frame has to be waited for.
         let step = async {
-            if !is_watched {
+            if !may_be_slow {
                 std::future::pending::<()>().await;
             }
             runtime::sleep(STEP).await;
@@ -103,17 +95,9 @@ pub(crate) async fn receive<S>(
         }
         slow_steps += 1;
         let is_fast = reader.buffered().0 - before.0 >= STEP_SIZE_MIN.0;
-        if is_fast {
-            must_give_way = false;
-        } else if slow_steps == SLOW_STEPS {
-            connection.was_slow.set(true);
-            let arrived = reader.buffered().0 - before_slow.0;
-            let is_almost_complete = reader.buffered().0 + arrived >= length.0;
-            let is_aside = Box::pin(set_aside(connection, reader, &mut charge)).await;
-            must_give_way = !is_aside && !is_almost_complete;
-        }
-        if must_give_way && budget.has_waiters(charge.account()) {
-            return Err(Error::SlowWriter { length: length.0 });
+        if !is_fast && slow_steps == SLOW_STEPS {
+            let arrived = ByteCount(reader.buffered().0 - before_slow.0);
+            Box::pin(set_aside(connection, reader, &mut charge, arrived)).await?;
         }
         if is_fast || slow_steps == SLOW_STEPS {
             (slow_steps, before_slow) = (0, reader.buffered());
@@ -127,17 +111,15 @@ fn begin_frame<S>(connection: &Connection<S>, length: ByteCount) {
     reading.set(Reading::Frame { since, length });
 }
 
-/// Moves a slow frame to the account for slow frames. Returns false if it can neither move nor be
-/// parked.
+/// Moves a slow frame to the account for slow frames, if possible. `arrived` is its progress in the
+/// last [`SLOW_STEPS`] steps.
 async fn set_aside<S>(
     connection: &Connection<S>,
     reader: &mut FrameReader,
     charge: &mut Charge,
-) -> bool {
+    arrived: ByteCount,
+) -> Result<(), Error> {
     let (budget, length) = (&connection.shared.budget, charge.size());
-    if charge.account() == Account::SlowFrames {
-        return true;
-    }
     if let Some(slow) = budget.try_charge(Account::SlowFrames, length) {
         *charge = slow;
     } else if let Some(parked) = budget.try_charge_part(Account::ParkedFrames, reader.buffered()) {
@@ -146,6 +128,13 @@ async fn set_aside<S>(
         connection.liveness.reading.set(Reading::Serving);
         *charge = budget.charge(Account::SlowFrames, length).await;
         begin_frame(connection, length);
+    } else if budget.has_waiters(charge.account()) {
+        let missing = length.0.saturating_sub(reader.buffered().0);
+        let periods = u32::try_from(missing / arrived.0.max(1)).unwrap_or(u32::MAX);
+        let time_left = (STEP * SLOW_STEPS).saturating_mul(periods);
+        if time_left > connection.shared.options.pressure_timeout {
+            return Err(Error::SlowWriter { length: length.0 });
+        }
     }
-    charge.account() == Account::SlowFrames
+    Ok(())
 }

@@ -212,7 +212,6 @@ impl<S: Service> Server<S> {
             budget: ResponseBudget::new(Rc::clone(&self.shared.budget)),
             window: Window::new(self.shared.options.requests_max),
             stalled_until: Cell::new(Monotonic::ZERO),
-            was_slow: Cell::new(false),
             ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
         });
         let (mut reader, writer) = socket.split();

@@ -184,9 +184,9 @@ runtime::both_backends!(
             pressure_timeout: Duration::from_mins(1),
             ..ServerOptions::default()
         });
-        // One is set aside, and the others fill the account with more than can be parked.
+        // One is set aside and one is parked. The others fill the account.
         let mut stalled = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..4 {
             let mut client = host.client().await;
             client
                 .send(&[produce(1, b"n", SIZE).slice(..SIZE / 2)])
@@ -200,27 +200,28 @@ runtime::both_backends!(
 );
 
 runtime::both_backends!(
-    a_steady_slow_sender_gives_way_long_before_it_would_finish,
+    steady_slow_senders_are_parked_long_before_they_would_finish,
     |_dir| async move {
         const SIZE: usize = 250 * 1024;
+        const START: usize = 60 * 1024;
         const PIECE: usize = 4 * 1024;
         let host = Host::start(ServerOptions {
             memory_max: ByteCount::mib(1),
             ..ServerOptions::default()
         });
-        // One is set aside, and the others fill the account with more than can be parked.
+        // One is set aside. The others would fill the account, and are too fast to be closed.
         let whole = produce(1, b"n", SIZE);
         let mut slow = Vec::new();
         for _ in 0..3 {
             let mut client = host.client().await;
-            client.send(&[whole.slice(..SIZE / 2)]).await;
+            client.send(&[whole.slice(..START)]).await;
             slow.push(client);
         }
         let trickle = async {
-            for start in (SIZE / 2..SIZE - PIECE).step_by(PIECE) {
+            for start in (START..SIZE - PIECE).step_by(PIECE) {
                 runtime::sleep(Duration::from_millis(100)).await;
                 for client in &mut slow {
-                    client.try_send(whole.slice(start..start + PIECE)).await;
+                    client.send(&[whole.slice(start..start + PIECE)]).await;
                 }
             }
         };
@@ -231,32 +232,6 @@ runtime::both_backends!(
         };
         let first = Box::pin(runtime::race(served, trickle)).await;
         assert!(matches!(first, runtime::Either::Left(2)));
-    }
-);
-
-runtime::both_backends!(
-    senders_that_were_slow_before_wait_instead_of_being_closed,
-    |_dir| async move {
-        const SIZE: usize = 250 * 1024;
-        let host = Host::start(ServerOptions {
-            memory_max: ByteCount::mib(1),
-            ..ServerOptions::default()
-        });
-        let send_slowly = async |client: &mut Client, size: usize| {
-            let whole = produce(1, b"n", size);
-            client.send(&[whole.slice(..size / 2)]).await;
-            runtime::sleep(Duration::from_millis(900)).await;
-            client.send(&[whole.slice(size / 2..)]).await;
-            assert_eq!(client.response().await.0, 1);
-        };
-        // As their first requests, four of the large ones would be in each other's way.
-        let clients = (0..4).map(async |_| {
-            let mut client = host.client().await;
-            send_slowly(&mut client, 8 * 1024).await;
-            send_slowly(&mut client, SIZE).await;
-        });
-        runtime::join_all(clients.collect()).await;
-        host.assert_memory_released().await;
     }
 );
 

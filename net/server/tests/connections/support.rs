@@ -288,13 +288,6 @@ impl Client {
         within(writer.flush()).await.unwrap();
     }
 
-    /// Sends bytes on a connection that the server may have closed.
-    pub(crate) async fn try_send(&mut self, piece: Bytes) {
-        let writer = self.writer.as_mut().unwrap();
-        writer.queue(Chunk::Memory(piece));
-        let _closed = within(writer.flush()).await;
-    }
-
     /// Reads the next available bytes.
     pub(crate) async fn some_bytes(&mut self) -> Bytes {
         let bytes = within(self.reader.bytes()).await;
