@@ -129,6 +129,8 @@ pub(crate) enum Error {
     NoLeader { partition: i32, topic: String },
     #[error("no record was acknowledged for {seconds} s")]
     NoProgress { seconds: u64 },
+    #[error("the consumer timed out with {records} acknowledged records unread")]
+    Unread { records: u64 },
     #[error("no request completed during the measurement")]
     NothingMeasured,
     /// A result of `floor` no longer describes this machine.

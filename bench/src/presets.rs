@@ -90,6 +90,7 @@ impl Load {
             batches_per_request: 1,
             bytes_max: u64::MAX,
             timestamp: Some(clock::wall()),
+            filler: None,
             warm_up: Duration::ZERO,
             duration: Duration::ZERO,
         };
@@ -107,6 +108,7 @@ impl Load {
         load.workload.rate = Rate::PerSecond(pace.rate);
         load.workload.subscriptions = end_to_end.into();
         (load.preset.threads, load.preset.timestamp) = (threads::cores(), None);
+        load.preset.filler = Some(b'.');
         Ok(load)
     }
 

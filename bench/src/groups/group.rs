@@ -14,6 +14,7 @@ use client::metadata::Metadata;
 use client::request::RequestId;
 use types::{ErrorCode, Monotonic, NodeId, TopicId};
 use wire::api::ApiKey;
+use wire::messages::leave_group;
 
 use crate::error::Error;
 use crate::topic::{self, Topic};
@@ -134,6 +135,11 @@ impl Group {
         let id = it.in_flight.take().expect("a response has a request");
         it.is_joining = false;
         it.member.handle_response(NOW, id, response)?;
+        // The client's member ignores the result of leaving.
+        if response.key == ApiKey::LeaveGroup {
+            let left = response.decode::<leave_group::Request>()?;
+            Error::check(response.key, left.error_code)?;
+        }
         if let Some(refusal) = it.member.take_refusal()
             && refusal.known() != Some(ErrorCode::RebalanceInProgress)
         {
@@ -189,7 +195,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use wire::Message;
-    use wire::messages::{heartbeat, join_group, leave_group, sync_group};
+    use wire::messages::{heartbeat, join_group, sync_group};
 
     use super::*;
 
@@ -389,6 +395,31 @@ mod tests {
             play(&mut group, vec![(index, left, &[])]);
         }
         assert!(group.members().all(Member::has_left));
+    }
+
+    #[test]
+    fn a_refused_leave_fails_the_run() {
+        let mut group = Group::new("g".to_owned());
+        group.grow(1);
+        play(
+            &mut group,
+            vec![
+                (0, join_response(0, 1, 0, &[0]), &["0: sync 1 assignments"]),
+                (0, sync_response(0), &[]),
+            ],
+        );
+        assert_eq!(summarize(&group.leave()), ["0: leave"]);
+        let refused = encoded(&leave_group::Response {
+            error_code: 25,
+            ..Default::default()
+        });
+        assert!(matches!(
+            group.handle_response(0, &refused),
+            Err(Error::Rejected {
+                key: ApiKey::LeaveGroup,
+                code: 25
+            })
+        ));
     }
 
     #[test]

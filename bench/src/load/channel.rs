@@ -120,15 +120,71 @@ mod tests {
     use std::net::TcpListener;
 
     use client::blocking::Socket;
+    use types::TopicId;
+    use wire::Message;
+    use wire::header::RequestHeader;
+    use wire::messages::produce;
 
     use super::*;
+    use crate::load::template::Envelope;
+    use crate::topic::Topic;
+    use crate::workload::Acks;
+
+    fn connected() -> (Channel, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let connection = Connection::new(Socket::plaintext(client), "");
+        (
+            Channel::new(connection).unwrap(),
+            listener.accept().unwrap().0,
+        )
+    }
+
+    #[test]
+    fn a_request_is_sent_intact_with_the_given_correlation_id() {
+        let (mut channel, mut server) = connected();
+        let topic = Topic {
+            name: "t".to_owned(),
+            id: TopicId::ZERO,
+            partitions: 9,
+        };
+        let mut envelope = Envelope::new(&topic, &[7], Acks::All, 9).unwrap();
+        for (size, correlation_id) in [(100, 1), (60 << 10, -2), (100, i32::MAX)] {
+            let batch: Vec<u8> = (0..=250).cycle().take(size).collect();
+            channel
+                .send(&envelope.wrap(correlation_id, &batch))
+                .unwrap();
+            let frame = std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    while !channel.flush().unwrap() {
+                        std::thread::yield_now();
+                    }
+                });
+                let mut length = [0; LENGTH_SIZE];
+                server.read_exact(&mut length).unwrap();
+                let mut frame = vec![0; connection::frame_size(length).unwrap()];
+                server.read_exact(&mut frame).unwrap();
+                Bytes::from(frame)
+            });
+            let (header, body) = RequestHeader::parse(&frame).unwrap();
+            assert_eq!(header.correlation_id, correlation_id);
+            let request = produce::Request::decode(&body, 9).unwrap();
+            let data = produce::PartitionData {
+                index: 7,
+                records: Some(batch.into()),
+            };
+            let want = produce::TopicData {
+                name: topic.name.clone(),
+                topic_id: topic.id,
+                partition_data: vec![data],
+            };
+            assert_eq!((request.acks, request.topic_data), (-1, vec![want]));
+        }
+    }
 
     #[test]
     fn partial_writes_are_buffered_and_partial_frames_are_reassembled() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut server, _) = listener.accept().unwrap();
-        let mut channel = Channel::new(Connection::new(Socket::plaintext(client), "")).unwrap();
+        let (mut channel, mut server) = connected();
         let middle = vec![7; 64 << 20];
         let pieces = [b"head", &middle[..], b"tail"].map(IoSlice::new);
         assert!(!channel.send(&pieces).unwrap());

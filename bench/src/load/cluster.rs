@@ -9,7 +9,7 @@ use wire::api::ApiKey;
 use wire::messages::list_offsets;
 
 use crate::clock;
-use crate::connection::Connection;
+use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
 use crate::interrupt;
 use crate::topic::Topic;
@@ -95,10 +95,19 @@ impl Cluster {
         result
     }
 
-    /// Like [`Self::connect`], but with a short response timeout.
+    /// Returns the response timeout. It is short if another broker can be tried instead.
+    pub(crate) fn timeout(&self) -> Duration {
+        if self.is_direct {
+            RESPONSE_TIMEOUT
+        } else {
+            PROBE_TIMEOUT
+        }
+    }
+
+    /// Like [`Self::connect`], but with the response timeout of [`Self::timeout`].
     pub(crate) fn try_connect(&self) -> Option<Connection> {
         let mut connections = self.addresses.iter();
-        connections.find_map(|address| Connection::open_with_timeout(address, PROBE_TIMEOUT).ok())
+        connections.find_map(|address| Connection::open_with_timeout(address, self.timeout()).ok())
     }
 
     /// Repeats `call` on a reachable broker until it succeeds, fails for good, or `limit` passes.
@@ -151,7 +160,7 @@ impl Cluster {
             if topology.leaders.len() < partition_count(topics) {
                 Error::check(ApiKey::Metadata, ErrorCode::LeaderNotAvailable.code())?;
             }
-            topology.ends(topics)
+            topology.ends(topics, self.timeout())
         })
     }
 
@@ -174,7 +183,7 @@ impl Cluster {
             let code = if topology.leaders.len() < partition_count(&topics) {
                 ErrorCode::LeaderNotAvailable.code()
             } else {
-                match topology.ends(&topics) {
+                match topology.ends(&topics, self.timeout()) {
                     Ok(_) => return Ok((topics, topology)),
                     Err(Error::Rejected { code, .. }) => code,
                     Err(error) if is_retriable(&error) => ErrorCode::LeaderNotAvailable.code(),
@@ -242,11 +251,15 @@ impl Topology {
     }
 
     /// Requests the latest offset of every partition from its leader.
-    pub(crate) fn ends(&self, topics: &[Topic]) -> Result<BTreeMap<PartitionKey, i64>, Error> {
+    pub(crate) fn ends(
+        &self,
+        topics: &[Topic],
+        timeout: Duration,
+    ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
         let mut ends = BTreeMap::new();
         let leading: BTreeSet<i32> = self.leaders.values().copied().collect();
         for node in leading {
-            let mut connection = Connection::open_with_timeout(&self.nodes[&node], PROBE_TIMEOUT)?;
+            let mut connection = Connection::open_with_timeout(&self.nodes[&node], timeout)?;
             for (index, topic) in topics.iter().enumerate() {
                 let led = self.led_by(node, index);
                 if led.is_empty() {

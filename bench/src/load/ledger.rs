@@ -114,6 +114,13 @@ impl Ledger {
         self.0.values().filter_map(|it| lock(it).longest).max()
     }
 
+    /// Returns the offset after each partition's last acknowledged record.
+    pub(crate) fn ends(&self) -> BTreeMap<PartitionKey, i64> {
+        let end = |it: &Partition| it.ranges.last_key_value().map_or(it.start, |(_, &end)| end);
+        let partitions = self.0.iter();
+        partitions.map(|(&key, it)| (key, end(&lock(it)))).collect()
+    }
+
     pub(crate) fn leader_changes(&self) -> u64 {
         self.0.values().map(|it| lock(it).leader_changes).sum()
     }

@@ -30,6 +30,8 @@ pub(crate) struct Preset {
     pub(crate) bytes_max: u64,
     /// The timestamp of all records. If `None`, each has its send time.
     pub(crate) timestamp: Option<TimestampMs>,
+    /// The byte that every value consists of, apart from its stamp. If `None`, values are random.
+    pub(crate) filler: Option<u8>,
     pub(crate) warm_up: Duration,
     pub(crate) duration: Duration,
 }
@@ -53,10 +55,11 @@ impl Preset {
 
 #[cfg(test)]
 mod tests {
-    use record::Compression;
+    use record::{Batch, Compression};
 
     use super::*;
     use crate::load::payload::Payload;
+    use crate::load::template::{Contents, Sequenced};
 
     fn shape(value_size: usize) -> RecordShape {
         RecordShape {
@@ -75,7 +78,18 @@ mod tests {
                 &Payload::NOISE,
                 Compression::None,
             );
-            let size = template.unwrap().size(records);
+            let mut template = template.unwrap();
+            let contents = Contents {
+                records,
+                stamp: 1,
+                now: TimestampMs(1),
+                sequenced: Sequenced::NONE,
+            };
+            let bytes = template.batch(contents, [].iter()).unwrap();
+            let (batch, size) = (Batch::parse(bytes).unwrap(), bytes.len());
+            batch.check_crc().unwrap();
+            assert_eq!(u64::try_from(batch.header().record_count()), Ok(records));
+            assert_eq!(size, template.size(records));
             assert!(size <= batch_size && size + value_size + RECORD_OVERHEAD_MAX > batch_size);
         }
     }

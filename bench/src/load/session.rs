@@ -143,16 +143,16 @@ impl Job<'_> {
     ) -> Result<Outcome, Error> {
         let workload = self.workload;
         let (shape, full) = self.batch_shape()?;
-        let payload = Payload::of(workload)?;
+        let payload = match self.preset.and_then(|it| it.filler) {
+            Some(byte) => Payload::Fixed(vec![byte; shape.value_size]),
+            None => Payload::of(workload)?,
+        };
         let thread_count = self
             .preset
             .map_or_else(threads::cores, |it| it.threads)
             .min(self.producers());
         let starts = self.cluster.ends(self.topics, SETUP_TIMEOUT)?;
-        // A preset resends nothing, so it saves the work of a ledger.
-        let ledger = self
-            .preset
-            .map_or_else(|| Ledger::new(&starts), |_| Ledger::default());
+        let ledger = self.ledger(&starts);
         let control = Control::default();
         control.producing.store(thread_count, Ordering::Release);
         let identities = self.identities()?;
@@ -204,6 +204,15 @@ impl Job<'_> {
         self.summarize(results, totals, last, &context)
     }
 
+    /// A preset resends nothing, so it only needs a ledger to tell its consumer where to stop.
+    fn ledger(&self, starts: &BTreeMap<PartitionKey, i64>) -> Ledger {
+        if self.preset.is_some() && self.workload.subscriptions == 0 {
+            Ledger::default()
+        } else {
+            Ledger::new(starts)
+        }
+    }
+
     /// Returns the layout of the records, and their number in a full batch.
     fn batch_shape(&self) -> Result<(RecordShape, u64), Error> {
         let shape = RecordShape {
@@ -213,7 +222,7 @@ impl Job<'_> {
         let batch_size = self.workload.batch_size.as_usize();
         let full = match self.preset {
             Some(_) => Preset::batch_records(shape, batch_size)?,
-            None => BatchTemplate::records_within(shape, batch_size)?.max(1),
+            None => BatchTemplate::batch_records(shape, batch_size)?,
         };
         Ok((shape, full))
     }

@@ -137,6 +137,9 @@ impl<'a> Groups<'a> {
             for it in first.into_iter().chain(progress.try_iter()) {
                 self.uncommitted[it.consumer].extend(it.offsets);
             }
+            // A member sends a queued commit before a heartbeat. Sending what is due before the
+            // next commit is queued makes the two take turns.
+            self.send_due()?;
             let now = clock::now();
             if now >= commit_at {
                 commit_at = now.after(self.commit_interval);
@@ -145,6 +148,10 @@ impl<'a> Groups<'a> {
             self.round(ROUND_INTERVAL)?;
         }
         self.round(RESPONSE_TIMEOUT)?;
+        // A commit may have been queued behind a request that was still in flight.
+        if self.members.iter().any(|it| it.member.is_committing()) {
+            self.round(RESPONSE_TIMEOUT)?;
+        }
         self.queue_commits();
         self.round(RESPONSE_TIMEOUT).map(drop)
     }
@@ -175,9 +182,8 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Sends each member's next request, if it has one, and handles responses until none is missing
-    /// or `limit` has passed. Returns whether there was a response to wait for.
-    fn round(&mut self, limit: Duration) -> Result<bool, Error> {
+    /// Sends each member's next request, if it has one.
+    fn send_due(&mut self) -> Result<(), Error> {
         for index in 0..self.members.len() {
             let (it, now) = (&mut self.members[index], clock::now());
             let sent = match (it.in_flight, it.member.poll(now, &self.metadata)) {
@@ -189,6 +195,13 @@ impl<'a> Groups<'a> {
             };
             sent.or_else(|error| self.disconnect(index, error))?;
         }
+        Ok(())
+    }
+
+    /// Sends the requests that are due, and handles responses until none is missing or `limit` has
+    /// passed. Returns whether there was a response to wait for.
+    fn round(&mut self, limit: Duration) -> Result<bool, Error> {
+        self.send_due()?;
         let is_waiting =
             |members: &[ConnectedMember]| members.iter().any(|it| it.in_flight.is_some());
         let (until, has_waited) = (clock::now().after(limit), is_waiting(&self.members));

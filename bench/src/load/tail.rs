@@ -18,7 +18,7 @@ use super::sender::RunContext;
 use super::subscriptions::Progress;
 use super::template::BatchTemplate;
 use crate::clock;
-use crate::connection::Connection;
+use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
 use crate::poller::Poller;
 use crate::tally::Volume;
@@ -28,9 +28,6 @@ use crate::workload::Consumer;
 
 /// The longest time that the thread sleeps.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-
-/// The time to wait for a leader's ApiVersions response.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The extra time that consumers get after the producers' deadline.
 const GRACE: Duration = Duration::from_secs(1);
@@ -70,6 +67,8 @@ pub(crate) struct Tail<'a> {
     pending: Vec<Assignment>,
     /// Set once the final end offsets are known, after all senders have finished.
     has_ends: bool,
+    /// The time of the last fetch response.
+    response_at: Monotonic,
     poller: Poller,
     meter: Meter,
 }
@@ -94,12 +93,15 @@ impl<'a> Tail<'a> {
             fetchers: Vec::new(),
             pending: assignments,
             has_ends: false,
+            response_at: context.start,
             poller: Poller::new()?,
             meter,
         })
     }
 
     /// Consumes until the final end offsets or the deadline. Returns the number of unread records.
+    ///
+    /// A preset has no fixed deadline. It fails on the first error, or if records stay unread.
     pub(crate) fn run(mut self) -> Result<u64, Error> {
         let mut ready = Vec::new();
         loop {
@@ -108,13 +110,22 @@ impl<'a> Tail<'a> {
             if self.context.control.is_stopped() {
                 self.context.shorten(now);
             }
-            let deadline = self.context.deadline.after(GRACE);
+            let mut deadline = self.context.deadline.after(GRACE);
+            if self.is_preset() {
+                deadline = deadline.min(self.response_at.after(RESPONSE_TIMEOUT));
+            }
             self.connect_pending()?;
             self.resume()?;
             if !self.has_ends && self.context.control.producing.load(Ordering::Acquire) == 0 {
                 self.find_ends()?;
             }
             let is_done = self.pending.is_empty() && self.fetchers.iter().all(Option::is_none);
+            if !is_done && now >= deadline && self.is_preset() {
+                let control = self.context.control;
+                let acked = control.acked.load(Ordering::Relaxed);
+                let records = acked.saturating_sub(control.consumed.load(Ordering::Relaxed));
+                return Err(Error::Unread { records });
+            }
             if is_done || now >= deadline {
                 break;
             }
@@ -124,6 +135,7 @@ impl<'a> Tail<'a> {
                 let Some(mut fetcher) = self.fetchers[index].take() else {
                     continue;
                 };
+                self.response_at = now;
                 match self.read(index, &mut fetcher) {
                     Ok(()) if fetcher.reader.is_drained() => {}
                     Ok(()) => self.fetchers[index] = Some(fetcher),
@@ -189,6 +201,10 @@ impl<'a> Tail<'a> {
         fetcher.reader.send()
     }
 
+    fn is_preset(&self) -> bool {
+        self.context.preset.is_some()
+    }
+
     fn is_paused(&self) -> bool {
         let control = self.context.control;
         control.is_paused.load(Ordering::Relaxed) && !control.is_stopped()
@@ -212,6 +228,7 @@ impl<'a> Tail<'a> {
 
     fn disconnect(&mut self, fetcher: &Fetcher, error: Error) -> Result<(), Error> {
         match error {
+            error if self.is_preset() => return Err(error),
             Error::Rejected { code, .. } if code == ErrorCode::OffsetOutOfRange.code() => {
                 self.is_truncated = true;
             }
@@ -234,14 +251,15 @@ impl<'a> Tail<'a> {
             return Ok(());
         }
         let topics = self.context.topics;
-        let topology = self.cluster.try_connect();
-        let topology = topology.and_then(|mut it| self.cluster.topology(&mut it, topics).ok());
-        let Some(topology) = topology else {
-            return Ok(());
+        let describe = |it: &mut Connection| self.cluster.topology(it, topics);
+        let topology = match self.cluster.retry(Duration::ZERO, describe) {
+            Ok(topology) => topology,
+            Err(error) if self.is_preset() => return Err(error),
+            Err(_) => return Ok(()),
         };
         self.cluster.add_brokers(&topology);
         if std::mem::take(&mut self.is_truncated)
-            && let Ok(ends) = topology.ends(topics)
+            && let Ok(ends) = topology.ends(topics, self.cluster.timeout())
         {
             for assignment in &mut self.pending {
                 for range in &mut assignment.ranges {
@@ -265,7 +283,9 @@ impl<'a> Tail<'a> {
                 let address = leader.map(|leader| &topology.nodes[&leader]);
                 match address.map(|address| self.connect(address, &assignment)) {
                     Some(Ok(())) => {}
-                    Some(Err(error)) if !cluster::is_retriable(&error) => return Err(error),
+                    Some(Err(error)) if self.is_preset() || !cluster::is_retriable(&error) => {
+                        return Err(error);
+                    }
                     _ => self.pending.push(assignment),
                 }
             }
@@ -274,7 +294,7 @@ impl<'a> Tail<'a> {
     }
 
     fn connect(&mut self, address: &str, assignment: &Assignment) -> Result<(), Error> {
-        let connection = Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)?;
+        let connection = Connection::open_with_timeout(address, self.cluster.timeout())?;
         let topic = &self.context.topics[assignment.topic];
         let ranges = assignment.ranges.clone();
         let mut reader = Reader::new(connection, topic, self.settings, ranges);
@@ -291,13 +311,22 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// Fetches the final end offsets and drops the fetchers that have already reached them.
+    /// Finds the final end offsets and drops the fetchers that have already reached them.
     fn find_ends(&mut self) -> Result<(), Error> {
-        let ends = match self.cluster.ends(self.context.topics, Duration::ZERO) {
-            Ok(ends) => ends,
-            Err(error) if cluster::is_retriable(&error) => return Ok(()),
-            Err(error) => return Err(error),
-        };
+        // With acks=1, the latest offset is a high watermark that trails the acknowledgements.
+        let mut ends = self.context.ledger.ends();
+        // A preset writes no record that is not acknowledged.
+        if !self.is_preset() {
+            let latest = match self.cluster.ends(self.context.topics, Duration::ZERO) {
+                Ok(latest) => latest,
+                Err(error) if cluster::is_retriable(&error) => return Ok(()),
+                Err(error) => return Err(error),
+            };
+            for (key, offset) in latest {
+                let end = ends.entry(key).or_default();
+                *end = offset.max(*end);
+            }
+        }
         for slot in &mut self.fetchers {
             let Some(fetcher) = slot else { continue };
             for (&(topic, partition), &end) in &ends {

@@ -141,6 +141,11 @@ impl BatchTemplate {
         }
     }
 
+    /// Returns the number of records in a full batch. It has one even if that is too large.
+    pub(crate) fn batch_records(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
+        Ok(Self::records_within(shape, batch_size)?.max(1))
+    }
+
     /// Builds a template of `records` records, in which batches of `usual` records are cheapest.
     pub(crate) fn new(
         shape: RecordShape,
@@ -461,11 +466,12 @@ mod tests {
             keyed: true,
         };
         for batch_size in [300, 16_384, 1 << 20] {
-            let records = BatchTemplate::records_within(shape, batch_size).unwrap();
+            let records = BatchTemplate::batch_records(shape, batch_size).unwrap();
             let size = |records| template(shape, records).size(records);
             assert!(size(records) <= batch_size && size(records + 1) > batch_size);
         }
         assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 0);
+        assert_eq!(BatchTemplate::batch_records(shape, 0).unwrap(), 1);
     }
 
     #[test]

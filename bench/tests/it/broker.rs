@@ -52,6 +52,10 @@ struct State {
     topics: BTreeMap<String, Vec<Log>>,
     /// The number of Produce requests left before the leaders move, if a move is scheduled.
     moves_after: Option<u32>,
+    /// The number of records by which every high watermark trails the end of its log.
+    lag: i64,
+    /// The number of Fetch requests that will close their connection instead of getting a response.
+    fetches_to_drop: u32,
 }
 
 #[derive(Default)]
@@ -81,6 +85,22 @@ impl Cluster {
         self.state.lock().unwrap().fault = Some((requests, fault));
     }
 
+    /// Makes the high watermarks trail by `records` until a fetch has waited in vain for them.
+    pub(crate) fn lag_by(&self, records: i64) {
+        self.state.lock().unwrap().lag = records;
+    }
+
+    pub(crate) fn drop_fetches(&self, count: u32) {
+        self.state.lock().unwrap().fetches_to_drop = count;
+    }
+
+    /// Returns the first batch of a topic's first partition.
+    pub(crate) fn first_batch(&self, topic: &str) -> Bytes {
+        self.state.lock().unwrap().topics[topic][0].batches[0]
+            .1
+            .clone()
+    }
+
     pub(crate) fn wait_for_records(&self, count: i64) {
         let is_short = |state: &mut State| {
             state
@@ -104,6 +124,13 @@ impl Cluster {
         let (left, fault) = state.fault.take()?;
         state.fault = left.checked_sub(1).map(|left| (left, fault));
         (left == 0).then_some(fault)
+    }
+
+    fn drops_next_fetch(&self) -> bool {
+        let mut state = self.state.lock().unwrap();
+        let left = state.fetches_to_drop;
+        state.fetches_to_drop = left.saturating_sub(1);
+        left > 0
     }
 
     pub(crate) fn address(&self, node: usize) -> String {
@@ -141,7 +168,7 @@ impl Cluster {
 
     fn serve_connection(&self, mut stream: TcpStream, node: usize) {
         stream.set_nodelay(true).unwrap();
-        let mut length = [0; 4];
+        let (mut length, mut previous) = ([0; 4], None);
         while stream.read_exact(&mut length).is_ok() {
             let length = usize::try_from(i32::from_be_bytes(length)).unwrap();
             let mut request = vec![0; length];
@@ -149,6 +176,18 @@ impl Cluster {
                 return;
             }
             let (header, body) = RequestHeader::parse(&request.into()).unwrap();
+            if let Some((key, id)) = previous.replace((header.key, header.correlation_id))
+                && key == header.key
+            {
+                assert_eq!(
+                    header.correlation_id,
+                    id + 1,
+                    "correlation IDs are consecutive"
+                );
+            }
+            if header.key == ApiKey::Fetch && self.drops_next_fetch() {
+                return;
+            }
             let fault = (header.key == ApiKey::Produce)
                 .then(|| self.next_fault())
                 .flatten();
@@ -277,7 +316,7 @@ impl Cluster {
             let partition = |it: &list_offsets::Partition| list_offsets::PartitionResponse {
                 partition_index: it.partition_index,
                 offset: if it.timestamp == list_offsets::LATEST {
-                    logs[usize::try_from(it.partition_index).unwrap()].end
+                    logs[usize::try_from(it.partition_index).unwrap()].high_watermark(state.lag)
                 } else {
                     0
                 },
@@ -350,14 +389,18 @@ impl Cluster {
         let state = self.state.lock().unwrap();
         let is_idle = |state: &mut State| !state.is_closed && !state.has_new_records(request);
         let waited = self.changed.wait_timeout_while(state, wait, is_idle);
-        let (state, _) = waited.unwrap();
+        let (mut state, waited) = waited.unwrap();
+        let mut logs = state.topics.values().flatten();
+        if waited.timed_out() && logs.any(|it| it.end > state.lag) {
+            state.lag = 0;
+        }
         let topic = |topic: &fetch::Topic| {
             let logs = state.topics.get(&topic.topic);
             let partition = |it: &fetch::Partition| {
                 let log = logs.map(|logs| &logs[usize::try_from(it.partition).unwrap()]);
                 fetch::PartitionResponse {
                     partition_index: it.partition,
-                    records: log.map(|log| log.from(it.fetch_offset)),
+                    records: log.map(|log| log.from(it.fetch_offset, state.lag)),
                     ..Default::default()
                 }
             };
@@ -380,8 +423,10 @@ impl State {
             let logs = self.topics.get(&topic.topic);
             let mut partitions = topic.partitions.iter();
             logs.is_none_or(|logs| {
-                partitions
-                    .any(|it| logs[usize::try_from(it.partition).unwrap()].end > it.fetch_offset)
+                partitions.any(|it| {
+                    logs[usize::try_from(it.partition).unwrap()].high_watermark(self.lag)
+                        > it.fetch_offset
+                })
             })
         })
     }
@@ -397,9 +442,14 @@ impl Log {
         self.end += i64::from(batch.header().record_count());
     }
 
-    fn from(&self, offset: i64) -> Bytes {
+    fn high_watermark(&self, lag: i64) -> i64 {
+        (self.end - lag).max(0)
+    }
+
+    fn from(&self, offset: i64, lag: i64) -> Bytes {
         let first = self.batches.partition_point(|(start, _)| *start < offset);
         let batches = self.batches[first..].iter().take(100);
+        let batches = batches.take_while(|(start, _)| *start < self.high_watermark(lag));
         batches.flat_map(|(_, bytes)| bytes.to_vec()).collect()
     }
 }

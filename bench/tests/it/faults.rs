@@ -48,6 +48,23 @@ fn acknowledged_records_that_vanish_are_reported() {
 }
 
 #[test]
+fn consumers_read_the_records_beyond_a_trailing_high_watermark() {
+    let dir = TempDir::new("lag");
+    let workload = dir.write(
+        "w.toml",
+        &format!("{WORKLOAD}subscriptions = 1\nacks = \"1\"\n"),
+    );
+    let cluster = Cluster::new(1);
+    cluster.lag_by(20);
+    let arguments = ["run", &workload, "-b", &cluster.address(0), "--json"];
+    let output = cluster.serve(|| bench(&dir, &arguments));
+    assert_has_result(&output);
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let fields = ["/end_to_end/count", "/unread_records"];
+    assert_eq!(fields.map(|it| number(&result, it)), [500, 0]);
+}
+
+#[test]
 fn a_failed_run_deletes_its_topic() {
     let dir = TempDir::new("failed");
     let workload = dir.write("w.toml", WORKLOAD);

@@ -74,3 +74,42 @@ fn a_preset_fails_instead_of_resending_or_using_several_brokers() {
         assert_eq!(cluster.topic_count(), 0);
     }
 }
+
+#[test]
+fn an_open_loop_reads_the_records_beyond_a_trailing_high_watermark() {
+    let cluster = Cluster::new(1);
+    cluster.lag_by(20);
+    let command = "open-loop --rate 200 --warm-up 0 --seconds 1 --acks 1 --end-to-end";
+    let output = run("preset-lag", &cluster, command);
+    assert!(output.status.success(), "{output:?}");
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(number(&result, "/end_to_end/count"), 200);
+}
+
+#[test]
+fn a_preset_fails_if_its_consumer_loses_its_connection() {
+    for command in ["open-loop --end-to-end", "cold --history 1MiB"] {
+        for count in [1, u32::MAX] {
+            let cluster = Cluster::new(1);
+            cluster.drop_fetches(count);
+            let output = run("preset-fetch", &cluster, &format!("{command} --seconds 1"));
+            assert_eq!(output.status.code(), Some(1), "{output:?}");
+            assert!(
+                String::from_utf8(output.stderr)
+                    .unwrap()
+                    .contains("connection")
+            );
+            assert_eq!(cluster.topic_count(), 0);
+        }
+    }
+}
+
+#[test]
+fn an_open_loop_sends_constant_values_after_the_stamp() {
+    let cluster = Cluster::new(1);
+    let command = "open-loop --topic t --rate 10 --warm-up 0 --seconds 1 --record-size 20";
+    let output = run("preset-values", &cluster, command);
+    assert!(output.status.success(), "{output:?}");
+    // A record ends with its value and a header count.
+    assert!(cluster.first_batch("t").ends_with(b"............\0"));
+}
