@@ -3,7 +3,7 @@
 //! The caller connects, because it has the TLS settings and must see the peer before it sends a
 //! password. `ureq` can open no connection of its own, so no proxy or redirect can get the request.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
@@ -79,7 +79,13 @@ impl Transport for Stream {
     }
 
     fn await_input(&mut self, _: NextTimeout) -> Result<bool, Error> {
-        let amount = self.socket.read(self.buffers.input_append_buf())?;
+        let amount = loop {
+            match self.socket.read(self.buffers.input_append_buf()) {
+                // Stopping and continuing the process interrupts a read that has a timeout.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                result => break result?,
+            }
+        };
         self.buffers.input_appended(amount);
         Ok(amount > 0)
     }
