@@ -36,11 +36,11 @@ enum Done {
 pub(crate) struct AppendQueue {
     shard: Rc<Shard>,
     /// One for each store, once they are open.
-    lanes: OnceCell<Vec<Rc<Lane>>>,
+    queues: OnceCell<Vec<Rc<DirectoryQueue>>>,
 }
 
 /// The queue of one data directory.
-struct Lane {
+struct DirectoryQueue {
     appends: LocalQueue<QueuedAppend>,
     size: Cell<u64>,
 }
@@ -49,7 +49,7 @@ impl AppendQueue {
     pub(crate) fn new(shard: &Rc<Shard>) -> Self {
         Self {
             shard: Rc::clone(shard),
-            lanes: OnceCell::new(),
+            queues: OnceCell::new(),
         }
     }
 
@@ -65,42 +65,42 @@ impl AppendQueue {
         let Some(stores) = self.shard.stores() else {
             return;
         };
-        let start = || stores.each().map(|_| self.start_lane()).collect();
-        let lanes = self.lanes.get_or_init(start);
-        if lanes.len() == 1 || mutants::is_on(Mutant::DirectoriesShareAppendQueue) {
+        let start = || stores.each().map(|_| self.start_queue()).collect();
+        let queues = self.queues.get_or_init(start);
+        if queues.len() == 1 || mutants::is_on(Mutant::DirectoriesShareAppendQueue) {
             let done = Done::Request(ack, responder);
-            return self.enqueue(&lanes[0], QueuedAppend { parts, done });
+            return self.enqueue(&queues[0], QueuedAppend { parts, done });
         }
-        let lane_of = |part: &AppendPart| {
+        let queue_of = |part: &AppendPart| {
             let partition = self.shard.partition(part.partition)?;
             stores.index_of(partition.log())
         };
-        let first = parts.first().and_then(lane_of);
-        match first.filter(|_| parts.iter().skip(1).all(|it| lane_of(it) == first)) {
+        let first = parts.first().and_then(queue_of);
+        match first.filter(|_| parts.iter().skip(1).all(|it| queue_of(it) == first)) {
             Some(index) => {
                 let done = Done::Request(ack, responder);
-                self.enqueue(&lanes[index], QueuedAppend { parts, done });
+                self.enqueue(&queues[index], QueuedAppend { parts, done });
             }
-            None => self.split(lanes, parts, lane_of, Done::Request(ack, responder)),
+            None => self.split(queues, parts, queue_of, Done::Request(ack, responder)),
         }
     }
 
     /// Queues each directory's share of a request, and combines their results.
     fn split(
         &self,
-        lanes: &[Rc<Lane>],
+        queues: &[Rc<DirectoryQueue>],
         parts: Vec<AppendPart>,
-        lane_of: impl Fn(&AppendPart) -> Option<usize>,
+        queue_of: impl Fn(&AppendPart) -> Option<usize>,
         done: Done,
     ) {
         let targets = Targets::of(&parts);
         let mut shares: Vec<(Vec<usize>, Vec<AppendPart>)> = Vec::new();
-        shares.resize_with(lanes.len(), Default::default);
+        shares.resize_with(queues.len(), Default::default);
         let mut results: Results = Vec::with_capacity(parts.len());
         for (slot, part) in parts.into_iter().enumerate() {
             // A partition that is missing now must not be appended to later, out of order.
             results.push(Err(missing(&self.shard, part.partition)));
-            if let Some(index) = lane_of(&part) {
+            if let Some(index) = queue_of(&part) {
                 shares[index].0.push(slot);
                 shares[index].1.push(part);
             } else {
@@ -108,11 +108,11 @@ impl AppendQueue {
             }
         }
         let mut waiting: Vec<(Vec<usize>, Receiver<Results>)> = Vec::new();
-        for (lane, (slots, parts)) in lanes.iter().zip(shares) {
+        for (queue, (slots, parts)) in queues.iter().zip(shares) {
             if !parts.is_empty() {
                 let (sender, receiver) = oneshot();
                 let done = Done::Share(sender);
-                self.enqueue(lane, QueuedAppend { parts, done });
+                self.enqueue(queue, QueuedAppend { parts, done });
                 waiting.push((slots, receiver));
             }
         }
@@ -128,20 +128,20 @@ impl AppendQueue {
         });
     }
 
-    fn start_lane(&self) -> Rc<Lane> {
-        let lane = Rc::new(Lane {
+    fn start_queue(&self) -> Rc<DirectoryQueue> {
+        let queue = Rc::new(DirectoryQueue {
             // `enqueue` limits the size.
             appends: LocalQueue::new(usize::MAX),
             size: Cell::new(0),
         });
-        let appending = append_in_order(Rc::clone(&self.shard), Rc::clone(&lane));
+        let appending = append_in_order(Rc::clone(&self.shard), Rc::clone(&queue));
         self.shard.tasks.spawn(Queue::Latency, appending);
-        lane
+        queue
     }
 
     /// Queues an append, unless the queue holds more than the senders' budgets allow. Only requests
     /// that their senders have given up on can cause that.
-    fn enqueue(&self, lane: &Lane, queued: QueuedAppend) {
+    fn enqueue(&self, queue: &DirectoryQueue, queued: QueuedAppend) {
         let senders = u64::from(self.shard.mesh.shards() - 1);
         let size_max = self
             .shard
@@ -149,28 +149,30 @@ impl AppendQueue {
             .request_memory_max
             .0
             .saturating_mul(senders);
-        if lane.size.get() > size_max {
+        if queue.size.get() > size_max {
             let results = time_out_each(&self.shard, &queued.parts);
             let targets = Targets::of(&queued.parts);
             return queued.done.finish(&self.shard, targets, results);
         }
-        lane.size.update(|size| size + size_of_parts(&queued.parts));
+        queue
+            .size
+            .update(|size| size + size_of_parts(&queued.parts));
         // A closed queue drops the responder, which fails the request.
-        let _closed = lane.appends.try_push(queued);
+        let _closed = queue.appends.try_push(queued);
     }
 
     pub(crate) fn close(&self) {
-        for lane in self.lanes.get().into_iter().flatten() {
-            lane.appends.close();
+        for queue in self.queues.get().into_iter().flatten() {
+            queue.appends.close();
         }
     }
 }
 
 /// Executes queued appends one at a time, so that offsets are assigned in the order of sending.
-async fn append_in_order(shard: Rc<Shard>, lane: Rc<Lane>) {
-    while let Some(QueuedAppend { parts, done }) = lane.appends.pop().await {
+async fn append_in_order(shard: Rc<Shard>, queue: Rc<DirectoryQueue>) {
+    while let Some(QueuedAppend { parts, done }) = queue.appends.pop().await {
         let appended = append_each(&shard, &parts).await;
-        lane.size.update(|size| size - size_of_parts(&parts));
+        queue.size.update(|size| size - size_of_parts(&parts));
         done.finish(&shard, Targets::of(&parts), appended);
     }
 }
