@@ -120,6 +120,8 @@ impl FirstBatches {
             // These would be false for a batch that is sound and was not appended.
             ErrorCode::NotEnoughReplicasAfterAppend | ErrorCode::CorruptMessage
                 if first.error.is_some() => {}
+            // The shard forgets this refusal if the topic is recreated before the next batch.
+            ErrorCode::CorruptMessage => first.error = Some(ErrorCode::NotEnoughReplicas),
             // Without an error to repeat, a later batch could not be told to retry. The log or its
             // shard keeps it behind a first batch that may still be retried.
             _ => {
@@ -231,7 +233,6 @@ mod tests {
     #[test]
     fn a_batch_that_reached_the_log_holds_nothing_back_after_its_response() {
         for code in [
-            ErrorCode::CorruptMessage,
             ErrorCode::NotEnoughReplicasAfterAppend,
             ErrorCode::OutOfOrderSequenceNumber,
         ] {
@@ -244,6 +245,25 @@ mod tests {
             batches.record_result(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
             batches.record_result(&topic("a"), 0, code);
             assert!(batches.is_behind(&topic("a"), 0, sequence(4), NOW));
+        }
+    }
+
+    #[test]
+    fn a_batch_behind_a_corrupt_one_is_told_to_retry_once() {
+        let gap = ErrorCode::OutOfOrderSequenceNumber;
+        for (before, expected) in [
+            (None, ErrorCode::NotEnoughReplicas),
+            (Some(ErrorCode::RequestTimedOut), ErrorCode::RequestTimedOut),
+        ] {
+            let mut batches = after(2);
+            if let Some(code) = before {
+                batches.record_result(&topic("a"), 0, code);
+            }
+            batches.record_result(&topic("a"), 0, ErrorCode::CorruptMessage);
+            assert!(batches.is_behind(&topic("a"), 0, sequence(3), NOW));
+            assert_eq!(batches.record_result(&topic("a"), 0, gap), Some(expected));
+            // Another leader may have stored the corrupt batch's retry.
+            assert!(!batches.is_behind(&topic("a"), 0, sequence(3), NOW));
         }
     }
 
