@@ -16,7 +16,7 @@ use crate::api::Access;
 use crate::rpc::PeerWarnings;
 use crate::shard::{Shard, Sharded};
 
-/// What shard 0 has once the broker has registered. It stays empty on other shards.
+/// Handles that are set on shard 0 once the broker has registered. They stay unset on other shards.
 #[derive(Default)]
 pub struct LocalController {
     pub(crate) driver: OnceCell<Rc<ControllerDriver>>,

@@ -36,7 +36,7 @@ const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The part of a driver that is specific to one kind of coordinator.
 pub(crate) trait Feature: Sized + 'static {
     const TOPIC: &str;
-    /// What the topic stores, for log messages.
+    /// The name of the topic's content in log messages.
     const CONTENTS: &str;
 
     type Machine;

@@ -1,4 +1,4 @@
-//! What the group and transaction coordinators share: their life cycle and access to their logs.
+//! The life cycle and log access that the group and transaction coordinators share.
 
 mod driver;
 mod log;
