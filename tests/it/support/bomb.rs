@@ -28,33 +28,49 @@ pub(crate) fn send_each_codec(bootstrap: &str) {
 }
 
 const ZEROS: usize = 1 << 30;
+const BLOCK: usize = 1 << 20;
 
-fn zeros(mut write: impl FnMut(&[u8])) {
-    let block = vec![0; 1 << 20];
-    for _ in 0..ZEROS >> 20 {
-        write(&block);
-    }
-}
-
+/// Compresses one block and repeats the result, which is much faster than compressing them all.
 fn gzip() -> Vec<u8> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-    zeros(|block| encoder.write_all(block).unwrap());
-    encoder.finish().unwrap()
+    use flate2::{Compress, Compression, Crc, FlushCompress};
+    let block = vec![0; BLOCK];
+    let mut deflated = Vec::with_capacity(BLOCK);
+    Compress::new(Compression::best(), false)
+        .compress_vec(&block, &mut deflated, FlushCompress::Full)
+        .unwrap();
+    let (mut one, mut all) = (Crc::new(), Crc::new());
+    one.update(&block);
+    let mut body = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+    for _ in 0..ZEROS / BLOCK {
+        body.extend_from_slice(&deflated);
+        all.combine(&one);
+    }
+    // An empty final block.
+    body.extend([0x03, 0x00]);
+    body.extend(all.sum().to_le_bytes());
+    body.extend(all.amount().to_le_bytes());
+    body
 }
 
 fn lz4() -> Vec<u8> {
     let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-    let block = vec![0; 1 << 20];
+    let block = vec![0; BLOCK];
     for _ in 0..200 {
         encoder.write_all(&block).unwrap();
     }
     encoder.finish().unwrap()
 }
 
+/// Returns one frame of run-length blocks (RFC 8878), each of which expands to 128 KiB.
 fn zstd() -> Vec<u8> {
-    let mut encoder = zstd::stream::Encoder::new(Vec::new(), 3).unwrap();
-    zeros(|block| encoder.write_all(block).unwrap());
-    encoder.finish().unwrap()
+    const RUN: u32 = 128 * 1024;
+    // The magic number, no optional fields, and a window of 2 MiB.
+    let mut body = vec![0x28, 0xb5, 0x2f, 0xfd, 0x00, 0x58];
+    for left in (0..ZEROS / RUN as usize).rev() {
+        // A header of three bytes, and the byte to repeat.
+        body.extend((RUN << 3 | 1 << 1 | u32::from(left == 0)).to_le_bytes());
+    }
+    body
 }
 
 /// Returns a raw block whose leading varint declares a length of 4 GiB.

@@ -146,7 +146,8 @@ pub(crate) fn batch_of(
         builder = builder.with_producer(producer);
     }
     for (index, &timestamp) in timestamps.iter().enumerate() {
-        let value: Vec<u8> = (0..size)
+        // Computing every byte would take most of the tests' time in a debug build.
+        let period: Vec<u8> = (0..size.min(61 * 8))
             .map(|position| {
                 let mixed = (seed + index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 mixed
@@ -154,10 +155,11 @@ pub(crate) fn batch_of(
                     .to_le_bytes()[position % 8]
             })
             .collect();
+        let value = period.repeat(size.div_ceil(61 * 8));
         let record = NewRecord {
             timestamp: TimestampMs(timestamp),
             key: None,
-            value: Some(&value),
+            value: Some(&value[..size]),
             // Without a header the batch would end in a zero, and losing its last byte would go
             // unnoticed.
             headers: &[Header {
