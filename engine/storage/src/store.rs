@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{BlockingWork, Queue, Task};
-use types::{BLOCK_SIZE, ByteCount, Incarnation, ShardId};
+use types::{BLOCK_SIZE, ByteCount, CollectMap, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
 use crate::disk::{Layout, fs, journal_name};
@@ -333,7 +333,7 @@ fn add_logs(shared: &Rc<Shared>, logs: Vec<OpenLog>) -> BTreeMap<Incarnation, Rc
         let end = log.end.unwrap_or_else(|| LogEnd::empty(incarnation));
         (incarnation, add_log(shared, log.id, log.config, end))
     };
-    logs.into_iter().map(add).collect()
+    logs.into_iter().map(add).collect_map()
 }
 
 fn add_log(shared: &Rc<Shared>, id: LogId, config: LogConfig, end: LogEnd) -> Rc<Log> {

@@ -6,6 +6,7 @@
 //! types, so the compiler catches mix-ups.
 
 pub mod cipher;
+pub mod collect;
 pub mod error_code;
 pub mod identity;
 pub mod ids;
@@ -22,6 +23,7 @@ pub mod quorum;
 pub mod size;
 pub mod time;
 
+pub use collect::CollectMap;
 pub use error_code::ErrorCode;
 pub use identity::{Principal, Secret};
 pub use ids::{

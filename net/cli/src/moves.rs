@@ -8,7 +8,7 @@ use client::blocking::{Admin, Cluster};
 use controller::image::DRAINED;
 use serde_json::{Value, json};
 use types::limits::REQUEST_PARTITIONS_MAX;
-use types::{ErrorCode, NodeId};
+use types::{CollectMap, ErrorCode, NodeId};
 
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -26,7 +26,7 @@ pub(crate) fn brokers_up(
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
     let described = Admin::new(cluster).describe_cluster()?;
     let up = described.brokers.into_iter().filter(|it| !it.is_fenced);
-    Ok(up.map(|broker| (broker.node, broker.rack)).collect())
+    Ok(up.map(|broker| (broker.node, broker.rack)).collect_map())
 }
 
 /// Returns whether a broker is drained, which excludes it from new assignments.
@@ -122,7 +122,7 @@ pub(crate) fn execute(
     let targets: Targets = changed
         .iter()
         .map(|(key, nodes)| ((*key).clone(), Some((*nodes).clone())))
-        .collect();
+        .collect_map();
     if !targets.is_empty() {
         submit(cluster, &targets)?;
     }
@@ -175,7 +175,7 @@ pub(crate) fn cancel(cluster: &mut Cluster, keys: &Replicas) -> Result<Report, F
     let targets: Targets = moving
         .filter(|key| keys.contains_key(key))
         .map(|key| (key, None))
-        .collect();
+        .collect_map();
     if !targets.is_empty() {
         submit(cluster, &targets)?;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::BrokerError;
 use client::admin::{OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster};
-use types::{ErrorCode, Offset, OffsetRange};
+use types::{CollectMap, ErrorCode, Offset, OffsetRange};
 
 use crate::connect::topic_error;
 use crate::failure::Failure;
@@ -96,7 +96,7 @@ fn ranges(
         let range = end.and_then(|end| range(&key, end));
         (key, range)
     });
-    Ok(ranges.collect())
+    Ok(ranges.collect_map())
 }
 
 /// Sends ListOffsets to the leaders, retrying retriable errors for up to [`LEADERS_WAIT_MAX`].

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::PartitionKey;
-use types::NodeId;
+use types::{CollectMap, NodeId};
 
 /// The replicas of each partition, with the preferred leader first.
 pub(crate) type Replicas = BTreeMap<PartitionKey, Vec<NodeId>>;
@@ -20,7 +20,7 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn new(brokers: BTreeMap<NodeId, Option<String>>, replicas: Replicas) -> Self {
-        let counts = brokers.keys().map(|&node| (node, 0)).collect();
+        let counts = brokers.keys().map(|&node| (node, 0)).collect_map();
         let mut placement = Self {
             brokers,
             replicas: Replicas::new(),

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use client::admin::{EntityFilter, QuotaChange, QuotaEntity, Quotas};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
+use types::CollectMap;
 
 use crate::args::{Common, Rate};
 use crate::connect::connect;
@@ -52,7 +53,7 @@ fn entity_of(args: &Entity) -> QuotaEntity {
         .filter(|(_, name, is_default)| name.is_some() || *is_default);
     given
         .map(|(kind, name, _)| (kind.to_owned(), name.clone()))
-        .collect()
+        .collect_map()
 }
 
 fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
@@ -89,7 +90,7 @@ fn quotas_of(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Quotas, clie
     let filters = entity
         .iter()
         .map(|(kind, name)| (kind.clone(), filter(name)));
-    let found = Admin::new(cluster).quotas(&filters.collect())?;
+    let found = Admin::new(cluster).quotas(&filters.collect_map())?;
     // The filter also matches entities with additional components.
     let own = found.into_iter().find(|(found, _)| found == entity);
     Ok(own.map(|(_, quotas)| quotas).unwrap_or_default())
@@ -162,7 +163,7 @@ fn alter(
     let changed: BTreeMap<&str, Option<f64>> = changes
         .iter()
         .map(|change| (change.key.as_str(), change.value))
-        .collect();
+        .collect_map();
     let json = json!({ "entity": entity, "quotas": changed });
     Ok(Report { text, json })
 }

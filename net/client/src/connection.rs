@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 use wire::api::{Api, ApiKey, VersionRange};
 use wire::header::ResponseHeader;
 use wire::messages::api_versions;
@@ -241,7 +241,7 @@ impl Versions {
             };
             (api.api_key, range)
         });
-        Self(ranges.collect())
+        Self(ranges.collect_map())
     }
 
     /// Returns the highest version, no higher than `version_max`, that both sides support.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{LeaderEpoch, NodeId, TopicId};
+use types::{CollectMap, LeaderEpoch, NodeId, TopicId};
 use wire::messages::metadata;
 
 use crate::error::BrokerError;
@@ -66,7 +66,11 @@ impl Metadata {
     pub fn update(&mut self, response: metadata::Response) {
         self.cluster_id = response.cluster_id;
         self.controller = node(response.controller_id);
-        self.brokers = response.brokers.into_iter().filter_map(endpoint).collect();
+        self.brokers = response
+            .brokers
+            .into_iter()
+            .filter_map(endpoint)
+            .collect_map();
         for topic in response.topics {
             let Some(name) = topic.name else { continue };
             if let Some(refusal) = BrokerError::of(topic.error_code, None) {

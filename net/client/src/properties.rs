@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use sasl::providers::{self, InvalidProvider, Providers};
+use types::CollectMap;
 
 /// The size of the largest file that is read. It leaves room for inline certificates.
 const FILE_SIZE_MAX: u64 = 4 << 20;
@@ -67,7 +68,7 @@ impl Properties {
 
     pub fn parse(text: &str) -> Self {
         let properties = types::properties::parse(text).into_iter();
-        Self(properties.map(|it| (it.name, it.value)).collect())
+        Self(properties.map(|it| (it.name, it.value)).collect_map())
     }
 
     pub fn get(&self, key: &str) -> Option<&str> {

@@ -5,6 +5,7 @@ use std::fmt;
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq as _;
+use types::CollectMap;
 
 use crate::jaas;
 use crate::reason::Reason;
@@ -22,7 +23,7 @@ impl Users {
             let name = option.strip_prefix("user_")?;
             Some((name.to_owned(), digest_of(password.expose())))
         });
-        Self(users.collect())
+        Self(users.collect_map())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
-use types::{Secret, properties};
+use types::{CollectMap, Secret, properties};
 
 /// The setting that lists the providers. It is also the prefix of their own settings.
 const LIST: &str = "config.providers";
@@ -92,7 +92,7 @@ impl Providers {
         let settings = settings.into_iter().filter(|(name, _)| is_setting(name));
         let mut settings: BTreeMap<_, _> = settings
             .map(|(name, value)| (normalized(name), value.trim()))
-            .collect();
+            .collect_map();
         settings.retain(|_, value| !value.is_empty());
         let mut providers = BTreeMap::new();
         let aliases =
@@ -180,7 +180,7 @@ impl Provider {
                 let allowed = environment.iter().filter(|(name, _)| whole.is_match(name));
                 let allowed =
                     allowed.map(|(name, value)| (name.clone(), Secret::new(value.as_str())));
-                return Ok(Self::Environment(allowed.collect()));
+                return Ok(Self::Environment(allowed.collect_map()));
             }
             _ => {
                 let reason = format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{ByteCount, Latencies};
+use types::{ByteCount, CollectMap, Latencies};
 use wire::api::{self, ApiKey};
 
 use crate::service::Outcome;
@@ -63,7 +63,7 @@ impl Default for Metrics {
             .iter()
             .map(|api| (api.key, ApiMetrics::default()));
         Self {
-            apis: apis.collect(),
+            apis: apis.collect_map(),
             connections: 0,
             opened: 0,
             ended: 0,

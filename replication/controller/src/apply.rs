@@ -12,7 +12,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use types::limits::{BROKERS_MAX, TOPIC_PARTITIONS_MAX};
-use types::{Incarnation, LeaderEpoch, NodeId, TopicId};
+use types::{CollectMap, Incarnation, LeaderEpoch, NodeId, TopicId};
 
 use crate::image::{
     COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_NEWEST, Partition, Topic,
@@ -228,7 +228,7 @@ impl Image {
             name: record.name.clone(),
             created_at: record.created_at,
             partitions: self.new_partitions(&record.assignments),
-            configs: record.configs.iter().cloned().collect(),
+            configs: record.configs.iter().cloned().collect_map(),
         };
         self.names.insert(topic.name.clone(), id);
         if let Some(key) = collision_key(&topic.name) {

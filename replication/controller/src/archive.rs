@@ -11,7 +11,7 @@ use rkyv::rancor::Error;
 use rkyv::ser::allocator::ArenaHandle;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
-use types::{NodeId, TopicName};
+use types::{CollectMap, NodeId, TopicName};
 
 use crate::image::Endpoint;
 use crate::quota::{EntityName, EntityParts, QuotaEntity, QuotaKind, QuotaValue};
@@ -116,7 +116,7 @@ impl TryFrom<QuotaEntityV1> for QuotaEntity {
 
     fn try_from(stored: QuotaEntityV1) -> Result<Self, FieldError> {
         let count = stored.parts.len();
-        let parts: EntityParts = stored.parts.into_iter().collect();
+        let parts: EntityParts = stored.parts.into_iter().collect_map();
         ensure(parts.len() == count, "entity")?;
         Self::parse(&parts).map_err(|_| FieldError { field: "entity" })
     }

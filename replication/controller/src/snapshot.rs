@@ -10,7 +10,7 @@ mod stored;
 use std::sync::Arc;
 
 use types::limits::TOPIC_PARTITIONS_MAX;
-use types::{Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
+use types::{CollectMap, Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 
 use crate::archive::broker::BrokerV2;
 use crate::archive::partition::PartitionV2;
@@ -192,7 +192,7 @@ fn pairs(configs: &Configs) -> Vec<(String, String)> {
 fn configs(stored: Vec<(String, String)>) -> Result<Configs, FieldError> {
     let is_sorted = stored.is_sorted_by(|(left, _), (right, _)| left < right);
     ensure(is_sorted, "configs")?;
-    Ok(stored.into_iter().collect())
+    Ok(stored.into_iter().collect_map())
 }
 
 impl From<&Image> for ImageV4 {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{PartitionIndex, TopicId, TopicPartition};
+use types::{CollectMap, PartitionIndex, TopicId, TopicPartition};
 
 use crate::record::Partitions;
 
@@ -81,7 +81,7 @@ fn pools(members: &[Candidate<'_>]) -> Pools {
         members.sort_unstable();
         (members, topics)
     });
-    pools.collect()
+    pools.collect_map()
 }
 
 fn partitions_of(topic: TopicShape) -> impl Iterator<Item = TopicPartition> {
@@ -151,7 +151,7 @@ impl Pool {
         loads: &mut [usize],
     ) -> Self {
         let mut free = Vec::new();
-        let mut held: BTreeMap<_, _> = subscribers.iter().map(|&it| (it, Vec::new())).collect();
+        let mut held: BTreeMap<_, _> = subscribers.iter().map(|&it| (it, Vec::new())).collect_map();
         for partition in topics.iter().flat_map(|it| partitions_of(*it)) {
             let kept = owners.get(&partition).and_then(|it| held.get_mut(it));
             kept.unwrap_or(&mut free).push(partition);

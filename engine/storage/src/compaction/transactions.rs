@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use record::CheckedBatch;
-use types::{Offset, ProducerId};
+use types::{CollectMap, Offset, ProducerId};
 
 use crate::transactions::Aborted;
 
@@ -21,7 +21,7 @@ impl AbortedBatches {
     pub(crate) fn new(aborted: &[Aborted]) -> Self {
         let entry = |it: &Aborted| ((it.producer, it.marker), it.first);
         Self {
-            first_offsets: aborted.iter().map(entry).collect(),
+            first_offsets: aborted.iter().map(entry).collect_map(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Watch;
-use types::{ByteCount, LeaderEpoch, Offset};
+use types::{ByteCount, CollectMap, LeaderEpoch, Offset};
 
 use super::load::load;
 use crate::config::LogConfig;
@@ -300,7 +300,7 @@ impl Log {
 /// Combines the producers' batches, last markers and open transactions.
 fn active_producers(state: &LogState) -> Vec<ActiveProducer> {
     let of_batches = state.producers.active().into_iter();
-    let mut all: BTreeMap<_, _> = of_batches.map(|it| (it.id, it)).collect();
+    let mut all: BTreeMap<_, _> = of_batches.map(|it| (it.id, it)).collect_map();
     for (id, marker) in state.transactions.last_markers() {
         let of_marker = ActiveProducer {
             id,

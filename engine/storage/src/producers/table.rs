@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use record::Producer;
 use types::limits::PRODUCER_BATCHES_MAX;
-use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use types::{CollectMap, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::error::AppendError;
 use crate::mutants::{self, Mutant};
@@ -210,7 +210,8 @@ impl Producers {
                 Some(known) if known.epoch > state.epoch => state = known,
                 Some(known) if known.epoch == state.epoch => {
                     let both = state.batches.iter().chain(&known.batches);
-                    let both: BTreeMap<_, _> = both.map(|&batch| (batch.first, batch)).collect();
+                    let both: BTreeMap<_, _> =
+                        both.map(|&batch| (batch.first, batch)).collect_map();
                     let older = both.len().saturating_sub(PRODUCER_BATCHES_MAX);
                     state.batches = both.into_values().skip(older).collect();
                     state.seen = state.seen.max(known.seen);

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use types::{Incarnation, PartitionIndex, TopicId, TopicPartition};
+use types::{CollectMap, Incarnation, PartitionIndex, TopicId, TopicPartition};
 
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
@@ -42,7 +42,7 @@ impl KnownLogs {
     pub fn new(logs: impl IntoIterator<Item = LogId>, unused: Vec<Range<Incarnation>>) -> Self {
         let logs = logs.into_iter().map(|id| (id.incarnation, id));
         Self {
-            logs: logs.collect(),
+            logs: logs.collect_map(),
             unused,
             unknown: BTreeMap::new(),
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use runtime::{Queue, Semaphore, TaskGroup};
-use types::{Incarnation, ShardId};
+use types::{CollectMap, Incarnation, ShardId};
 
 use super::Shutdown;
 use super::chain::{self, Chain, ReadFrame};
@@ -232,7 +232,7 @@ fn direct_size_of(read: &ReadFrame) -> u64 {
 
 fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> Ends {
     let wanted = ends.iter().filter(|end| is_wanted(&end.incarnation));
-    wanted.map(|end| (end.incarnation, *end)).collect()
+    wanted.map(|end| (end.incarnation, *end)).collect_map()
 }
 
 /// Redoes several logs concurrently, and returns those whose directory was missing.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::ErrorCode;
 use types::limits::REQUEST_PARTITIONS_MAX;
+use types::{CollectMap, ErrorCode};
 use wire::messages::create_topics;
 
 use super::topics;
@@ -49,7 +49,7 @@ pub(crate) async fn create_for(
     let describe = || format!("created topics {} automatically", names.join(", "));
     let Ok(change) = context.begin_change(runtime::now(), describe).await else {
         let failure = |&name: &&str| (name.to_owned(), (ErrorCode::LeaderNotAvailable, None));
-        return names.iter().map(failure).collect();
+        return names.iter().map(failure).collect_map();
     };
     let failures = create_as(context.shard, controller, &context.caller(), names).await;
     if (failures.values()).all(|it| it.0 != ErrorCode::LeaderNotAvailable) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use server::Request;
-use types::{ByteCount, ErrorCode, TopicPartition};
+use types::{ByteCount, CollectMap, ErrorCode, TopicPartition};
 use wire::messages::alter_replica_log_dirs as alter;
 use wire::messages::describe_log_dirs::{
     LogDir, PartitionResult, Request as Body, Response, Topic, TopicResult,
@@ -157,7 +157,7 @@ pub(crate) async fn alter_replica_log_dirs(
                     .iter()
                     .map(|&index| (topic.name.clone(), index))
             });
-            named.map(|partition| (partition, Err(code))).collect()
+            named.map(|partition| (partition, Err(code))).collect_map()
         }
     };
     let op = |it: &Move| {

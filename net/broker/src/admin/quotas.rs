@@ -7,7 +7,7 @@ use controller::quota::{EntityParts, FilterComponent, FilterRefusal, QuotaEntity
 use controller::request::{Mode, QuotaAlteration};
 use controller::{Reply as Controlled, Request as Control};
 use server::{Outcome, Request};
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
@@ -178,7 +178,7 @@ fn alteration(entry: alter_client_quotas::Entry) -> QuotaAlteration {
     QuotaAlteration {
         entity: parts
             .map(|part| (part.entity_type, part.entity_name))
-            .collect(),
+            .collect_map(),
         changes: changes
             .map(|change| (change.key, (!change.remove).then_some(change.value.0)))
             .collect(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
-use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
+use types::{CollectMap, ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
@@ -180,7 +180,7 @@ fn created(
             replication_factor: i16::try_from(created.replication_factor).unwrap_or(i16::MAX),
             configs: Some(configs::describe_created_topic(
                 shard,
-                &set.into_iter().collect(),
+                &set.into_iter().collect_map(),
             )),
             ..Default::default()
         },

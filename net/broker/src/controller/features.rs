@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
 use server::Request;
-use types::{ErrorCode, Monotonic};
+use types::{CollectMap, ErrorCode, Monotonic};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
 use wire::messages::update_features as update;
 
@@ -135,7 +135,7 @@ pub(super) async fn update_all(
     let updates = body.feature_updates.iter();
     let by_feature: BTreeMap<&str, &update::Update> = updates
         .map(|update| (update.feature.as_str(), update))
-        .collect();
+        .collect_map();
     for update in by_feature.values() {
         check(shard, update).map_err(|reason| invalid(update, &reason))?;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use controller::Image;
 use quorum::{Change, Replica, Status};
-use types::{Monotonic, NodeId, VoterId};
+use types::{CollectMap, Monotonic, NodeId, VoterId};
 
 use crate::mutants::{Mutant, is_on};
 
@@ -92,7 +92,7 @@ impl MemberTracker {
         let absent =
             members.filter(|it| !is_running(it) && !desired.needed.contains(&it.id.node()));
         let since = |id| self.absent_since.get(&id).copied().unwrap_or(now);
-        self.absent_since = absent.map(|it| (it.id, since(it.id))).collect();
+        self.absent_since = absent.map(|it| (it.id, since(it.id))).collect_map();
         let absent = self.absent_since.iter();
         let gone = absent.filter(|&(_, &since)| now.since(since) >= ABSENCE_MAX);
         gone.map(|(&id, _)| Change::Remove(id)).collect()

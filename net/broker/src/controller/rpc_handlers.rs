@@ -1,6 +1,6 @@
 //! Handlers for RPCs from other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use controller::image::{self, DirectoryId, LEVEL_CLUSTER, Run};
@@ -8,7 +8,7 @@ use controller::request::{
     IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, ReportedLogs, Resignation,
 };
 use controller::{Heartbeat, LogEnd, Reply, Request};
-use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use types::{BrokerEpoch, CollectMap, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, CallRejection, Forward};
 
@@ -115,7 +115,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
                 .chain(lost)
                 .chain(unsynced)
                 .chain(offline)
-                .collect::<BTreeMap<_, _>>(),
+                .collect_map(),
             others: LogCondition::Intact,
         },
         stopped_runs: message.stopped_runs,

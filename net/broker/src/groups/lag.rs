@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::GroupId;
-use types::{Offset, OffsetRange, PartitionIndex, TopicName, TopicPartition};
+use types::{CollectMap, Offset, OffsetRange, PartitionIndex, TopicName, TopicPartition};
 
 use crate::metrics::{PartitionReport, ROWS_PER_YIELD, ShardReport};
 use crate::partition::PartitionOffset;
@@ -50,7 +50,7 @@ pub(super) async fn lags(
         let key = (it.topic.as_str(), it.partition.partition);
         (key, (it.partition, it.log))
     });
-    let mut partitions: BTreeMap<_, _> = remote.collect();
+    let mut partitions: BTreeMap<_, _> = remote.collect_map();
     for report in reports {
         for rows in report.partitions.chunks(ROWS_PER_YIELD) {
             let rows = rows.iter();

@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use types::{Monotonic, NodeId, Offset, OffsetRange, PartitionIndex, TimestampMs, TopicPartition};
+use types::{
+    CollectMap, Monotonic, NodeId, Offset, OffsetRange, PartitionIndex, TimestampMs, TopicPartition,
+};
 use wire::Message as _;
 use wire::api::ApiKey;
 use wire::messages::list_offsets::{self, EARLIEST, LATEST};
@@ -297,7 +299,7 @@ async fn offsets(
             ))
         })
     });
-    found.collect()
+    found.collect_map()
 }
 
 #[cfg(test)]

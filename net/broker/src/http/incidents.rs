@@ -11,7 +11,7 @@ use std::time::Duration;
 use controller::image::ReplicaState;
 use runtime::Queue;
 use serde_json::{Value, json};
-use types::{Monotonic, NodeId};
+use types::{CollectMap, Monotonic, NodeId};
 
 use crate::controller::LocalController;
 use crate::shard::Shard;
@@ -122,7 +122,7 @@ impl Incidents {
             "offline_partitions": offline,
             "under_replicated_partitions": under_replicated,
             "last_copy_partitions": last_copy,
-            "low_disk_seconds": low_disks.collect::<BTreeMap<_, _>>(),
+            "low_disk_seconds": low_disks.collect_map(),
         })
     }
 }

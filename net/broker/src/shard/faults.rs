@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use runtime::Watch;
 use storage::{FaultKind, LogFault};
-use types::TopicPartition;
+use types::{CollectMap, TopicPartition};
 
 /// The time for which faults are collected before they are logged. A failed disk shows up one
 /// partition at a time.
@@ -195,7 +195,7 @@ impl FaultLog {
             group.count = Some(group.faults.partitions);
             (key.clone(), group.faults.clone())
         };
-        due.map(take).collect()
+        due.map(take).collect_map()
     }
 }
 

@@ -7,7 +7,7 @@ use client::admin::{DescribedBroker, Feature, LogDirectory, Quorum};
 use client::blocking::{Admin, Cluster};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use types::{ByteCount, NodeId};
+use types::{ByteCount, CollectMap, NodeId};
 
 use crate::admin_port::ADMIN_LISTENER;
 use crate::connect::describe_error;
@@ -41,7 +41,7 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
         .find_map(|&node| Admin::new(cluster).features(node).ok());
     let features = features.unwrap_or_default();
     let is_drained = |&node: &NodeId| Some((node, moves::is_drained(cluster, node).ok()?));
-    let drained: Drained = up.iter().filter_map(is_drained).collect();
+    let drained: Drained = up.iter().filter_map(is_drained).collect_map();
     let directories: Vec<Directories> = up
         .into_iter()
         .map(|node| (node, Admin::new(cluster).log_directories(node)))

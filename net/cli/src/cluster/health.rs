@@ -7,7 +7,7 @@ use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
 use serde_json::{Value, json};
-use types::NodeId;
+use types::{CollectMap, NodeId};
 
 use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partition_problems};
 use super::voters::QuorumHealth;
@@ -182,7 +182,7 @@ impl Health {
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
-            .collect();
+            .collect_map();
         let partitions: Vec<PartitionKey> = names
             .iter()
             .flat_map(|it| partitions_of(cluster, it))

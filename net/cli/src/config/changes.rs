@@ -1,11 +1,10 @@
 //! Builds, validates and prints config changes, for `riverrun config` and `riverrun topic`.
 
-use std::collections::BTreeMap;
-
 use broker::config::kafka_text;
 use client::admin::{ConfigChange, ConfigResource};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
+use types::CollectMap;
 
 use crate::args::Setting;
 use crate::failure::Failure;
@@ -35,7 +34,7 @@ pub(crate) fn format_changes(subject: &str, changes: &[ConfigChange]) -> String 
 /// Returns the changes as a JSON object. A key that was reset is null.
 pub(crate) fn to_json(changes: &[ConfigChange]) -> Value {
     let pair = |change: &'_ ConfigChange| (change.name.clone(), change.value.clone());
-    json!(changes.iter().map(pair).collect::<BTreeMap<_, _>>())
+    json!(changes.iter().map(pair).collect_map())
 }
 
 /// Returns an error message for the first key to reset that the resource does not have. Fails if

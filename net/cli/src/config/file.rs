@@ -8,6 +8,7 @@ use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use broker::rpc::ClusterSettings;
 use broker::security::{Certificates, check_logins};
 use serde_json::json;
+use types::CollectMap;
 
 use crate::args::OutputFormat;
 use crate::failure::Failure;
@@ -127,7 +128,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     // This shell may lack the node's KAFKA_OPTS, so the file itself may still be right.
     let refusal = check_logins(&config).err();
     warnings.extend(refusal.map(|reason| format!("a node would not start here: {reason}")));
-    let mut given: BTreeMap<&str, &str> = config.security.shown().collect();
+    let mut given: BTreeMap<&str, &str> = config.security.shown().collect_map();
     for (key, value) in config.all_given() {
         given.insert(key, value);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::Offset;
+use types::{CollectMap, Offset};
 
 use crate::failure::Failure;
 use crate::group;
@@ -24,7 +24,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
             let known = offsets
                 .into_iter()
                 .filter_map(|(key, it)| Some((key, it.ok()?.offset)));
-            committed.insert(&group.id, known.collect());
+            committed.insert(&group.id, known.collect_map());
         }
     }
     let keys: BTreeSet<&PartitionKey> = committed.values().flat_map(BTreeMap::keys).collect();

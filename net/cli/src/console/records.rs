@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::blocking::{Cluster, Consumer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
-use types::{ByteCount, Monotonic, Offset, OffsetRange, TimestampMs};
+use types::{ByteCount, CollectMap, Monotonic, Offset, OffsetRange, TimestampMs};
 
 use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
@@ -55,7 +55,7 @@ pub(super) fn read(
     let mut shown = BTreeMap::new();
     // The offsets before `logs[..].end` are unread, and `wanted` more records are needed of them.
     let (mut logs, mut window) = (logs, count);
-    let mut wanted: BTreeMap<i32, usize> = logs.keys().map(|&index| (index, count)).collect();
+    let mut wanted: BTreeMap<i32, usize> = logs.keys().map(|&index| (index, count)).collect_map();
     while !logs.is_empty() && consumer.cluster().now() <= deadline {
         let unread = logs
             .iter()
@@ -84,7 +84,7 @@ pub(super) fn read(
             )),
             _ => None,
         });
-        logs = earlier.collect();
+        logs = earlier.collect_map();
         window = window.saturating_mul(4);
     }
     let documents: Result<Vec<Value>, _> = shown.into_values().map(Preview::into_json).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::{ByteCount, NodeId};
+use types::{ByteCount, CollectMap, NodeId};
 
 use crate::connect::partitions_of;
 use crate::failure::Failure;
@@ -79,7 +79,7 @@ pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Value, Failu
         let partitions = topic.into_iter().flat_map(|it| &it.partitions);
         partitions
             .filter_map(|it| Some((it.index, it.leader?)))
-            .collect()
+            .collect_map()
     };
     for partition in document["partitions"].as_array_mut().into_iter().flatten() {
         let index = partition["partition"]

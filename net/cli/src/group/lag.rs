@@ -12,7 +12,7 @@ use client::admin::{Committed, GroupMember, PartitionKey};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::json;
-use types::{ByteCount, Offset, OffsetRange};
+use types::{ByteCount, CollectMap, Offset, OffsetRange};
 
 use super::state::{GroupStatus, no_such_group};
 use crate::duration;
@@ -73,7 +73,7 @@ pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Report, Failure> {
     }
     let unread = rows.iter().filter(|(_, row)| row.lag() > Some(0));
     let unread = unread.filter_map(|(key, row)| Some((key.clone(), row.unread()?)));
-    for (key, age) in ages(cluster, &unread.collect())? {
+    for (key, age) in ages(cluster, &unread.collect_map())? {
         rows.entry(key).or_default().age = Some(age);
     }
     Ok(report(name, &status, &rows)?)

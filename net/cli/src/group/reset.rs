@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use client::admin::{Committed, OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
-use types::{Offset, OffsetRange, TimestampMs};
+use types::{CollectMap, Offset, OffsetRange, TimestampMs};
 
 use super::args::{Reset, ResetTarget, TopicSelector};
 use super::state::GroupStatus;
@@ -138,7 +138,7 @@ fn execute(
 ) -> Result<(), Failure> {
     let commit =
         |(key, planned): (&PartitionKey, &OffsetChange)| (key.clone(), Committed::at(planned.to));
-    let commits = changes.iter().map(commit).collect();
+    let commits = changes.iter().map(commit).collect_map();
     let results = Admin::new(cluster).commit_offsets(name, &commits)?;
     let refused = results.into_iter().find_map(|(key, result)| {
         let refusal = result.err()?;

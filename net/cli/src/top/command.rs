@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use client::blocking::{Admin, Cluster};
-use types::NodeId;
+use types::{CollectMap, NodeId};
 
 use super::counters::Counters;
 use super::terminal::{self, Keyboard};
@@ -120,7 +120,7 @@ pub(crate) fn admin_addresses(
     };
     let users = trusted_users(cluster, &known);
     let admin = |(node, listeners)| (node, AdminPort::of(listeners, &known, &users));
-    Ok(nodes.into_iter().map(admin).collect())
+    Ok(nodes.into_iter().map(admin).collect_map())
 }
 
 /// Fetches the metrics of every node.

@@ -9,7 +9,7 @@ use clap::Subcommand;
 use client::admin::{ConfigChange, ConfigResource, NewTopic};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::{ErrorCode, NodeId};
+use types::{CollectMap, ErrorCode, NodeId};
 
 use super::description::{describe, format_size, known_id, size};
 use super::recovery::recover;
@@ -107,7 +107,7 @@ fn create(cluster: &mut Cluster, name: &str, args: &Create) -> Result<Report, Fa
         name: name.to_owned(),
         partitions: args.partitions,
         replication: args.replication,
-        configs: args.configs.iter().map(pair).collect(),
+        configs: args.configs.iter().map(pair).collect_map(),
     };
     let results = Admin::new(cluster).create_topics(&[topic])?;
     let result = results.into_iter().next().map(|(_, result)| result);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ByteCount, NodeId};
+use types::{ByteCount, CollectMap, NodeId};
 use wire::messages::{api_versions, describe_cluster, describe_log_dirs};
 
 use super::results::PartitionKey;
@@ -144,7 +144,7 @@ pub fn log_directories_described(
             logs.flatten().collect::<Vec<_>>()
         };
         LogDirectory {
-            logs: it.topics.iter().flat_map(logs_of).collect(),
+            logs: it.topics.iter().flat_map(logs_of).collect_map(),
             path: it.log_dir,
             fault: BrokerError::of(it.error_code, None),
             log_count: logs.count(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{NodeId, TimestampMs};
+use types::{CollectMap, NodeId, TimestampMs};
 use wire::messages::{add_raft_voter, describe_quorum as quorum, remove_raft_voter};
 
 use super::cluster::node;
@@ -94,7 +94,7 @@ pub fn quorum_described(response: quorum::Response) -> Result<Quorum, BrokerErro
                     it.listeners.into_iter().map(listener).collect(),
                 )
             })
-            .collect(),
+            .collect_map(),
     })
 }
 

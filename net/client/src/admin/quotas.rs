@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use types::CollectMap;
 use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
@@ -65,8 +66,8 @@ pub fn quotas(
         (
             components
                 .map(|it| (it.entity_type, it.entity_name))
-                .collect(),
-            values.map(|it| (it.key, it.value.0)).collect(),
+                .collect_map(),
+            values.map(|it| (it.key, it.value.0)).collect_map(),
         )
     };
     let entries = response.entries.unwrap_or_default();

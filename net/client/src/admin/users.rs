@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sasl::scram::{self, Hash};
-use types::Secret;
+use types::{CollectMap, Secret};
 use wire::messages::{
     alter_user_scram_credentials as alter, describe_user_scram_credentials as describe,
 };
@@ -25,7 +25,7 @@ pub fn users_described(response: describe::Response) -> Result<Users, BrokerErro
         let credentials = result.credential_infos.iter();
         let known =
             credentials.filter_map(|it| Some((Hash::from_code(it.mechanism)?, it.iterations)));
-        Ok((result.user, known.collect()))
+        Ok((result.user, known.collect_map()))
     };
     response.results.into_iter().map(user).collect()
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::limits::REQUEST_PARTITIONS_MAX;
-use types::{ErrorCode, NodeId, Offset};
+use types::{CollectMap, ErrorCode, NodeId, Offset};
 use wire::Call;
 use wire::api::ApiKey;
 use wire::messages::{unregister_broker, update_features};
@@ -200,7 +200,7 @@ impl<'a> Admin<'a> {
         let mut results = PartitionResults::new();
         let mut left = targets.clone().into_iter();
         while left.len() > 0 {
-            let part: Targets = left.by_ref().take(REQUEST_PARTITIONS_MAX).collect();
+            let part: Targets = left.by_ref().take(REQUEST_PARTITIONS_MAX).collect_map();
             let request = admin::reassign(&part, self.timeout);
             let moved = self.call_controller(&request).map(admin::reassigned)?;
             let refused = |refusal| Error::refused("AlterPartitionReassignments", refusal);

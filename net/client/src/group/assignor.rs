@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use types::CollectMap;
 use wire::consumer_protocol::{Assignment, TopicPartitions};
 
 use crate::metadata::Metadata;
@@ -40,7 +41,7 @@ pub(super) fn assign(
         }
     }
     let none = |member: &String| (member.clone(), Assignment::default());
-    let mut assignments: BTreeMap<String, Assignment> = members.keys().map(none).collect();
+    let mut assignments: BTreeMap<String, Assignment> = members.keys().map(none).collect_map();
     for (topic, subscribers) in subscribers {
         let Some(known) = metadata.topics.get(topic) else {
             continue;

@@ -1,6 +1,6 @@
 //! Handles the group coordinator's responses.
 
-use types::{ErrorCode, Monotonic};
+use types::{CollectMap, ErrorCode, Monotonic};
 use wire::consumer_protocol::Subscription;
 use wire::messages::offset_commit::GENERATION_NONE;
 use wire::messages::{
@@ -99,7 +99,7 @@ impl Member {
             };
             let assigns = leads && !response.skip_assignment;
             self.phase = if assigns {
-                Phase::Assigning(response.members.into_iter().map(member).collect())
+                Phase::Assigning(response.members.into_iter().map(member).collect_map())
             } else {
                 Phase::Syncing
             };

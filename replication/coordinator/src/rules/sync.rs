@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use types::CollectMap;
+
 use crate::error::GroupError;
 use crate::group::Phase;
 use crate::mutants::{self, Mutant};
@@ -56,7 +58,7 @@ impl Scope<'_> {
     /// Writes the generation with the leader's assignments. Members that the leader omitted get an
     /// empty assignment.
     fn assign(&mut self, assignments: Vec<(MemberId, Blob)>) {
-        let mut assignments: BTreeMap<MemberId, Blob> = assignments.into_iter().collect();
+        let mut assignments: BTreeMap<MemberId, Blob> = assignments.into_iter().collect_map();
         assignments.retain(|id, _| self.group.member(id).is_some());
         let assigned_bytes: usize = assignments.values().map(|it| it.len()).sum();
         if assigned_bytes > self.group.assigned_bytes() + self.capacity.members_bytes {

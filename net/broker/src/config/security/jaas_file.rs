@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use sasl::{Mechanism, jaas, plain, providers};
-use types::Secret;
+use types::{CollectMap, Secret};
 
 use super::settings::{Entry, Security, listener_prefix};
 use crate::config::error::{Ignored, Location, NodeConfigError};
@@ -29,7 +29,7 @@ impl JaasFile {
         let pairs = words.filter_map(|it| it.strip_prefix("-D")?.split_once('='));
         let properties: BTreeMap<_, _> = pairs
             .map(|(name, value)| (name.to_owned(), Secret::new(unquoted(value))))
-            .collect();
+            .collect_map();
         // A second equals sign tells Java to read no other file.
         let path = properties.get(PROPERTY)?.expose().trim_start_matches('=');
         let url = tls::file_of_url(path).map(|it| it.display().to_string());

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use types::TimestampMs;
 use types::limits::INTERNAL_BATCH_SIZE_MAX;
+use types::{CollectMap, TimestampMs};
 
 use crate::consumer::{ConsumerState, embedded};
 use crate::error::{GroupError, Obstacle};
@@ -78,7 +78,7 @@ impl Scope<'_> {
             let current = CurrentAssignment {
                 epoch,
                 previous_epoch: epoch,
-                assigned: assigned.iter().map(|it| (*it, epoch)).collect(),
+                assigned: assigned.iter().map(|it| (*it, epoch)).collect_map(),
                 ..CurrentAssignment::default()
             };
             let subscription = Subscription {
