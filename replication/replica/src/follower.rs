@@ -257,6 +257,20 @@ impl Follower {
         Some(step)
     }
 
+    /// Handles a new high watermark that the leader sends without completing `fetch`.
+    pub fn committed(&mut self, fetch: &Fetch, high_watermark: Offset, now: Monotonic) {
+        if !self.is_latest(fetch) {
+            return;
+        }
+        let Some(marks) = &mut self.leader_marks else {
+            // The response with the leader's other offsets was dropped, so ask for them again.
+            self.state = State::Idle(now);
+            return;
+        };
+        marks.high_watermark = marks.high_watermark.max(high_watermark);
+        self.advance();
+    }
+
     /// Returns whether a matching log must nevertheless be copied again from the leader's log start
     /// offset.
     ///

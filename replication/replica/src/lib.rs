@@ -30,15 +30,17 @@
 //! **Leader.** Call [`Leader::update_log`] after appends and syncs. For each [`Fetch`], look up the
 //! end of its last epoch in the log and call [`Leader::fetched`]. If the logs match, respond with
 //! [`Leader::marks`] and the records from the fetch offset. Delay the response while there are no
-//! records and the marks are the same as in the previous response to that follower. A fetch that
-//! requests no records needs a response only if the logs do not match. After each of these calls,
-//! check [`Leader::high_watermark`] and send any proposal from [`Leader::poll`].
+//! records and the marks are the same as in the previous response to that follower. If only the high
+//! watermark differs, it can be sent alone while the fetch keeps waiting. A fetch that requests no
+//! records needs a response only if the logs do not match. After each of these calls, check
+//! [`Leader::high_watermark`] and send any proposal from [`Leader::poll`].
 //!
 //! **Follower.** Send any fetch from [`Follower::poll`]. Depending on its [`Relation`], pass each
 //! response to [`Follower::matched`], [`Follower::diverged`] or [`Follower::out_of_range`]. Execute
 //! the resulting [`Step`], and then call [`Follower::step_completed`]. Apply
 //! [`Follower::inherited_state`] to the log before and after appending. Call
-//! [`Follower::update_log`] after syncs.
+//! [`Follower::update_log`] after syncs. Pass a high watermark that arrives alone to
+//! [`Follower::committed`].
 //!
 //! **Time.** Call `poll` when the `deadline` is reached.
 

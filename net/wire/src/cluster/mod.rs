@@ -15,4 +15,4 @@ pub use handshake::{Challenge, Hello, Proof, Verdict};
 pub const VERSION_MIN: i16 = 0;
 
 /// The newest protocol version that this release supports.
-pub const VERSION_MAX: i16 = 1;
+pub const VERSION_MAX: i16 = 2;

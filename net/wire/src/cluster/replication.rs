@@ -8,6 +8,10 @@ use types::TopicId;
 
 use crate::schema::message;
 
+/// The first protocol version with [`PartitionHighWatermark`]. In earlier ones, a new high watermark
+/// completes the waiting fetch.
+pub const HIGH_WATERMARKS_VERSION: i16 = 2;
+
 message! {
     /// A set of fetches from a follower's shard to the leader.
     pub struct Fetches {
@@ -41,6 +45,19 @@ message! {
     /// A set of fetch responses from a leader's shard.
     pub struct FetchResponses {
         pub partitions: Vec<PartitionFetchResponse> [0+],
+        /// These are older than the responses in the same frame.
+        pub high_watermarks: Vec<PartitionHighWatermark> [2+],
+    }
+}
+
+message! {
+    /// A new high watermark for a fetch that matches and keeps waiting for records.
+    pub struct PartitionHighWatermark {
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
+        /// The `number` of the waiting fetch.
+        pub number: i64 [0+],
+        pub high_watermark: i64 [0+],
     }
 }
 

@@ -92,6 +92,44 @@ fn a_follower_retries_after_a_timeout_or_an_error() {
 }
 
 #[test]
+fn a_high_watermark_alone_needs_no_new_fetch() {
+    let (mut follower, first) = follower();
+    follower.matched(&first, &leader_marks(100), at(1));
+    follower.step_completed(log(110, 120), at(1));
+    let waiting = follower.poll(at(1)).unwrap();
+    follower.committed(&first, offset(105), at(2));
+    assert_eq!(follower.high_watermark(), offset(100));
+    for (sent, known) in [(105, 105), (120, 110), (100, 110)] {
+        follower.committed(&waiting, offset(sent), at(2));
+        assert_eq!(follower.high_watermark(), offset(known));
+        assert_eq!(follower.poll(at(2)), None);
+    }
+    follower.update_log(log(120, 120));
+    assert_eq!(follower.high_watermark(), offset(120));
+    let step = follower.matched(&waiting, &leader_marks(120), at(3));
+    assert_eq!(step, Some(Step::Append));
+}
+
+#[test]
+fn a_high_watermark_counts_only_after_a_match_in_its_epoch() {
+    let mut committed = Committed::new(2, 2, 1);
+    let (mut follower, first) = follower_of(&committed);
+    follower.committed(&first, offset(100), at(1));
+    assert_eq!(follower.high_watermark(), offset(90));
+    let repeated = follower.poll(at(1)).unwrap();
+    assert!(repeated.wants_records);
+
+    committed.leader_epoch += 1;
+    follower.update_metadata(&committed.partition(), at(2));
+    let current = follower.poll(at(2)).unwrap();
+    follower.matched(&current, &leader_marks(90), at(3));
+    follower.step_completed(log(100, 100), at(3));
+    follower.poll(at(3)).unwrap();
+    follower.committed(&repeated, offset(100), at(4));
+    assert_eq!(follower.high_watermark(), offset(90));
+}
+
+#[test]
 fn records_are_appended_once() {
     let (mut follower, first) = follower();
     let second = follower.poll(at(500)).unwrap();

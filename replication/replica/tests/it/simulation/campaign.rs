@@ -10,10 +10,12 @@ use crate::simulation::world::{Kind, World};
 pub(crate) const SYNCED: Kind = Kind {
     replicas: 3,
     durability: Durability::Synced,
+    keeps_fetches: false,
 };
 pub(crate) const WRITTEN: Kind = Kind {
     replicas: 3,
     durability: Durability::Written,
+    keeps_fetches: false,
 };
 
 /// Runs a simulation, and returns the panic message if an invariant is violated.
@@ -61,6 +63,14 @@ fn no_run_violates_an_invariant_with_five_replicas() {
     for kind in [SYNCED, WRITTEN] {
         let replicas = 5;
         run_all(0..50, Kind { replicas, ..kind });
+    }
+}
+
+#[test]
+fn no_run_violates_an_invariant_when_high_watermarks_are_sent_alone() {
+    for mut kind in [SYNCED, WRITTEN] {
+        kind.keeps_fetches = true;
+        run_all(0..100, kind);
     }
 }
 

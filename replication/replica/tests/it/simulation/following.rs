@@ -1,6 +1,7 @@
 //! The follower side of a simulated broker, which sends fetches and executes steps.
 
 use replica::{Fetch, FetchResponse, Relation, Step};
+use types::Offset;
 
 use crate::simulation::disk::{Entry, Record, entry_of, offset, to_index};
 use crate::simulation::messages::{Event, Message, SentFetch, index};
@@ -98,6 +99,14 @@ impl World {
             }
         }
         self.drive(node);
+    }
+
+    pub(crate) fn on_high_watermark(&mut self, node: usize, fetch: &Fetch, high_watermark: Offset) {
+        let now = self.now();
+        if let Role::Follower(follower) = &mut self.nodes[node].process.role {
+            follower.committed(fetch, high_watermark, now);
+            self.drive(node);
+        }
     }
 
     pub(crate) fn on_fetch_refused(&mut self, node: usize, fetch: &Fetch) {

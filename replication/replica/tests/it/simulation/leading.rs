@@ -1,6 +1,6 @@
 //! The leader side of a simulated broker, which serves produce and fetch requests.
 
-use replica::{Acknowledgement, FetchResponse, Relation};
+use replica::{Acknowledgement, FetchResponse, LeaderMarks, Relation};
 
 use crate::simulation::disk::{Entry, Record, offset, to_index};
 use crate::simulation::messages::{Message, SentFetch, index};
@@ -36,7 +36,14 @@ impl World {
         };
         let marks = leader.marks();
         let from = to_index(parked.sent.fetch.offset);
-        let has_news = process.sent_marks[follower] != Some(marks) || from < process.log.end();
+        let sent = process.sent_marks[follower];
+        let high_watermark = marks.high_watermark;
+        let known = sent.map(|sent| LeaderMarks {
+            high_watermark,
+            ..sent
+        });
+        let known = if self.kind.keeps_fetches { known } else { sent };
+        let has_news = known != Some(marks) || from < process.log.end();
         if has_news || parked.until <= self.now_ms {
             process.parked[follower] = None;
             process.sent_marks[follower] = Some(marks);
@@ -45,6 +52,10 @@ impl World {
                 .range(from, from + RESPONSE_RECORDS_MAX)
                 .to_vec();
             self.respond(node, parked.sent, Relation::Matches, records);
+        } else if sent != Some(marks) {
+            process.sent_marks[follower] = Some(marks);
+            let message = Message::HighWatermark(parked.sent, high_watermark);
+            self.send(node, follower, message);
         }
     }
 

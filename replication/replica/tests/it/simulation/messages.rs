@@ -4,7 +4,7 @@ use replica::{
     Broker, BrokerEpoch, Durability, Fetch, FetchResponse, LogPosition, Partition, PartitionEpoch,
     Proposal, Replica,
 };
-use types::{LeaderEpoch, NodeId};
+use types::{LeaderEpoch, NodeId, Offset};
 
 use crate::simulation::disk::Record;
 
@@ -101,6 +101,8 @@ pub(crate) enum Message {
         response: FetchResponse,
         records: Vec<Record>,
     },
+    /// A new high watermark for a fetch that stays parked.
+    HighWatermark(SentFetch, Offset),
     FetchRefused(SentFetch),
     Register(Registration),
     RegisterRefused {

@@ -27,6 +27,8 @@ const RECOVERY_MS: u64 = 10_000;
 pub(crate) struct Kind {
     pub(crate) replicas: usize,
     pub(crate) durability: Durability,
+    /// Whether leaders send a new high watermark without completing the parked fetch.
+    pub(crate) keeps_fetches: bool,
 }
 
 /// A machine that runs one broker.
@@ -73,7 +75,7 @@ impl FaultProfile {
 }
 
 pub(crate) struct World {
-    kind: Kind,
+    pub(crate) kind: Kind,
     pub(crate) count: usize,
     pub(crate) now_ms: u64,
     pub(crate) rng: Rng,
@@ -302,7 +304,10 @@ impl World {
             Message::FetchRefused(sent) if sent.generation == generation => {
                 self.on_fetch_refused(to, &sent.fetch);
             }
-            Message::Fetched { .. } | Message::FetchRefused(_) => {}
+            Message::HighWatermark(sent, high_watermark) if sent.generation == generation => {
+                self.on_high_watermark(to, &sent.fetch, high_watermark);
+            }
+            Message::Fetched { .. } | Message::HighWatermark(..) | Message::FetchRefused(_) => {}
             Message::RegisterRefused { refused, current } => {
                 self.on_register_refused(to, refused, current);
             }
