@@ -8,6 +8,8 @@ types::mutants! {
 
         /// Followers are not notified when retention advances the log start offset.
         NewLogStartNotSent,
+        /// Followers learn of a new high watermark only with the partition's next records.
+        HighWatermarkNotSent,
 
         /// A voter that loses its vote is removed from the quorum instead of becoming a learner.
         DemotedVoterRemoved,

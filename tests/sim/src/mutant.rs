@@ -340,6 +340,10 @@ const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
         "only-sequence-zero-comes-first",
         Mutant::Broker(Broker::OnlySequenceZeroComesFirst),
     ),
+    (
+        "high-watermark-not-sent",
+        Mutant::Broker(Broker::HighWatermarkNotSent),
+    ),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use peer::{Connected, Purpose, queue_frame};
 use replica::{Fetch, FetchResponse};
-use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
-use types::{ByteCount, Monotonic, NodeId, ShardId, TopicPartition};
+use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, race};
+use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::replication::{FetchResponses, Fetches};
 use wire::cluster::{decode, encode};
 
 use super::buffers::{Buffers, Records};
 use super::messages::{FetchRequest, fetch_message, read_response};
+use super::send_timer::SendTimer;
 use crate::api::partition_id;
 use crate::rpc::Dialer;
 use crate::shard::Router;
@@ -28,15 +29,15 @@ const FETCHES_MAX: usize = 1_000;
 /// The largest response frame accepted. It can hold at least one batch each from many partitions.
 const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
-/// A response with more records than this suggests that the leader has further ones waiting.
-const LIGHT_RESPONSE_SIZE_MAX: usize = 16 * 1024;
-
 /// Callbacks from a fetcher to the shard's follower replicas.
 pub(super) trait Followers {
     /// Returns the epoch of this broker's current registration.
     fn broker_epoch(&self) -> i64;
 
     fn on_response(&self, request: &FetchRequest, response: &FetchResponse, records: Records);
+
+    /// Called when the leader sends a high watermark for a fetch that keeps waiting.
+    fn on_high_watermark(&self, request: &FetchRequest, high_watermark: Offset);
 
     /// Called when the leader rejects a fetch or the connection is lost.
     fn on_failure(&self, request: &FetchRequest);
@@ -61,57 +62,13 @@ struct Link {
     /// in `progress_reports`.
     waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     progress_reports: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
-    filled: Watch<()>,
+    timer: SendTimer,
     /// The fetches in flight, each with its number on the wire.
     sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
     /// Numbers the fetches on the wire. Followers number their own fetches from 1, so with those
     /// numbers a late response to a previous replica could be mistaken for a response to the
     /// current one.
     sent_count: Cell<u64>,
-    pace: RefCell<Pace>,
-    /// Whether all queued fetches are waiting for a sync.
-    is_held: Cell<bool>,
-}
-
-/// Decides whether the fetch after a response waits for the sync of that response's records.
-///
-/// The fetch and the acknowledgement then share a message. Records that arrive during the sync are
-/// sent later, so this is only done while responses are small and far apart.
-#[derive(Debug, Default)]
-struct Pace {
-    received_at: Option<Monotonic>,
-    /// The arrival of the oldest records that have not been reported as persisted.
-    unsynced_since: Option<Monotonic>,
-    /// The time from the arrival of records to their report, the last time it was measured.
-    sync_time: Option<Duration>,
-    may_hold: bool,
-}
-
-impl Pace {
-    /// Records a response with `size` bytes of records.
-    fn receive(&mut self, now: Monotonic, size: usize) {
-        self.may_hold = false;
-        if size == 0 {
-            return;
-        }
-        let interval = self.received_at.replace(now).map(|at| now.since(at));
-        let times = interval.zip(self.sync_time);
-        self.may_hold = size <= LIGHT_RESPONSE_SIZE_MAX
-            && self.unsynced_since.is_none()
-            && times.is_some_and(|(interval, sync_time)| interval >= sync_time * 3 / 2);
-        self.unsynced_since.get_or_insert(now);
-    }
-
-    /// Returns whether a fetch may wait. The follower reports again as soon as the sync completes.
-    fn holds(&mut self, now: Monotonic, fetch: &Fetch) -> bool {
-        if fetch.persisted_end >= fetch.offset {
-            self.may_hold = false;
-            if let Some(since) = self.unsynced_since.take() {
-                self.sync_time = Some(now.since(since));
-            }
-        }
-        self.may_hold && fetch.wants_records
-    }
 }
 
 impl ReplicaFetcher {
@@ -133,15 +90,16 @@ impl ReplicaFetcher {
         })
     }
 
-    /// Queues a fetch for the leader's shard that owns the partition.
-    pub(super) fn enqueue(self: &Rc<Self>, request: FetchRequest) {
+    /// Queues a fetch for the leader's shard that owns the partition. It leaves with the
+    /// connection's next frame, and by `deadline` at the latest.
+    pub(super) fn enqueue(self: &Rc<Self>, request: FetchRequest, deadline: Monotonic) {
         let shard = Router::new(self.shards.get()).owner(request.id);
         let link = {
             let mut links = self.links.borrow_mut();
             let link = links.entry(shard).or_insert_with(|| self.connect(shard));
             Rc::clone(link)
         };
-        link.add(runtime::now(), request);
+        link.add(request, deadline);
     }
 
     fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
@@ -155,7 +113,7 @@ impl ReplicaFetcher {
 
     async fn serve(&self, link: &Link) {
         loop {
-            link.wait().await;
+            link.timer.wait().await;
             let purpose = Purpose::Replication;
             let Ok(connected) = self.dialer.dial(self.node, purpose, link.shard).await else {
                 runtime::sleep(RECONNECT_BACKOFF).await;
@@ -183,7 +141,7 @@ impl ReplicaFetcher {
             let sent = std::mem::take(&mut *link.sent.borrow_mut());
             let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
             link.progress_reports.borrow_mut().clear();
-            link.pace.take();
+            link.timer.clear();
             let sent = sent.into_values().map(|(_, request)| request);
             for request in sent.chain(waiting.into_values()) {
                 followers.on_failure(&request);
@@ -193,7 +151,7 @@ impl ReplicaFetcher {
 
     async fn send(&self, link: &Link, mut writer: ChunkWriter, version: i16) {
         loop {
-            link.wait().await;
+            link.timer.wait().await;
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
@@ -222,9 +180,15 @@ impl ReplicaFetcher {
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
-            link.pace
-                .borrow_mut()
-                .receive(runtime::now(), records.len());
+            for message in &responses.high_watermarks {
+                let id = partition_id(message.topic_id, message.partition);
+                let Some((id, high_watermark)) = id.zip(Offset::new(message.high_watermark)) else {
+                    return;
+                };
+                if let Some(request) = link.in_flight(id, message.number.cast_unsigned()) {
+                    followers.on_high_watermark(&request, high_watermark);
+                }
+            }
             for message in &responses.partitions {
                 let Some(id) = partition_id(message.topic_id, message.partition) else {
                     return;
@@ -255,22 +219,15 @@ impl Link {
             shard,
             waiting: RefCell::default(),
             progress_reports: RefCell::default(),
-            filled: Watch::new(()),
+            timer: SendTimer::new(),
             sent: RefCell::default(),
             sent_count: Cell::new(0),
-            pace: RefCell::default(),
-            is_held: Cell::new(false),
         }
     }
 
     /// Queues a fetch. Two unsent fetches for one partition are merged, because the leader must
     /// receive the latest persisted end last.
-    fn add(&self, now: Monotonic, request: FetchRequest) {
-        // A second fetch for a partition means that the first one has timed out.
-        let is_held = self.pace.borrow_mut().holds(now, &request.fetch)
-            && !self.has_queued()
-            && !self.waiting.borrow().contains_key(&request.id);
-        self.is_held.set(is_held);
+    fn add(&self, request: FetchRequest, deadline: Monotonic) {
         let (mut waiting, mut progress_reports) = (
             self.waiting.borrow_mut(),
             self.progress_reports.borrow_mut(),
@@ -286,26 +243,7 @@ impl Link {
         } else {
             progress_reports.insert(request.id, request);
         }
-        if !is_held {
-            self.filled.set(());
-        }
-    }
-
-    /// Returns whether there are fetches to send now.
-    fn has_queued(&self) -> bool {
-        let is_empty =
-            self.waiting.borrow().is_empty() && self.progress_reports.borrow().is_empty();
-        !is_empty && !self.is_held.get()
-    }
-
-    async fn wait(&self) {
-        loop {
-            let filled = self.filled.changed();
-            if self.has_queued() {
-                return;
-            }
-            filled.await;
-        }
+        self.timer.send_by(deadline);
     }
 
     /// Takes the fetches for one frame. Progress reports go first, because producers are waiting
@@ -319,6 +257,9 @@ impl Link {
             {
                 taken.push(self.assign_number(request));
             }
+        }
+        if self.progress_reports.borrow().is_empty() && self.waiting.borrow().is_empty() {
+            self.timer.clear();
         }
         taken
     }
@@ -335,18 +276,24 @@ impl Link {
         request
     }
 
-    /// Returns the fetch that a response is for, unless a later one has replaced it.
+    /// Returns the fetch with this number, unless a later one has replaced it.
+    fn in_flight(&self, id: TopicPartition, number: u64) -> Option<FetchRequest> {
+        let &(latest, request) = self.sent.borrow().get(&id)?;
+        (latest == number).then_some(request)
+    }
+
+    /// Removes and returns the fetch that a response is for.
     fn complete(&self, id: TopicPartition, number: u64) -> Option<FetchRequest> {
-        let mut sent = self.sent.borrow_mut();
-        sent.get(&id).filter(|(latest, _)| *latest == number)?;
-        sent.remove(&id).map(|(_, request)| request)
+        let request = self.in_flight(id, number)?;
+        self.sent.borrow_mut().remove(&id);
+        Some(request)
     }
 }
 
 #[cfg(test)]
 mod tests {
 
-    use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicId};
+    use types::{Incarnation, LeaderEpoch, PartitionIndex, TopicId};
 
     use super::*;
 
@@ -372,7 +319,7 @@ mod tests {
     fn taken(all: &[FetchRequest]) -> Vec<(i64, bool)> {
         let link = Link::new(ShardId(0));
         for &one in all {
-            link.add(Monotonic::ZERO, one);
+            link.add(one, Monotonic::ZERO);
         }
         let taken = link.take().into_iter().map(|it| it.fetch);
         taken
@@ -386,9 +333,11 @@ mod tests {
         let mut replica = fetch_request(1, 0, true);
         let numbers = [1, 2].map(|incarnation| {
             replica.incarnation = Incarnation(incarnation);
-            link.add(Monotonic::ZERO, replica);
+            link.add(replica, Monotonic::ZERO);
             link.take()[0].fetch.number
         });
+        assert!(link.in_flight(replica.id, numbers[0]).is_none());
+        assert!(link.in_flight(replica.id, numbers[1]).is_some());
         assert!(link.complete(replica.id, numbers[0]).is_none());
         let completed = link.complete(replica.id, numbers[1]).unwrap();
         assert_eq!(completed.incarnation, Incarnation(2));
@@ -411,45 +360,32 @@ mod tests {
         );
     }
 
-    /// Returns the messages that the last of three responses causes. Each sync takes 1 ms.
-    fn messages_per_response(interval_us: u64, size: usize) -> usize {
+    fn of_partition(partition: usize) -> FetchRequest {
+        let mut request = fetch_request(1, 5, true);
+        request.id.partition = PartitionIndex::new(partition.try_into().unwrap()).unwrap();
+        request
+    }
+
+    #[test]
+    fn a_fetch_that_can_wait_leaves_with_the_next_frame() {
         let link = Link::new(ShardId(0));
-        let mut messages = 0;
-        for round in 0..3 {
-            let now = Monotonic::ZERO.after(Duration::from_micros(round * interval_us));
-            let synced = now.after(Duration::from_millis(1));
-            link.pace.borrow_mut().receive(now, size);
-            messages = 0;
-            let mut last = None;
-            for (at, request) in [
-                (now, fetch_request(1, 5, true)),
-                (synced, fetch_request(1, 9, false)),
-            ] {
-                link.add(at, request);
-                if link.has_queued() {
-                    last = link.take().pop();
-                    messages += 1;
-                }
-            }
-            assert_eq!(last.unwrap().fetch.persisted_end.get(), 9);
+        let later = Monotonic::ZERO.after(Duration::from_secs(1));
+        link.add(of_partition(1), later);
+        assert_eq!(link.timer.deadline(), Some(later));
+        link.add(fetch_request(1, 9, false), Monotonic::ZERO);
+        link.add(of_partition(2), later);
+        assert_eq!(link.timer.deadline(), Some(Monotonic::ZERO));
+        assert_eq!((link.take().len(), link.timer.deadline()), (3, None));
+    }
+
+    #[test]
+    fn fetches_that_do_not_fit_into_a_frame_stay_due() {
+        let link = Link::new(ShardId(0));
+        for partition in 0..=FETCHES_MAX {
+            link.add(of_partition(partition), Monotonic::ZERO);
         }
-        messages
-    }
-
-    #[test]
-    fn a_fetch_shares_a_message_with_the_acknowledgement_only_under_light_load() {
-        assert_eq!(messages_per_response(5_000, 100), 1);
-        assert_eq!(messages_per_response(1_200, 100), 2);
-        assert_eq!(messages_per_response(5_000, 64 * 1024), 2);
-    }
-
-    #[test]
-    fn a_held_fetch_is_sent_when_it_is_repeated() {
-        let link = Link::new(ShardId(0));
-        link.pace.borrow_mut().may_hold = true;
-        link.add(Monotonic::ZERO, fetch_request(1, 5, true));
-        assert!(!link.has_queued());
-        link.add(Monotonic::ZERO, fetch_request(2, 5, true));
-        assert!(link.has_queued());
+        assert_eq!(link.take().len(), FETCHES_MAX);
+        assert_eq!(link.timer.deadline(), Some(Monotonic::ZERO));
+        assert_eq!((link.take().len(), link.timer.deadline()), (1, None));
     }
 }

@@ -1,19 +1,24 @@
 //! Fetch requests and responses between replicas, and the queue of responses for one follower
 //! shard. Decoding rejects out-of-range values.
 
-use crate::api::partition_id;
-
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use replica::{EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
-use runtime::{Chunk, Permit, Watch};
-use types::{Incarnation, LeaderEpoch, Offset, TopicPartition};
+use runtime::{Chunk, Permit};
+use types::{Incarnation, LeaderEpoch, Monotonic, Offset, TopicPartition};
 use wire::cluster::replication::{
     DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
 };
 
+use super::send_timer::SendTimer;
+use crate::api::partition_id;
+
 const NO_EPOCH: i32 = -1;
+
+/// The longest that a new high watermark waits for a frame with the records of any partition.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(5);
 
 /// A follower's fetch, with the partition and the incarnation of the log that sent it.
 #[derive(Clone, Copy, Debug)]
@@ -128,33 +133,41 @@ pub(super) enum Ready {
 #[derive(Debug)]
 pub(super) struct Mailbox {
     ready: RefCell<VecDeque<Ready>>,
-    filled: Watch<()>,
+    /// The partitions whose follower has not been sent the latest high watermark.
+    committed: RefCell<BTreeSet<TopicPartition>>,
+    timer: SendTimer,
 }
 
 impl Mailbox {
     pub(super) fn new() -> Self {
         Self {
             ready: RefCell::default(),
-            filled: Watch::new(()),
+            committed: RefCell::default(),
+            timer: SendTimer::new(),
         }
     }
 
     pub(super) fn push(&self, ready: Ready) {
         self.ready.borrow_mut().push_back(ready);
-        self.filled.set(());
+        self.timer.send_by(Monotonic::ZERO);
     }
 
-    pub(super) fn try_pop(&self) -> Option<Ready> {
-        self.ready.borrow_mut().pop_front()
+    /// Adds a partition's high watermark to the next frame.
+    pub(super) fn push_high_watermark(&self, id: TopicPartition, now: Monotonic) {
+        self.committed.borrow_mut().insert(id);
+        self.timer.send_by(now.after(HIGH_WATERMARK_DELAY));
     }
 
-    pub(super) async fn pop(&self) -> Ready {
-        loop {
-            let filled = self.filled.changed();
-            if let Some(ready) = self.try_pop() {
-                return ready;
-            }
-            filled.await;
+    /// Waits until a frame is due, and takes the partitions whose high watermarks it must carry.
+    pub(super) async fn begin_frame(&self) -> BTreeSet<TopicPartition> {
+        if self.ready.borrow().is_empty() {
+            self.timer.wait().await;
         }
+        self.timer.clear();
+        self.committed.take()
+    }
+
+    pub(super) fn pop(&self) -> Option<Ready> {
+        self.ready.borrow_mut().pop_front()
     }
 }

@@ -17,10 +17,12 @@ mod health;
 mod isr;
 mod messages;
 mod metrics;
+mod pace;
 mod repair;
 mod replica;
 mod replicas;
 pub(crate) mod restored;
+mod send_timer;
 mod throttle;
 mod truncation;
 

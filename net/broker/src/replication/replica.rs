@@ -29,6 +29,7 @@ use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
+use super::pace::Pace;
 use super::truncation;
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
@@ -48,8 +49,8 @@ const TRUNCATE_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The services that a replica driver needs from its shard.
 pub(super) trait ReplicaHost {
-    /// Sends a fetch to the leader.
-    fn send_fetch(&self, leader: NodeId, request: FetchRequest);
+    /// Sends a fetch to the leader, by `deadline` at the latest.
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest, deadline: Monotonic);
 
     /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
@@ -71,17 +72,16 @@ enum Machine {
     Follower(Follower),
 }
 
-/// A fetch that waits for new records or a new high watermark.
+/// A fetch that waits for new records or new offsets.
 struct Parked {
     fetch: Fetch,
     mailbox: Rc<Mailbox>,
     is_ready: bool,
 }
 
-/// The offsets in the last response to a follower.
+/// The offsets that were last sent to a follower.
 struct SentMarks {
     marks: LeaderMarks,
-    at: Monotonic,
     /// The connection that carried them. They may have been lost with it.
     mailbox: Weak<Mailbox>,
 }
@@ -107,6 +107,7 @@ pub(super) struct ReplicaDriver {
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
+    pace: RefCell<Pace>,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
     /// The reason for the last failed truncation.
@@ -138,6 +139,7 @@ impl ReplicaDriver {
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
             sent_marks: RefCell::default(),
+            pace: RefCell::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
             tasks: TaskGroup::new(),
@@ -434,8 +436,8 @@ impl ReplicaDriver {
                 self.partition.set_low_watermark(leader.low_watermark());
                 self.log()
                     .keep_tombstones_from(leader.tombstones_needed_from(now));
-                let next_response = self.wake_parked(leader, now);
-                earliest(leader.deadline(now), next_response)
+                self.wake_parked(leader, now);
+                leader.deadline(now)
             }
             Machine::Follower(_) if self.is_busy.get() => None,
             Machine::Follower(follower) => {
@@ -450,7 +452,8 @@ impl ReplicaDriver {
                         incarnation,
                         fetch,
                     };
-                    host.send_fetch(leader, request);
+                    let send_by = self.pace.borrow_mut().deadline(now, &fetch);
+                    host.send_fetch(leader, request, send_by);
                 }
                 follower.deadline()
             }
@@ -509,9 +512,22 @@ impl ReplicaDriver {
         };
         match step {
             None => self.drive(),
-            Some(Step::Append) => self.copy(records),
+            Some(Step::Append) => {
+                self.pace.borrow_mut().receive(now, records.bytes.len());
+                self.copy(records);
+            }
             Some(step) => self.truncate(step, fetch.leader_epoch),
         }
+    }
+
+    /// Handles a high watermark for a fetch that keeps waiting.
+    pub(super) fn on_high_watermark(&self, fetch: &Fetch, high_watermark: Offset) {
+        let now = runtime::now();
+        self.contact.set(Contact::at(now));
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            follower.committed(fetch, high_watermark, now);
+        }
+        self.drive();
     }
 
     /// Loads the epoch history needed to compare the logs, and then handles the response.
@@ -611,7 +627,9 @@ impl ReplicaDriver {
                 .copy(&records.bytes, runtime::wall_clock())
                 .is_ok();
         if is_copied {
-            self.step_completed();
+            // Nothing was awaited, so no change of the role is pending.
+            self.end_step();
+            self.drive();
             return;
         }
         self.is_busy.set(true);
@@ -726,12 +744,16 @@ impl ReplicaDriver {
     }
 
     fn step_completed(&self) {
+        self.end_step();
+        self.update_role();
+        self.drive();
+    }
+
+    fn end_step(&self) {
         let marks = self.marks();
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             follower.step_completed(marks, runtime::now());
         }
-        self.update_role();
-        self.drive();
     }
 }
 
@@ -741,11 +763,4 @@ fn is_eligible(state: ReplicaState) -> bool {
         state,
         ReplicaState::Eligible | ReplicaState::LastKnownEligible
     )
-}
-
-fn earliest(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
-    }
 }

@@ -12,7 +12,7 @@ use peer::{Connected, queue_frame};
 use replica::{Broker, FetchResponse, LeadershipCheck, Peers, Proposal};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
 use storage::ShardStore;
-use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
+use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::replication::{FetchResponses, Fetches, PartitionFetchResponse};
 use wire::cluster::{calls, decode, encode};
 
@@ -457,10 +457,21 @@ impl Replicas {
             tasks: TaskGroup::new(),
         };
         loop {
-            let (mut responses, mut held) = (Vec::new(), Vec::new());
-            let mut next = Some(mailbox.pop().await);
-            let mut size = ByteCount::ZERO;
-            while let Some(ready) = next {
+            let announce = |id: TopicPartition| {
+                let drivers = self.drivers.borrow();
+                drivers
+                    .get(&id)?
+                    .announce_high_watermark(node, mailbox, version)
+            };
+            let committed = mailbox.begin_frame().await;
+            let mut responses = FetchResponses {
+                partitions: Vec::new(),
+                high_watermarks: committed.into_iter().filter_map(announce).collect(),
+            };
+            let (mut records, mut held, mut size) = (Vec::new(), Vec::new(), ByteCount::ZERO);
+            while size < FRAME_SIZE
+                && let Some(ready) = mailbox.pop()
+            {
                 let response = match ready {
                     Ready::FetchResponse(message, chunks) => Some((message, chunks)),
                     Ready::Read(message, chunks, memory) => {
@@ -471,25 +482,18 @@ impl Replicas {
                 };
                 if let Some((message, chunks)) = response {
                     size.0 += chunks.iter().map(|chunk| chunk.size().0).sum::<u64>();
-                    responses.push((message, chunks));
+                    responses.partitions.push(message);
+                    records.extend(chunks);
                 }
-                next = if size < FRAME_SIZE {
-                    mailbox.try_pop()
-                } else {
-                    None
-                };
             }
-            if responses.is_empty() {
+            if responses.partitions.is_empty() && responses.high_watermarks.is_empty() {
                 continue;
             }
-            let (partitions, chunks): (Vec<PartitionFetchResponse>, Vec<Vec<Chunk>>) =
-                responses.into_iter().unzip();
-            let Ok(head) = encode(&FetchResponses { partitions }, version) else {
+            let Ok(head) = encode(&responses, version) else {
                 return;
             };
             let head = Chunk::Memory(head.into_bytes());
-            let chunks = std::iter::once(head).chain(chunks.into_iter().flatten());
-            queue_frame(&mut writer, chunks);
+            queue_frame(&mut writer, std::iter::once(head).chain(records));
             if writer.flush().await.is_err() {
                 return;
             }
@@ -554,7 +558,7 @@ impl Replicas {
 }
 
 impl ReplicaHost for Replicas {
-    fn send_fetch(&self, leader: NodeId, request: FetchRequest) {
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest, deadline: Monotonic) {
         let Some(dialer) = self.dialer.get() else {
             return;
         };
@@ -572,7 +576,7 @@ impl ReplicaHost for Replicas {
             });
             Rc::clone(fetcher)
         };
-        fetcher.enqueue(request);
+        fetcher.enqueue(request, deadline);
     }
 
     fn propose(&self, id: TopicPartition, proposal: &Proposal) {
@@ -626,6 +630,12 @@ impl Followers for Replicas {
     fn on_response(&self, request: &FetchRequest, response: &FetchResponse, records: Records) {
         if let Some(driver) = self.sender_of(request) {
             driver.on_response(&request.fetch, response, records);
+        }
+    }
+
+    fn on_high_watermark(&self, request: &FetchRequest, high_watermark: Offset) {
+        if let Some(driver) = self.sender_of(request) {
+            driver.on_high_watermark(&request.fetch, high_watermark);
         }
     }
 

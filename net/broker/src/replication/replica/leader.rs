@@ -1,51 +1,82 @@
 //! The leader's side of the replica driver, which handles follower fetches.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use replica::{
     Broker, EpochEnd, Fetch, FetchResponse, Leader, LeaderMarks, LeadershipCheck, Relation,
 };
 use runtime::{Chunk, Queue};
 use storage::{FirstBatch, ReadError, ReadLimits};
-use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
-use wire::cluster::replication::PartitionFetchResponse;
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, TopicPartition};
+use wire::cluster::replication::{
+    HIGH_WATERMARKS_VERSION, PartitionFetchResponse, PartitionHighWatermark,
+};
 
-use super::{Machine, Parked, ReplicaDriver, SentMarks, earliest, is_eligible};
+use super::{Machine, Parked, ReplicaDriver, SentMarks, is_eligible};
+use crate::mutants::{Mutant, is_on};
 use crate::partition::Stall;
 use crate::replication::contact::Contact;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
 
-/// The delay before sending a new high watermark without records. Usually records follow within
-/// this time.
-const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(5);
-
 impl ReplicaDriver {
-    /// Queues the parked fetches that can be completed, and returns when the next one is due.
-    pub(super) fn wake_parked(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
+    /// Queues the parked fetches that can be completed, and a new high watermark for the others.
+    pub(super) fn wake_parked(&self, leader: &Leader, now: Monotonic) {
         let marks = leader.marks();
         let end = self.log().positions().end;
         let sent_marks = self.sent_marks.borrow();
-        let mut next = None;
         for (node, parked) in &mut *self.parked.borrow_mut() {
-            let is_same_connection =
-                |sent: &&SentMarks| sent.mailbox.as_ptr() == Rc::as_ptr(&parked.mailbox);
-            let due = match sent_marks.get(node).filter(is_same_connection) {
-                None => Some(now),
-                Some(_) if parked.fetch.offset < end || leader.needs_fetch_from(*node) => Some(now),
-                Some(sent) => (sent.marks != marks).then(|| sent.at.after(HIGH_WATERMARK_DELAY)),
-            };
             if parked.is_ready {
                 continue;
             }
-            if due.is_some_and(|due| due <= now) {
-                parked.is_ready = true;
-                parked.mailbox.push(Ready::Parked(self.id()));
-            } else {
-                next = earliest(next, due);
+            let is_same_connection =
+                |sent: &&SentMarks| sent.mailbox.as_ptr() == Rc::as_ptr(&parked.mailbox);
+            let sent = sent_marks.get(node).filter(is_same_connection);
+            let with_high_watermark = |sent: &SentMarks| LeaderMarks {
+                high_watermark: marks.high_watermark,
+                ..sent.marks
+            };
+            if parked.fetch.offset < end
+                || leader.needs_fetch_from(*node)
+                || sent.map(with_high_watermark) != Some(marks)
+            {
+                parked.wake(self.id());
+            } else if sent.is_some_and(|sent| sent.marks != marks)
+                && !is_on(Mutant::HighWatermarkNotSent)
+            {
+                parked.mailbox.push_high_watermark(self.id(), now);
             }
         }
-        next
+    }
+
+    /// Returns the message that tells a follower with a parked fetch of a new high watermark. In a
+    /// protocol version without that message, this queues the fetch for completion instead.
+    pub(in super::super) fn announce_high_watermark(
+        &self,
+        node: NodeId,
+        mailbox: &Rc<Mailbox>,
+        version: i16,
+    ) -> Option<PartitionHighWatermark> {
+        let high_watermark = match &*self.machine.borrow() {
+            Machine::Leader(leader) => leader.high_watermark(),
+            Machine::Waiting | Machine::Follower(_) => return None,
+        };
+        let (mut parked, mut sent) = (self.parked.borrow_mut(), self.sent_marks.borrow_mut());
+        let (id, parked, sent) = (self.id(), parked.get_mut(&node)?, sent.get_mut(&node)?);
+        let is_waiting = !parked.is_ready && Rc::ptr_eq(&parked.mailbox, mailbox);
+        if !is_waiting || sent.marks.high_watermark == high_watermark {
+            return None;
+        }
+        if version < HIGH_WATERMARKS_VERSION {
+            parked.wake(id);
+            return None;
+        }
+        sent.marks.high_watermark = high_watermark;
+        Some(PartitionHighWatermark {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            number: parked.fetch.number.cast_signed(),
+            high_watermark: high_watermark.get(),
+        })
     }
 
     /// Returns the check that confirms that there is no newer leader, or `None` if this node is not
@@ -192,7 +223,6 @@ impl ReplicaDriver {
         };
         let sent = SentMarks {
             marks: leader,
-            at: runtime::now(),
             mailbox: Rc::downgrade(&mailbox),
         };
         self.sent_marks.borrow_mut().insert(node, sent);
@@ -218,5 +248,12 @@ impl ReplicaDriver {
     pub(in super::super) fn on_disconnect(&self, mailbox: &Rc<Mailbox>) {
         let mut parked = self.parked.borrow_mut();
         parked.retain(|_, parked| !Rc::ptr_eq(&parked.mailbox, mailbox));
+    }
+}
+
+impl Parked {
+    fn wake(&mut self, id: TopicPartition) {
+        self.is_ready = true;
+        self.mailbox.push(Ready::Parked(id));
     }
 }
