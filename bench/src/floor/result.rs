@@ -1,29 +1,23 @@
-//! `floor` measures what this machine can do without a broker. Other results are reported as
-//! multiples of these lower bounds.
-//!
-//! Each measurement does only the work that no broker can avoid. The last result is cached for
-//! later runs.
+//! The result of `floor`, its cache, and a run's distance from it.
 
 use std::env;
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream, ToSocketAddrs};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::fs;
+use std::io;
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
+use super::measure::{self, Requests};
 use crate::args;
 use crate::clock;
 use crate::error::Error;
-use crate::latency::{Latencies, Micros, Percentiles};
+use crate::latency::{Micros, Percentiles};
 use crate::procfs;
 use crate::threads;
 use crate::units::{self, gib};
-use crate::usage;
 
 /// Older results are ignored, because hosts, disks and neighboring loads change.
 const AGE_MAX: Duration = Duration::from_hours(24);
@@ -45,6 +39,12 @@ pub(crate) struct Floor {
     direct_write_mib_per_second: f64,
     /// The latency of a 4 KiB direct write over existing blocks, followed by a sync.
     synced_write: Percentiles,
+    /// The CPU time to serve the default loads of `produce` and `unbatched`. The files of older
+    /// versions lack them.
+    #[serde(default)]
+    produce_s_per_gib: f64,
+    #[serde(default)]
+    unbatched_us_per_request: f64,
 }
 
 /// The identity of the machine that a measurement applies to.
@@ -79,19 +79,23 @@ pub(crate) struct Distance {
 }
 
 pub(crate) fn run(options: &args::Floor) -> Result<(), Error> {
-    let (tcp_send_s_per_gib, tcp_receive_s_per_gib) = measure_stream()?;
-    let disk = measure_disk(&options.data)?;
+    let (tcp_send_s_per_gib, tcp_receive_s_per_gib) = measure::stream()?;
+    let disk = measure::disk(&options.data)?;
+    let batch = measure::request(&options.data, Requests::BATCHES)?;
+    let single = measure::request(&options.data, Requests::SINGLES)?;
     let floor = Floor {
         at_ms: clock::wall().0,
         machine: Machine::here(),
-        round_trip: measure_round_trip()?,
+        round_trip: measure::round_trip()?,
         tcp_send_s_per_gib,
         tcp_receive_s_per_gib,
-        sendfile_s_per_gib: measure_send_file(&options.data)?,
-        crc32c_s_per_gib: measure_checksum(),
+        sendfile_s_per_gib: measure::send_file(&options.data)?,
+        crc32c_s_per_gib: measure::checksum(),
         direct_write_s_per_gib: disk.write_cpu_s_per_gib,
         direct_write_mib_per_second: disk.write_mib_per_second,
         synced_write: disk.synced_write,
+        produce_s_per_gib: batch.as_secs_f64() / gib(units::count(Requests::BATCHES.size)),
+        unbatched_us_per_request: single.as_secs_f64() * 1e6,
     };
     let line = serde_json::to_string(&floor)?;
     if options.json.as_deref() == Some(Path::new("-")) {
@@ -221,6 +225,7 @@ impl fmt::Display for Floor {
             ("TCP receive", self.tcp_receive_s_per_gib),
             ("sendfile", self.sendfile_s_per_gib),
             ("CRC-32C", self.crc32c_s_per_gib),
+            ("64 KiB requests", self.produce_s_per_gib),
         ] {
             let speed = per_second(seconds);
             writeln!(
@@ -228,6 +233,8 @@ impl fmt::Display for Floor {
                 "{name:21} {seconds:.3} CPU-s/GiB ({speed:.1} GiB per CPU-second)"
             )?;
         }
+        let unbatched_us = self.unbatched_us_per_request;
+        writeln!(f, "unbatched requests    {unbatched_us:.1} CPU-us each")?;
         writeln!(
             f,
             "direct writes, 1 MiB  {:.3} CPU-s/GiB, {:.0} MiB/s",
@@ -235,210 +242,6 @@ impl fmt::Display for Floor {
         )?;
         write!(f, "write 4 KiB and sync  {}", self.synced_write)
     }
-}
-
-/// The number of round trips to measure.
-const ROUND_TRIPS: u32 = 20_000;
-
-/// The number of bytes to send over loopback, and to checksum.
-const STREAM_SIZE: u64 = 2 << 30;
-
-/// Bytes per system call.
-const CHUNK_SIZE: usize = 1 << 20;
-
-/// The size of the scratch file.
-const FILE_SIZE: u64 = 256 << 20;
-
-/// The number of synced writes to measure.
-const SYNCS: u64 = 1000;
-const SYNC_SIZE: usize = 4096;
-
-/// Direct I/O needs buffers, offsets and lengths with this alignment.
-const ALIGNMENT: usize = 4096;
-
-/// Measures one-byte round trips over loopback.
-fn measure_round_trip() -> Result<Percentiles, Error> {
-    let (mut client, mut server) = socket_pair()?;
-    let mut latencies = Latencies::new();
-    let echo = |server: &mut TcpStream| -> Result<(), Error> {
-        let mut byte = [0];
-        for _ in 0..ROUND_TRIPS {
-            server.read_exact(&mut byte)?;
-            server.write_all(&byte)?;
-        }
-        Ok(())
-    };
-    threads::run([&mut server], echo, || {
-        let mut byte = [0];
-        for _ in 0..ROUND_TRIPS {
-            let sent = clock::now();
-            client.write_all(&byte)?;
-            client.read_exact(&mut byte)?;
-            latencies.record(clock::now().since(sent));
-        }
-        Ok(())
-    })?;
-    Ok(latencies.percentiles())
-}
-
-/// Returns the CPU time to send and to receive over loopback, in seconds per GiB.
-fn measure_stream() -> Result<(f64, f64), Error> {
-    let (mut client, server) = socket_pair()?;
-    let (received, sent) = threads::run([server], receive, || {
-        let chunk = vec![7; CHUNK_SIZE];
-        let before = thread_cpu_time()?;
-        for _ in 0..STREAM_SIZE / units::count(CHUNK_SIZE) {
-            client.write_all(&chunk)?;
-        }
-        let used = thread_cpu_time()?.saturating_sub(before);
-        drop(client);
-        Ok(used.as_secs_f64() / gib(STREAM_SIZE))
-    })?;
-    Ok((sent, received.first().copied().unwrap_or_default()))
-}
-
-fn receive(mut server: TcpStream) -> Result<f64, Error> {
-    let mut chunk = vec![0; CHUNK_SIZE];
-    let before = thread_cpu_time()?;
-    let mut size = 0;
-    loop {
-        let count = server.read(&mut chunk)?;
-        if count == 0 {
-            break;
-        }
-        size += units::count(count);
-    }
-    let used = thread_cpu_time()?.saturating_sub(before);
-    Ok(used.as_secs_f64() / gib(size))
-}
-
-/// Returns the CPU time to send a cached file over loopback, in seconds per GiB.
-fn measure_send_file(directory: &Path) -> Result<f64, Error> {
-    let scratch = Scratch::create(directory, 0)?;
-    let chunk = vec![7; CHUNK_SIZE];
-    for _ in 0..FILE_SIZE / units::count(CHUNK_SIZE) {
-        (&scratch.file)
-            .write_all(&chunk)
-            .map_err(Error::file("write", &scratch.path))?;
-    }
-    let (client, server) = socket_pair()?;
-    let (_, used) = threads::run([server], receive, || {
-        let before = thread_cpu_time()?;
-        for _ in 0..STREAM_SIZE / FILE_SIZE {
-            let mut offset = 0;
-            while offset < FILE_SIZE {
-                let sent =
-                    rustix::fs::sendfile(&client, &scratch.file, Some(&mut offset), CHUNK_SIZE);
-                sent.map_err(io::Error::from)?;
-            }
-        }
-        let used = thread_cpu_time()?.saturating_sub(before);
-        drop(client);
-        Ok(used)
-    })?;
-    Ok(used.as_secs_f64() / gib(STREAM_SIZE))
-}
-
-/// Returns the time to compute CRC-32C, in seconds per GiB.
-fn measure_checksum() -> f64 {
-    let chunk = vec![7; 64 << 10];
-    let started = clock::now();
-    let mut sum = 0;
-    for _ in 0..STREAM_SIZE / units::count(chunk.len()) {
-        sum = crc32c::crc32c_append(sum, &chunk);
-    }
-    std::hint::black_box(sum);
-    clock::now().since(started).as_secs_f64() / gib(STREAM_SIZE)
-}
-
-/// The results of the disk measurements.
-struct Disk {
-    write_mib_per_second: f64,
-    write_cpu_s_per_gib: f64,
-    /// The latency of overwriting 4 KiB and syncing.
-    synced_write: Percentiles,
-}
-
-/// Measures writes that bypass the page cache.
-fn measure_disk(directory: &Path) -> Result<Disk, Error> {
-    let direct = i32::try_from(OFlags::DIRECT.bits()).unwrap_or_default();
-    let scratch = Scratch::create(directory, direct)?;
-    let failed = Error::file("write", &scratch.path);
-    let memory = vec![7; CHUNK_SIZE + ALIGNMENT];
-    let start = memory.as_ptr().align_offset(ALIGNMENT);
-    let chunk = memory
-        .get(start..start + CHUNK_SIZE)
-        .expect("the buffer has room for alignment");
-    let write_all = || -> Result<(), Error> {
-        for at in (0..FILE_SIZE).step_by(CHUNK_SIZE) {
-            scratch.file.write_all_at(chunk, at).map_err(failed)?;
-        }
-        scratch.file.sync_data().map_err(failed)
-    };
-    // The first pass allocates the blocks and is not measured.
-    write_all()?;
-    let (started, before) = (clock::now(), thread_cpu_time()?);
-    write_all()?;
-    let used = thread_cpu_time()?.saturating_sub(before);
-    let elapsed = clock::now().since(started);
-    let mut latencies = Latencies::new();
-    for index in 0..SYNCS {
-        let started = clock::now();
-        let at = index * units::count(SYNC_SIZE);
-        let written = scratch.file.write_all_at(&chunk[..SYNC_SIZE], at);
-        written.map_err(failed)?;
-        scratch.file.sync_data().map_err(failed)?;
-        latencies.record(clock::now().since(started));
-    }
-    Ok(Disk {
-        write_mib_per_second: gib(FILE_SIZE) * 1024.0 / elapsed.as_secs_f64(),
-        write_cpu_s_per_gib: used.as_secs_f64() / gib(FILE_SIZE),
-        synced_write: latencies.percentiles(),
-    })
-}
-
-/// A temporary file that is deleted on drop.
-struct Scratch {
-    path: PathBuf,
-    file: File,
-}
-
-impl Scratch {
-    fn create(directory: &Path, flags: i32) -> Result<Self, Error> {
-        let path = directory.join(format!("riverrun-bench-floor-{}", std::process::id()));
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .custom_flags(flags)
-            .open(&path);
-        let file = file.map_err(Error::file("write", &path))?;
-        Ok(Self { path, file })
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // A leftover file is harmless, and its name shows where it came from.
-        drop(fs::remove_file(&self.path));
-    }
-}
-
-fn socket_pair() -> Result<(TcpStream, TcpStream), Error> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let client = TcpStream::connect(listener.local_addr()?)?;
-    let (server, _) = listener.accept()?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    Ok((client, server))
-}
-
-/// Returns this thread's CPU time. It is the first field of `schedstat`, in nanoseconds (see the
-/// kernel's Documentation/scheduler/sched-stats).
-fn thread_cpu_time() -> Result<Duration, Error> {
-    let nanos = |text: &str| text.split_whitespace().next()?.parse().ok();
-    usage::parsed("/proc/thread-self/schedstat", nanos).map(Duration::from_nanos)
 }
 
 /// Converts seconds per GiB to GiB per second.
@@ -469,6 +272,8 @@ mod tests {
             direct_write_s_per_gib: 0.05,
             direct_write_mib_per_second: 1000.0,
             synced_write: percentiles(90.0),
+            produce_s_per_gib: 0.5,
+            unbatched_us_per_request: 8.0,
         }
     }
 
