@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use record::Compression;
 use serde::Serialize;
 use types::Monotonic;
 use wire::api::ApiKey;
@@ -143,10 +144,6 @@ impl Job<'_> {
     ) -> Result<Outcome, Error> {
         let workload = self.workload;
         let (shape, full) = self.batch_shape()?;
-        let payload = match self.preset.and_then(|it| it.filler) {
-            Some(byte) => Payload::Fixed(vec![byte; shape.value_size]),
-            None => Payload::of(workload)?,
-        };
         let thread_count = self
             .preset
             .map_or_else(threads::cores, |it| it.threads)
@@ -167,7 +164,7 @@ impl Job<'_> {
         let flows = self.flows(full, usual, &identities);
         let routes = self.initial_routes(&flows, thread_count)?;
         let sizes = (usual, if workload.adaptive { full } else { usual });
-        let template = BatchTemplate::new(shape, sizes, &payload, workload.compression)?;
+        let template = self.template(shape, sizes)?;
         let timing = self.timing(full, flows.len());
         let (mode, window) = (timing.mode, timing.window);
         let drain = self.preset.map_or(DRAIN_TIMEOUT, |_| FOREVER);
@@ -225,6 +222,20 @@ impl Job<'_> {
             None => BatchTemplate::batch_records(shape, batch_size)?,
         };
         Ok((shape, full))
+    }
+
+    /// Builds the batch that senders patch. `sizes` are its usual and its highest record count.
+    fn template(&self, shape: RecordShape, sizes: (u64, u64)) -> Result<BatchTemplate, Error> {
+        let workload = self.workload;
+        let payload = match self.preset.and_then(|it| it.filler) {
+            Some(byte) => Payload::Fixed(vec![byte; shape.value_size]),
+            None => Payload::of(workload)?,
+        };
+        let mut template = BatchTemplate::new(shape, sizes, &payload, workload.compression)?;
+        if workload.subscriptions == 0 && workload.compression != Compression::None {
+            template.omit_stamps();
+        }
+        Ok(template)
     }
 
     /// Creates the sender threads' state, and the connector that serves them.

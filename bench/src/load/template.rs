@@ -94,6 +94,8 @@ pub(crate) struct BatchTemplate {
     suffix_crc: SuffixCrc,
     compression: Compression,
     compressed: Vec<u8>,
+    /// The number of records in `compressed`.
+    compressed_records: u64,
 }
 
 /// The precomputed checksum of the part of a batch that never changes. Without keys, only the
@@ -187,7 +189,14 @@ impl BatchTemplate {
             keys_at,
             compression,
             compressed: Vec::new(),
+            compressed_records: 0,
         })
+    }
+
+    /// Leaves out the stamps, which only consumers read. Batches without keys are then compressed
+    /// only once, so that the generator does not take the broker's CPU time.
+    pub(crate) fn omit_stamps(&mut self) {
+        self.stamp_at = None;
     }
 
     /// Returns the uncompressed size of a batch of `records` records.
@@ -216,7 +225,11 @@ impl BatchTemplate {
         bytes[RECORD_COUNT_AT].copy_from_slice(&count.to_be_bytes());
         let is_compressed = self.compression != Compression::None;
         let bytes = if is_compressed {
-            self.compressed = compress(bytes, self.compression)?;
+            let is_constant = self.stamp_at.is_none() && self.keys_at.is_empty();
+            if !is_constant || self.compressed_records != contents.records {
+                self.compressed = compress(bytes, self.compression)?;
+                self.compressed_records = contents.records;
+            }
             &mut self.compressed[..]
         } else {
             bytes
@@ -438,6 +451,29 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn compressed_batches_without_stamps_follow_the_record_count() {
+        let shape = RecordShape {
+            value_size: 100,
+            keyed: false,
+        };
+        let mut template =
+            BatchTemplate::new(shape, (3, 9), &Payload::NOISE, Compression::Lz4).unwrap();
+        template.omit_stamps();
+        for (records, now) in [(3, 1), (3, 2), (9, 3), (3, 4)] {
+            let contents = Contents {
+                now: TimestampMs(now),
+                ..contents(records)
+            };
+            let batch = Batch::parse(template.batch(contents, [].iter()).unwrap()).unwrap();
+            batch.check_crc().unwrap();
+            assert_eq!(batch.header().base_timestamp(), TimestampMs(now));
+            let body = record::decompress(&batch, record::DECOMPRESSED_SIZE_MAX).unwrap();
+            let read = Records::new(batch.header(), &body).flatten();
+            assert_eq!(units::count(read.count()), records);
         }
     }
 
