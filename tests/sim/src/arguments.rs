@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn a_workload_takes_an_optional_seed() {
         let work = |seed| Task::Work {
-            scenario: Scenario::FetchBatches,
+            scenario: "fetch-batches".parse().unwrap(),
             seed,
         };
         assert_eq!(parsed("--work fetch-batches"), work(0));

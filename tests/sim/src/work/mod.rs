@@ -1,4 +1,4 @@
-//! Fixed workloads for counting the instructions that a node executes.
+//! Fixed workloads for counting the instructions that nodes execute.
 //!
 //! The real broker runs on the simulated machine, without faults and with constant disk and network
 //! latencies. Requests are encoded before the measurement, and responses are checked after it.
@@ -13,7 +13,9 @@
 //! ready tasks run, so several seeds show how much the count depends on scheduling.
 
 mod counted;
+mod nodes;
 mod pipeline;
+mod requests;
 mod scenario;
 
 pub(crate) use scenario::Scenario;

@@ -15,6 +15,9 @@ use wire::Call;
 /// The backoff between attempts to connect to a node that is not listening yet.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(5);
 
+/// The time that a fetch gets to start waiting.
+const TURN_TIME: Duration = Duration::from_millis(2);
+
 /// The reason why a scenario failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failed {
@@ -121,6 +124,25 @@ pub(super) async fn send_all(pipelines: &mut [Pipeline], in_flight: usize) -> Re
                 let response = pipeline.read().await?;
                 pipeline.responses.push(response);
             }
+        }
+    }
+    Ok(())
+}
+
+/// Sends all prepared requests in pairs. Each fetch is already waiting when its batch is produced.
+pub(super) async fn take_turns(
+    consumer: &mut Pipeline,
+    producer: &mut Pipeline,
+) -> Result<(), Failed> {
+    while let Some(fetch) = consumer.prepared.pop_front()
+        && let Some(produce) = producer.prepared.pop_front()
+    {
+        consumer.write(fetch).await?;
+        runtime::sleep(TURN_TIME).await;
+        producer.write(produce).await?;
+        for pipeline in [&mut *producer, &mut *consumer] {
+            let response = pipeline.read().await?;
+            pipeline.responses.push(response);
         }
     }
     Ok(())

@@ -1,44 +1,55 @@
-//! The scenarios and the node that they run on.
+//! The scenarios.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use broker::config::NodeConfig;
-use broker::node::{Plan, run_shard};
 use bytes::Bytes;
-use client::admin::{self, Committed, NewTopic};
-use record::{BatchBuilder, Compression, NewRecord};
-use runtime::sim::{DiskPlan, NetworkPlan, Simulation};
-use types::{Offset, TimestampMs, TopicId};
-use wire::messages::{fetch, offset_commit, produce};
+use record::Compression;
+use runtime::sim::Simulation;
+use types::TopicId;
 
 use super::counted::counted;
-use super::pipeline::{Failed, Pipeline, send_all};
-use crate::history::{RecordId, StreamId};
-use crate::payload;
+use super::nodes;
+use super::pipeline::{Failed, Pipeline, send_all, take_turns};
+use super::requests::{self, Api, PartitionKey};
 
-const TOPIC: &str = "work";
-const GROUP: &str = "workers";
-
-/// The time that the node gets to finish background work from the preparation, such as writing
+/// The time that the nodes get to finish background work from the preparation, such as writing
 /// segments.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
+/// The size limit of a waiting fetch, which is the default of Kafka's consumer for a partition.
+const CONSUMER_FETCH_SIZE: usize = 1 << 20;
+
 /// A workload that is identical in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scenario {
-    /// Produces 64 KiB batches over one connection, with five requests in flight.
-    ProduceBatches,
-    /// Produces one record per request over 16 connections.
-    ProduceSingles,
-    /// Fetches 64 KiB batches, one per request.
-    FetchBatches,
-    /// Commits offsets over 16 connections.
-    CommitOffsets,
+pub(crate) struct Scenario {
+    name: &'static str,
+    load: Load,
+    nodes: i32,
+    shards: u16,
+    partitions: usize,
+    in_flight: usize,
+    /// The number of requests per connection.
+    requests: usize,
+    /// The number of records per batch.
+    records: u32,
+    record_size: usize,
+    compression: Compression,
+}
+
+/// The requests of a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Load {
+    /// Each partition has a connection that produces to it.
+    Produce,
+    /// One connection reads the only partition, one batch per request.
+    Fetch,
+    /// Each partition has a connection that commits its offsets.
+    Commit,
+    /// A consumer waits on all partitions, and a producer writes to one after the other.
+    Wait,
 }
 
 /// The result of a successful scenario.
@@ -48,260 +59,169 @@ pub(crate) struct Done {
     virtual_time: Duration,
 }
 
-/// The parameters of a scenario.
-struct Shape {
-    connections: usize,
-    in_flight: usize,
-    /// The number of requests per connection.
-    requests: i64,
-    /// The number of records per batch.
-    records: u32,
-    record_size: usize,
-}
+/// Batches of 64 KiB over one connection.
+const BATCHES: Scenario = Scenario {
+    name: "produce-batches",
+    load: Load::Produce,
+    nodes: 1,
+    shards: 1,
+    partitions: 1,
+    in_flight: 5,
+    requests: 200,
+    records: 63,
+    record_size: 1024,
+    compression: Compression::None,
+};
+
+/// One record per request over 16 connections.
+const SINGLES: Scenario = Scenario {
+    name: "produce-singles",
+    partitions: 16,
+    in_flight: 1,
+    requests: 60,
+    records: 1,
+    record_size: 100,
+    ..BATCHES
+};
+
+/// Batches of 4 KiB before compression.
+const LZ4: Scenario = Scenario {
+    name: "produce-lz4",
+    records: 16,
+    record_size: 240,
+    compression: Compression::Lz4,
+    ..BATCHES
+};
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::ProduceBatches,
-        Self::ProduceSingles,
-        Self::FetchBatches,
-        Self::CommitOffsets,
+    pub(crate) const ALL: [Self; 8] = [
+        BATCHES,
+        SINGLES,
+        LZ4,
+        Self {
+            name: "produce-zstd",
+            compression: Compression::Zstd,
+            ..LZ4
+        },
+        Self {
+            name: "replicate-singles",
+            nodes: 3,
+            requests: 30,
+            record_size: 1024,
+            ..SINGLES
+        },
+        Self {
+            name: "fetch-batches",
+            load: Load::Fetch,
+            in_flight: 1,
+            ..BATCHES
+        },
+        Self {
+            name: "fetch-waiting",
+            load: Load::Wait,
+            shards: 8,
+            partitions: 64,
+            requests: 192,
+            ..SINGLES
+        },
+        Self {
+            name: "commit-offsets",
+            load: Load::Commit,
+            ..SINGLES
+        },
     ];
 
-    const fn shape(self) -> Shape {
-        let (connections, in_flight, requests) = match self {
-            Self::ProduceBatches => (1, 5, 200),
-            Self::FetchBatches => (1, 1, 200),
-            Self::ProduceSingles | Self::CommitOffsets => (16, 1, 60),
-        };
-        let (records, record_size) = match self {
-            Self::ProduceBatches | Self::FetchBatches => (63, 1024),
-            Self::ProduceSingles | Self::CommitOffsets => (1, 100),
-        };
-        Shape {
-            connections,
-            in_flight,
-            requests,
-            records,
-            record_size,
-        }
-    }
-
-    /// Runs the scenario on a new node.
+    /// Runs the scenario on new nodes.
     pub(crate) fn run(self, seed: u64) -> Result<Done, Failed> {
         let simulation = Simulation::new(seed);
-        let address = start_node(&simulation);
-        let shape = self.shape();
-        let mut pipelines = simulation.block_on(self.prepare(address, &shape))?;
+        let address = nodes::start(&simulation, self.nodes, self.shards);
+        let mut pipelines = simulation.block_on(self.prepare(address))?;
         simulation.run_for(SETTLE_TIME);
         let start = simulation.now();
-        counted(&simulation, send_all(&mut pipelines, shape.in_flight))?;
+        match (self.load, &mut pipelines[..]) {
+            (Load::Wait, [producer, consumer]) => {
+                counted(&simulation, take_turns(consumer, producer))?;
+            }
+            (_, all) => counted(&simulation, send_all(all, self.in_flight))?,
+        }
         let virtual_time = simulation.now().since(start);
-        let mut requests = 0;
-        for pipeline in &mut pipelines {
-            requests += self.check(pipeline)?;
+        for (api, pipeline) in self.connections().into_iter().zip(&mut pipelines) {
+            api.check(pipeline, self.requests)?;
         }
         Ok(Done {
-            requests,
+            requests: self.requests * pipelines.len(),
             virtual_time,
         })
     }
 
+    /// Returns the kind of the requests on each connection.
+    fn connections(self) -> Vec<Api> {
+        match self.load {
+            Load::Produce => vec![Api::Produce; self.partitions],
+            Load::Fetch => vec![Api::Fetch],
+            Load::Commit => vec![Api::Commit; self.partitions],
+            Load::Wait => vec![Api::Produce, Api::Fetch],
+        }
+    }
+
     /// Opens the connections and encodes all requests.
-    async fn prepare(self, address: SocketAddr, shape: &Shape) -> Result<Vec<Pipeline>, Failed> {
+    async fn prepare(self, address: SocketAddr) -> Result<Vec<Pipeline>, Failed> {
         let mut pipelines = Vec::new();
-        for _ in 0..shape.connections {
+        for _ in self.connections() {
             pipelines.push(Pipeline::open(address).await?);
         }
-        let partitions = i32::try_from(shape.connections).unwrap_or(i32::MAX);
-        let id = create_topic(&mut pipelines[0], partitions).await?;
-        let batch = batch(shape);
-        for (partition, pipeline) in (0..).zip(&mut pipelines) {
-            let key = PartitionKey { id, partition };
-            for number in 0..shape.requests {
-                match self {
-                    Self::ProduceBatches | Self::ProduceSingles | Self::FetchBatches => {
-                        pipeline.prepare(&key.produce(&batch))?;
-                    }
-                    Self::CommitOffsets => pipeline.prepare(&key.commit(number))?,
+        let id = requests::create_topic(&mut pipelines[0], self.partitions, self.nodes).await?;
+        let batch = requests::batch(self.compression, self.records, self.record_size);
+        match self.load {
+            Load::Produce => self.prepare_batches(&mut pipelines, id, &batch)?,
+            Load::Fetch => {
+                self.prepare_batches(&mut pipelines, id, &batch)?;
+                send_all(&mut pipelines, self.in_flight).await?;
+                Api::Produce.check(&mut pipelines[0], self.requests)?;
+                for number in (0..).take(self.requests) {
+                    let offset = number * i64::from(self.records);
+                    pipelines[0].prepare(&requests::fetch(id, &[offset], batch.len()))?;
                 }
             }
-        }
-        match self {
-            Self::ProduceBatches | Self::ProduceSingles => {}
-            Self::FetchBatches => {
-                send_all(&mut pipelines, shape.in_flight).await?;
+            Load::Commit => {
                 for (partition, pipeline) in (0..).zip(&mut pipelines) {
-                    Self::ProduceBatches.check(pipeline)?;
-                    let key = PartitionKey { id, partition };
-                    for number in 0..shape.requests {
-                        let offset = number * i64::from(shape.records);
-                        pipeline.prepare(&key.fetch(offset, batch.len()))?;
+                    for offset in (0..).take(self.requests) {
+                        pipeline.prepare(&PartitionKey { id, partition }.commit(offset))?;
                     }
                 }
+                requests::wait_for_coordinator(address, id).await?;
             }
-            Self::CommitOffsets => wait_for_coordinator(address, id).await?,
+            Load::Wait => {
+                let mut ends = vec![0; self.partitions];
+                let turns = (0..self.partitions).zip(0..).cycle();
+                for (index, partition) in turns.take(self.requests) {
+                    pipelines[0].prepare(&PartitionKey { id, partition }.produce(&batch))?;
+                    pipelines[1].prepare(&requests::fetch(id, &ends, CONSUMER_FETCH_SIZE))?;
+                    ends[index] += i64::from(self.records);
+                }
+            }
         }
         Ok(pipelines)
     }
 
-    /// Checks the responses of a connection and returns their number.
-    fn check(self, pipeline: &mut Pipeline) -> Result<usize, Failed> {
-        let codes: Vec<i16> = match self {
-            Self::ProduceBatches | Self::ProduceSingles => {
-                let responses = pipeline.responses::<produce::Request>()?.into_iter();
-                let topics = responses.flat_map(|response| response.responses);
-                let partitions = topics.flat_map(|topic| topic.partition_responses);
-                partitions.map(|partition| partition.error_code).collect()
+    fn prepare_batches(
+        self,
+        pipelines: &mut [Pipeline],
+        id: TopicId,
+        batch: &Bytes,
+    ) -> Result<(), Failed> {
+        for (partition, pipeline) in (0..).zip(pipelines) {
+            for _ in 0..self.requests {
+                pipeline.prepare(&PartitionKey { id, partition }.produce(batch))?;
             }
-            Self::FetchBatches => {
-                let responses = pipeline.responses::<fetch::Request>()?.into_iter();
-                let topics = responses.flat_map(|response| response.responses);
-                let partitions = topics.flat_map(|topic| topic.partitions);
-                let has_records = |it: &fetch::PartitionResponse| {
-                    it.error_code != 0 || it.records.as_ref().is_some_and(|all| !all.is_empty())
-                };
-                let partitions = partitions.filter(has_records);
-                partitions.map(|partition| partition.error_code).collect()
-            }
-            Self::CommitOffsets => {
-                let responses = pipeline.responses::<offset_commit::Request>()?.into_iter();
-                let topics = responses.flat_map(|response| response.topics);
-                let partitions = topics.flat_map(|topic| topic.partitions);
-                partitions.map(|partition| partition.error_code).collect()
-            }
-        };
-        if let Some(&code) = codes.iter().find(|code| **code != 0) {
-            return Err(Failed::ErrorResponse(code));
         }
-        let want = usize::try_from(self.shape().requests).unwrap_or(usize::MAX);
-        let got = codes.len();
-        if got == want {
-            Ok(got)
-        } else {
-            Err(Failed::Count { got, want })
-        }
+        Ok(())
     }
-}
-
-struct PartitionKey {
-    id: TopicId,
-    partition: i32,
-}
-
-impl PartitionKey {
-    fn produce(&self, batch: &Bytes) -> produce::Request {
-        produce::Request {
-            transactional_id: None,
-            acks: -1,
-            timeout_ms: 5_000,
-            topic_data: vec![produce::TopicData {
-                name: TOPIC.to_owned(),
-                topic_id: self.id,
-                partition_data: vec![produce::PartitionData {
-                    index: self.partition,
-                    records: Some(batch.clone()),
-                }],
-            }],
-        }
-    }
-
-    /// Builds a request for one batch.
-    fn fetch(&self, offset: i64, size: usize) -> fetch::Request {
-        let size = i32::try_from(size).unwrap_or(i32::MAX);
-        fetch::Request {
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes: size,
-            topics: vec![fetch::Topic {
-                topic: TOPIC.to_owned(),
-                topic_id: self.id,
-                partitions: vec![fetch::Partition {
-                    partition: self.partition,
-                    fetch_offset: offset,
-                    partition_max_bytes: size,
-                    ..fetch::Partition::default()
-                }],
-            }],
-            ..fetch::Request::default()
-        }
-    }
-
-    fn commit(&self, offset: i64) -> offset_commit::Request {
-        let offset = Offset::new(offset).unwrap_or(Offset::ZERO);
-        let key = (TOPIC.to_owned(), self.partition);
-        let offsets = BTreeMap::from([(key, Committed::at(offset))]);
-        let mut request = admin::commit_offsets(GROUP, &offsets);
-        for topic in &mut request.topics {
-            topic.topic_id = self.id;
-        }
-        request
-    }
-}
-
-async fn create_topic(pipeline: &mut Pipeline, partitions: i32) -> Result<TopicId, Failed> {
-    let topic = NewTopic {
-        name: TOPIC.to_owned(),
-        partitions: Some(partitions),
-        replication: None,
-        configs: BTreeMap::new(),
-    };
-    let request = admin::create_topics(&[topic], Duration::from_secs(5));
-    let response = pipeline.call(&request).await?;
-    let topic = response.topics.first();
-    let (code, id) = topic.map_or((-1, TopicId::ZERO), |it| (it.error_code, it.topic_id));
-    if code == 0 {
-        Ok(id)
-    } else {
-        Err(Failed::ErrorResponse(code))
-    }
-}
-
-/// Commits over a separate connection until the group's coordinator is available.
-async fn wait_for_coordinator(address: SocketAddr, id: TopicId) -> Result<(), Failed> {
-    let mut pipeline = Pipeline::open(address).await?;
-    let key = PartitionKey { id, partition: 0 };
-    loop {
-        pipeline
-            .call(&admin::find_coordinator(GROUP, i16::MAX))
-            .await?;
-        let response = pipeline.call(&key.commit(0)).await?;
-        let has_failed = admin::offsets_committed(response)
-            .into_iter()
-            .any(|(_, result)| result.is_err());
-        if !has_failed {
-            return Ok(());
-        }
-        runtime::sleep(Duration::from_millis(10)).await;
-    }
-}
-
-fn batch(shape: &Shape) -> Bytes {
-    let mut builder = BatchBuilder::new(Compression::None);
-    for number in 0..shape.records {
-        let record = RecordId {
-            stream: StreamId(0),
-            number,
-        };
-        let value = payload::value(record, shape.record_size);
-        let pushed = builder.push(&NewRecord {
-            timestamp: TimestampMs(0),
-            key: None,
-            value: Some(&value),
-            headers: &[],
-        });
-        pushed.expect("the records fit in a batch");
-    }
-    builder.build().expect("the batch has records")
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::ProduceBatches => "produce-batches",
-            Self::ProduceSingles => "produce-singles",
-            Self::FetchBatches => "fetch-batches",
-            Self::CommitOffsets => "commit-offsets",
-        })
+        f.write_str(self.name)
     }
 }
 
@@ -310,7 +230,7 @@ impl FromStr for Scenario {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut all = Self::ALL.into_iter();
-        all.find(|scenario| scenario.to_string() == text).ok_or(())
+        all.find(|scenario| scenario.name == text).ok_or(())
     }
 }
 
@@ -319,46 +239,6 @@ impl fmt::Display for Done {
         let virtual_ms = self.virtual_time.as_secs_f64() * 1e3;
         write!(f, "{} requests in {virtual_ms:.1} ms", self.requests)
     }
-}
-
-const PORT: u16 = 9092;
-
-/// The fixed latencies of a disk operation, a sync and the network.
-const DISK_LATENCY: Duration = Duration::from_micros(100);
-const SYNC_LATENCY: Duration = Duration::from_micros(200);
-const NETWORK_LATENCY: Duration = Duration::from_micros(20);
-
-/// Starts a node with one shard and an empty disk, on a machine with constant latencies. Returns
-/// its address.
-fn start_node(simulation: &Simulation) -> SocketAddr {
-    simulation.set_network(NetworkPlan {
-        latency: (NETWORK_LATENCY, NETWORK_LATENCY),
-        ..NetworkPlan::default()
-    });
-    let config = NodeConfig::parse("", &["data.dir=/data"]).expect("the setting is valid");
-    let plan = Arc::new(Plan {
-        cluster: None,
-        config: Arc::new(config),
-        listen: vec![([0, 0, 0, 0], PORT).into()],
-        admin: None,
-        announce: Box::new(|_| ()),
-        // The simulator does not use the console.
-        console_files: &[],
-        serve_console: Box::new(drop),
-        heartbeat: None,
-        failure: Mutex::default(),
-        log_lines_lost: Arc::default(),
-        audit_backlog: Arc::default(),
-    });
-    let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
-    let node = simulation.spawn_node("broker", 1, main);
-    node.set_disk(DiskPlan {
-        latency: (DISK_LATENCY, DISK_LATENCY),
-        sync_latency: (SYNC_LATENCY, SYNC_LATENCY),
-        slow_permille: 0,
-        ..DiskPlan::default()
-    });
-    node.address(PORT)
 }
 
 #[cfg(test)]
@@ -370,10 +250,16 @@ mod tests {
         for scenario in Scenario::ALL {
             assert_eq!(scenario.to_string().parse(), Ok(scenario));
             let done = scenario.run(1).unwrap();
-            let shape = scenario.shape();
-            let requests = usize::try_from(shape.requests).unwrap() * shape.connections;
-            assert_eq!(done.requests, requests, "{scenario}");
             assert_eq!(scenario.run(1).unwrap(), done, "{scenario}");
+        }
+    }
+
+    #[test]
+    fn every_scenario_is_counted() {
+        let file = include_str!("../../../../perf/scenarios.toml");
+        for scenario in Scenario::ALL {
+            let arguments = format!("\"--work\", \"{scenario}\"");
+            assert!(file.contains(&arguments), "{scenario}");
         }
     }
 }
