@@ -100,6 +100,15 @@ pub(super) fn record_poll() {
     });
 }
 
+/// Records that a task is being dropped on this shard.
+pub(super) fn record_drop() {
+    CONTEXT.with(|context| {
+        if let Some(context) = context.get() {
+            context.turn.record_drop();
+        }
+    });
+}
+
 /// Records that this thread's executor has stopped.
 pub(super) fn record_end() {
     ENDED.set(true);

@@ -8,7 +8,7 @@
 //! | A due preemption timer loses a wake-up, so it is set to an hour and no queue requests low latency. | `shard` |
 //! | A shard that still loses a wake-up is woken within seconds, and stalls are counted. | `watchdog` |
 //! | `yield_now` does not poll I/O, but reading an always-ready eventfd does. | `io_polls`, `reactor` |
-//! | A reactor wake-up costs 45 us, so a busy shard sleeps on its own epoll instance. | `pump`, `timers` |
+//! | A reactor wake-up costs 45 us, so a shard sleeps on its own epoll instance. | `pump`, `timers` |
 //! | glommio's rings cost the same for each read and write, so the shard has its own ring. | `disk` |
 //! | Writes from glommio's memory pin it page by page, so the shard uses its own huge pages. | `arena` |
 //! | A commit round's writes queue behind reads in the disk, so cold reads are small and few. | `send_file`, `cold_limits` |

@@ -1,18 +1,21 @@
 //! The pump: the task that polls all of a shard's I/O, and sleeps when the shard is idle.
 //!
 //! ```text
-//!   collect ──events──► yield within the queue ──► collect …
-//!      └──no events, or ran too long──► let every queue run ──not idle──► collect …
-//!                                                   └──idle──► sleep ──► collect …
+//!   collect ──tasks are runnable──► yield within the queue ──► collect …
+//!      └──none, or ran too long──► let every queue run ──not idle──► poll sockets ──► collect …
+//!                                                 └──idle──► sleep ──► collect …
 //! ```
+//!
+//! Collecting from the mesh, the disk ring, the helper threads and the timers needs no system call
+//! unless there is an event. Sockets do, so a shard that is about to sleep leaves them to its sleep.
 //!
 //! The pump sleeps in one `epoll_pwait2` on the sockets, the disk ring and the doorbell, in the
 //! middle of glommio's turn. A wake-up then costs a few microseconds, compared with 45 us through
 //! glommio's reactor.
 //!
-//! While an operation depends on the reactor, or after [`SLEEP_MAX`] without events, the shard
-//! sleeps in the reactor instead, which polls the epoll instance through its ring. An event source
-//! that the pump does not know about is therefore delayed by at most [`SLEEP_MAX`].
+//! Only while an operation depends on the reactor does the shard sleep there, and the reactor then
+//! polls the epoll instance through its ring. An event source that the pump does not know about is
+//! delayed until the shard next runs the reactor, which the watchdog ensures within seconds.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -31,22 +34,26 @@ use super::disk::DiskRing;
 use super::file_threads::FileThreads;
 use super::io_polls::IoPolls;
 use super::load::{Gauge, Load};
+use super::mesh::Mailbox;
 use super::poller::{EpollWait, Poller};
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
 use super::timers::Timers;
 use super::turn::{TURN_MAX, Turn};
 
-/// Sockets are not polled again within this interval. If the shard goes idle, the sleep picks up
-/// new events anyway, which saves a system call.
+/// A busy shard does not poll its sockets again within this interval.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
 
-/// The maximum duration of a sleep outside the reactor.
-const SLEEP_MAX: Duration = Duration::from_millis(10);
+/// The timeout of a sleep when there is no timer.
+const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// Spawns the shard's pump, and a barrier task in every other queue for detecting idleness. They
 /// run until the returned tasks are dropped.
-pub(super) fn start(context: &ShardContext, load: Arc<Load>) -> Vec<glommio::Task<()>> {
+pub(super) fn start(
+    context: &ShardContext,
+    mesh: Rc<dyn Mailbox>,
+    load: Arc<Load>,
+) -> Vec<glommio::Task<()>> {
     let [latency, throughput, background] = context.queues;
     let barrier = Rc::new(QueueBarrier::default());
     let others = [TaskQueueHandle::default(), throughput, background];
@@ -67,6 +74,7 @@ pub(super) fn start(context: &ShardContext, load: Arc<Load>) -> Vec<glommio::Tas
         files: Rc::clone(&context.files),
         timers: Rc::clone(&context.timers),
         reactor: Rc::clone(&context.reactor),
+        mesh,
         gauge: Gauge::new(load),
         barrier,
     };
@@ -85,6 +93,7 @@ struct Pump {
     files: Rc<FileThreads>,
     timers: Rc<Timers>,
     reactor: Rc<Reactor>,
+    mesh: Rc<dyn Mailbox>,
     gauge: Gauge,
     barrier: Rc<QueueBarrier>,
 }
@@ -93,26 +102,29 @@ impl Pump {
     /// Polls I/O for all tasks until the shard stops.
     async fn run(self) {
         let mut epoll_wait = EpollWait::default();
-        let mut slept = SleepOutcome::default();
         // The time for which only the pump's queue has been running.
         let mut queue_time = Duration::ZERO;
         // The time at which the sockets were last polled.
         let mut polled_at = Monotonic::ZERO;
+        let mut sockets = Sockets::Due;
+        let mut polls = self.turn.polls();
         loop {
             self.turn.refresh();
             queue_time += self.turn.next();
             let now = self.turn.began();
             self.gauge.sample(now);
             let is_awaited = self.io_polls.is_awaited();
-            // Events that ended a sleep have already been collected.
-            let mut sockets = slept.found.take();
-            if sockets.is_none() && (is_awaited || now.since(polled_at) >= POLL_INTERVAL_MIN) {
-                sockets = Some(self.poller.collect());
-            }
-            if sockets.is_some() {
+            let is_old = now.since(polled_at) >= POLL_INTERVAL_MIN;
+            let events = match std::mem::replace(&mut sockets, Sockets::Deferred) {
+                Sockets::Polled(events) => Some(events),
+                Sockets::Due if is_old => Some(self.poller.collect()),
+                Sockets::Due | Sockets::Deferred => is_awaited.then(|| self.poller.collect()),
+            };
+            if events.is_some() {
                 polled_at = now;
             }
-            let found = sockets.unwrap_or(0)
+            let found = events.unwrap_or(0)
+                + self.mesh.collect()
                 + self.disk.collect()
                 + self.files.collect()
                 + self.timers.fire(now);
@@ -120,15 +132,18 @@ impl Pump {
                 self.pass_reactor().await;
             }
             self.io_polls.complete();
-            if (found > 0 || is_awaited) && queue_time <= TURN_MAX {
+            // A task that has run may have woken others, and a yield is cheaper than the barrier.
+            let has_run = std::mem::replace(&mut polls, self.turn.polls()) != self.turn.polls();
+            if (found > 0 || is_awaited || has_run) && queue_time <= TURN_MAX {
                 yield_in_queue().await;
                 continue;
             }
             queue_time = Duration::ZERO;
-            if self.is_reactor_due(now) && !slept.timed_out {
+            sockets = Sockets::Due;
+            if self.is_reactor_due(now) {
                 self.pass_reactor().await;
             } else if self.is_idle().await {
-                slept = self.sleep(&mut epoll_wait, slept.timed_out).await;
+                sockets = self.sleep(&mut epoll_wait).await;
             }
         }
     }
@@ -142,7 +157,7 @@ impl Pump {
         self.turn.record_reactor_run();
     }
 
-    /// Lets every queue drain, and returns whether no task ran.
+    /// Lets every queue drain, and returns whether no task ran or was dropped.
     async fn is_idle(&self) -> bool {
         let polls = self.turn.polls();
         self.barrier.wait().await;
@@ -150,16 +165,15 @@ impl Pump {
     }
 
     /// Sleeps until an event arrives, a timer is due, or the pump is woken.
-    async fn sleep(&self, epoll_wait: &mut EpollWait, in_reactor: bool) -> SleepOutcome {
+    async fn sleep(&self, epoll_wait: &mut EpollWait) -> Sockets {
+        let Some(_asleep) = self.mesh.doorbell().fall_asleep() else {
+            return Sockets::Due;
+        };
         let wait = self.timers.earliest().map(|at| at.since(clock::now()));
-        if !self.reactor.is_needed() && !in_reactor {
-            let timeout = wait.map_or(SLEEP_MAX, |wait| wait.min(SLEEP_MAX));
-            let woken = self.poller.sleep(timeout);
+        if !self.reactor.is_needed() {
+            let events = self.poller.sleep(wait.unwrap_or(SLEEP_MAX));
             self.turn.restart();
-            return SleepOutcome {
-                found: woken,
-                timed_out: woken == Some(0) && timeout == SLEEP_MAX,
-            };
+            return events.map_or(Sockets::Due, Sockets::Polled);
         }
         let mut timer = pin!(async {
             match wait {
@@ -178,18 +192,19 @@ impl Pump {
             }
         })
         .await;
-        SleepOutcome::default()
+        Sockets::Polled(self.poller.collect())
     }
 }
 
-/// The outcome of a sleep.
-#[derive(Debug, Default)]
-struct SleepOutcome {
-    /// The number of ready descriptors, whose tasks have been woken. `None` if the sleep did not
-    /// collect events.
-    found: Option<usize>,
-    /// The sleep lasted [`SLEEP_MAX`] without an event, so the next one happens in the reactor.
-    timed_out: bool,
+/// Whether the pump's next iteration polls the sockets. It always does for a task that has yielded.
+#[derive(Clone, Copy, Debug)]
+enum Sockets {
+    /// A sleep has just found this many events, and has woken their tasks.
+    Polled(usize),
+    /// The shard could not sleep.
+    Due,
+    /// The shard may be about to sleep.
+    Deferred,
 }
 
 /// Yields until every runnable task in the current queue has been polled.

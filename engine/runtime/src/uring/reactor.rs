@@ -16,9 +16,9 @@ use glommio::io::BufferedFile;
 use super::sys;
 use super::turn::TURN_MAX;
 
-/// The reactor runs at least this often even with no tracked operation, because it closes dropped
-/// files.
-const AGE_MAX: Duration = Duration::from_millis(100);
+/// A shard that is awake runs the reactor this often even with no tracked operation, to release
+/// those that were dropped. A run costs about ten system calls.
+const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The shard's interface to glommio's reactor.
 pub(super) struct Reactor {

@@ -38,13 +38,13 @@ use super::mesh::{self, Doorbell, Port};
 use super::poller::Poller;
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
-use super::task::{TaskFuture, spawn};
+use super::task::TaskFuture;
 use super::timers::Timers;
 use super::turn::Turn;
 use super::watchdog::{CHECK_INTERVAL, Heartbeat, Watchdog};
 use super::{preflight, pump, sys};
 use crate::backend;
-use crate::contract::{LaunchError, LaunchOptions, Pinning, Queue};
+use crate::contract::{LaunchError, LaunchOptions, Pinning};
 use crate::descriptors::Shortages;
 use crate::mesh::{Mesh, MeshBackend};
 
@@ -200,12 +200,10 @@ where
         executor.run(TaskFuture::new(async {
             let load = port.load();
             assemble(shard, heartbeat, &options)?.install();
-            let (mesh, mesh_pump) = context::with(|context| port.open(&context.poller))?;
-            let serving = context::with(|context| pump::start(context, load));
-            let mesh_pump = spawn(Queue::Latency, mesh_pump);
+            let mesh = context::with(|context| port.open(&context.poller))?;
+            let serving = context::with(|context| pump::start(context, mesh.mailbox(), load));
             main(Mesh(MeshBackend::Uring(mesh.clone()))).await;
-            mesh.end();
-            mesh_pump.await;
+            mesh.close();
             context::with(|context| context.disk.drain());
             // These tasks never finish, so cancel them.
             drop(serving);

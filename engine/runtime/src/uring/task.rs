@@ -57,6 +57,7 @@ impl<F: Future> Future for TaskFuture<F> {
 impl<F> Drop for TaskFuture<F> {
     fn drop(&mut self) {
         if !context::has_ended() {
+            context::record_drop();
             // SAFETY: the future is dropped only here, and is not used afterwards.
             unsafe { ManuallyDrop::drop(&mut self.0) };
         }

@@ -75,15 +75,22 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let timers = &self.timers;
+        if let Some(key) = self.key {
+            // The pump removes a timer when it is due, so the clock need not be read again.
+            let mut waiting = timers.waiting.borrow_mut();
+            let Some(waker) = waiting.get_mut(&key) else {
+                return Poll::Ready(());
+            };
+            waker.clone_from(context.waker());
+            return Poll::Pending;
+        }
         if clock::now() >= self.deadline {
             return Poll::Ready(());
         }
-        let timers = &self.timers;
         let is_earliest = timers.earliest().is_none_or(|at| self.deadline < at);
-        let key = self.key.unwrap_or_else(|| {
-            timers.created.set(timers.created.get() + 1);
-            (self.deadline, timers.created.get())
-        });
+        timers.created.set(timers.created.get() + 1);
+        let key = (self.deadline, timers.created.get());
         let waker = context.waker().clone();
         timers.waiting.borrow_mut().insert(key, waker);
         if is_earliest {

@@ -48,6 +48,11 @@ impl Turn {
         self.refresh();
     }
 
+    /// Counts as a poll, because the destructors of a cancelled task may wake other tasks.
+    pub(super) fn record_drop(&self) {
+        self.polls.set(self.polls.get() + 1);
+    }
+
     /// Returns the number of task polls so far. If it is unchanged, no task has run.
     pub(super) fn polls(&self) -> u64 {
         self.polls.get()

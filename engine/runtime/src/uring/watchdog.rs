@@ -5,7 +5,8 @@
 //!
 //! - An idle shard takes one turn and goes back to sleep. That takes tens of microseconds, or about
 //!   0.003% of a core.
-//! - A shard that glommio put to sleep with runnable tasks wakes up and runs them.
+//! - A shard that glommio put to sleep with runnable tasks wakes up and runs them. So does one with
+//!   an event that only glommio's reactor knows about.
 //! - A shard that is stuck in a task does not respond, and a warning is logged.
 
 use std::sync::atomic::{AtomicU64, Ordering};

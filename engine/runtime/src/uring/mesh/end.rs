@@ -1,9 +1,10 @@
-//! One shard's endpoint of the mesh, and the pump that delivers its requests and responses.
+//! One shard's endpoint of the mesh, and the delivery of its requests and responses.
 
 use std::cell::{Cell, RefCell};
-use std::future::{Future, poll_fn};
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError};
@@ -12,20 +13,18 @@ use std::task::{Context, Poll, Waker};
 use types::ShardId;
 
 use super::calls::{CallId, Calls, Reply};
-use super::doorbell::Doorbell;
+use super::doorbell::{Doorbell, News};
 use super::queues::Port;
 use crate::semaphore::Semaphore;
-use crate::uring::poller::{Poller, Registration};
+use crate::uring::poller::Poller;
+use crate::waiters::store_waker;
 
 impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
-    /// Opens the port on its shard. Returns the endpoint and its pump, which the shard must spawn.
-    pub(in crate::uring) fn open(
-        self,
-        poller: &Rc<Poller>,
-    ) -> io::Result<(Mesh<Q, R>, impl Future<Output = ()> + use<Q, R>)> {
+    /// Opens the port on its shard, whose pump must then poll [`Mesh::mailbox`].
+    pub(in crate::uring) fn open(self, poller: &Poller) -> io::Result<Mesh<Q, R>> {
         let own = self.doorbells.get(self.id.index());
         let own = own.expect("every shard has its doorbell");
-        let bell = Registration::new(poller, &own.bell)?;
+        poller.watch(own.eventfd())?;
         let peers = (0..).map(ShardId).zip(self.ends);
         let peers = peers.map(|(id, ends)| {
             let calls = Rc::new(RefCell::new(Calls::new()));
@@ -33,6 +32,7 @@ impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
                 port: Rc::new(ResponsePort {
                     responses: ends.responses_out,
                     doorbells: Arc::clone(&self.doorbells),
+                    from: self.id,
                     to: id,
                     own: (id == self.id).then(|| Rc::clone(&calls)),
                 }),
@@ -44,23 +44,26 @@ impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
                 calls,
                 send_lock: Semaphore::new(1),
                 space_waker: RefCell::new(None),
+                is_in_inbox: Cell::new(false),
             }
         });
-        let inner = Rc::new(Inner {
+        Ok(Mesh(Rc::new(Inner {
             id: self.id,
             doorbells: Arc::clone(&self.doorbells),
             peers: peers.collect(),
-            inbox: RefCell::new(Inbox {
-                stash: None,
-                waiting: None,
-                next: 0,
-                finished: false,
-            }),
-            ended: Cell::new(false),
-        });
-        let pump = pump(Rc::downgrade(&inner), bell);
-        Ok((Mesh(inner), pump))
+            inbox: RefCell::default(),
+            incoming_waker: RefCell::new(None),
+            is_finished: Cell::new(false),
+        })))
     }
+}
+
+/// The pump's view of its shard's endpoint.
+pub(in crate::uring) trait Mailbox {
+    /// Wakes the tasks for which peers have news, and returns the number of announcements.
+    fn collect(&self) -> usize;
+
+    fn doorbell(&self) -> &Doorbell;
 }
 
 /// One shard's endpoint of the mesh.
@@ -70,9 +73,11 @@ struct Inner<Q, R> {
     id: ShardId,
     doorbells: Arc<[Doorbell]>,
     peers: Vec<Peer<Q, R>>,
-    inbox: RefCell<Inbox<Q>>,
-    /// Set when the shard is shutting down, to stop the pump.
-    ended: Cell<bool>,
+    /// The peers that may have queued requests, in round-robin order.
+    inbox: RefCell<VecDeque<ShardId>>,
+    incoming_waker: RefCell<Option<Waker>>,
+    /// Set once `incoming` has returned `None`.
+    is_finished: Cell<bool>,
 }
 
 struct Peer<Q, R> {
@@ -86,16 +91,7 @@ struct Peer<Q, R> {
     /// Keeps callers in FIFO order while the queue is full. Only the first one waits for space.
     send_lock: Semaphore,
     space_waker: RefCell<Option<Waker>>,
-}
-
-struct Inbox<Q> {
-    /// A request that the pump dequeued while `incoming` was waiting.
-    stash: Option<(usize, CallId, Q)>,
-    waiting: Option<Waker>,
-    /// The peer whose queue is checked first, for round-robin fairness.
-    next: usize,
-    /// Set once `incoming` has returned `None`.
-    finished: bool,
+    is_in_inbox: Cell<bool>,
 }
 
 impl<Q, R> Clone for Mesh<Q, R> {
@@ -147,18 +143,15 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         let Some(id) = enqueue.await else {
             return Reply::gone();
         };
-        let reply = Reply::new(Rc::clone(&peer.calls), id);
         if to == self.0.id {
+            self.0.add_to_inbox(to);
             self.0.wake_incoming();
         } else {
-            bell.ring();
+            bell.ring(self.0.id, News::Requests);
         }
-        if bell.is_gone() {
-            // The peer may have stopped and rung the doorbell between the check above and the
-            // enqueue.
-            peer.deliver_responses(true);
-        }
-        reply
+        // If the peer has stopped since the check above, the pump has yet to collect that news, and
+        // will then fail this call too.
+        Reply::new(Rc::clone(&peer.calls), id)
     }
 
     pub(crate) async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
@@ -170,15 +163,34 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         self.0.wake_incoming();
         // Wake every pump, including this shard's, so that blocked callers see the close.
         for doorbell in &*self.0.doorbells {
-            doorbell.ring();
+            doorbell.ring(self.0.id, News::Responses);
         }
     }
 
-    /// Stops the pump after the shard's main task has returned.
-    pub(in crate::uring) fn end(&self) {
-        self.close();
-        self.0.ended.set(true);
-        self.0.bell(self.0.id).kick();
+    pub(in crate::uring) fn mailbox(&self) -> Rc<dyn Mailbox> {
+        Rc::<Inner<Q, R>>::clone(&self.0)
+    }
+}
+
+impl<Q, R> Mailbox for Inner<Q, R> {
+    fn collect(&self) -> usize {
+        let mut count = self.fill_inbox();
+        if count > 0 {
+            self.wake_incoming();
+            // Dropping the requests that arrive after the close fails them with `PeerGone`.
+            while self.is_finished.get() && self.take_request().is_some() {}
+        }
+        self.doorbell().take(News::Responses, |from| {
+            let (peer, bell) = (self.peer(from), self.bell(from));
+            peer.deliver_responses(bell.is_gone());
+            peer.wake_blocked_sender(bell.is_closed());
+            count += 1;
+        });
+        count
+    }
+
+    fn doorbell(&self) -> &Doorbell {
+        self.bell(self.id)
     }
 }
 
@@ -194,92 +206,62 @@ impl<Q, R> Inner<Q, R> {
     }
 
     fn wake_incoming(&self) {
-        if let Some(waker) = self.inbox.borrow_mut().waiting.take() {
+        if let Some(waker) = self.incoming_waker.take() {
             waker.wake();
         }
     }
 
-    /// Dequeues a request, visiting peers in round-robin order.
-    fn take_request(&self, next: &mut usize) -> Option<(usize, CallId, Q)> {
-        let count = self.peers.len();
-        for step in 0..count {
-            let index = (*next + step) % count;
-            let Some(peer) = self.peers.get(index) else {
+    /// Adds the peers that have announced requests to the inbox, and returns their number.
+    fn fill_inbox(&self) -> usize {
+        let mut count = 0;
+        self.doorbell().take(News::Requests, |from| {
+            self.add_to_inbox(from);
+            count += 1;
+        });
+        count
+    }
+
+    fn add_to_inbox(&self, from: ShardId) {
+        if !self.peer(from).is_in_inbox.replace(true) {
+            self.inbox.borrow_mut().push_back(from);
+        }
+    }
+
+    /// Dequeues a request. A peer leaves the inbox only when its queue is found empty.
+    fn take_request(&self) -> Option<(ShardId, Q, Responder<R>)> {
+        let mut inbox = self.inbox.borrow_mut();
+        loop {
+            let from = inbox.pop_front()?;
+            let peer = self.peer(from);
+            let Ok((id, request)) = peer.requests_in.try_recv() else {
+                peer.is_in_inbox.set(false);
                 continue;
             };
-            if let Ok((id, request)) = peer.requests_in.try_recv() {
-                *next = (index + 1) % count;
-                fence(Ordering::SeqCst);
-                if peer.remote_blocked.load(Ordering::Relaxed)
-                    && peer.remote_blocked.swap(false, Ordering::SeqCst)
-                {
-                    self.bell(peer.port.to).ring();
-                }
-                return Some((index, id, request));
+            inbox.push_back(from);
+            fence(Ordering::SeqCst);
+            if peer.remote_blocked.load(Ordering::Relaxed)
+                && peer.remote_blocked.swap(false, Ordering::SeqCst)
+            {
+                self.bell(from).ring(self.id, News::Responses);
             }
+            let call = Some((Rc::clone(&peer.port), id));
+            return Some((from, request, Responder { call }));
         }
-        None
     }
 
     fn poll_incoming(&self, context: &Context<'_>) -> Poll<Option<(ShardId, Q, Responder<R>)>> {
-        let mut inbox = self.inbox.borrow_mut();
-        let stash = inbox.stash.take();
-        let found = stash.or_else(|| self.take_request(&mut inbox.next));
-        if let Some((index, id, request)) = found {
-            let port = self.peers.get(index).map(|peer| Rc::clone(&peer.port));
-            let port = port.expect("the index refers to a peer");
-            let from = port.to;
-            let responder = Responder {
-                call: Some((port, id)),
-            };
-            return Poll::Ready(Some((from, request, responder)));
+        // The pump does not run while one peer keeps this task busy, and the others must get their
+        // turns.
+        self.fill_inbox();
+        if let Some(found) = self.take_request() {
+            return Poll::Ready(Some(found));
         }
-        if self.bell(self.id).is_closed() {
-            inbox.finished = true;
+        if self.doorbell().is_closed() {
+            self.is_finished.set(true);
             return Poll::Ready(None);
         }
-        inbox.waiting = Some(context.waker().clone());
+        store_waker(&mut self.incoming_waker.borrow_mut(), context);
         Poll::Pending
-    }
-
-    /// Delivers pending responses, wake-ups and requests. Returns whether there were any.
-    fn deliver(&self) -> bool {
-        let mut busy = false;
-        for peer in &self.peers {
-            busy |= peer.deliver_responses(self.bell(peer.port.to).is_gone());
-            busy |= peer.wake_blocked_sender(self.bell(peer.port.to).is_closed());
-        }
-        busy | self.deliver_requests()
-    }
-
-    fn deliver_requests(&self) -> bool {
-        let mut inbox = self.inbox.borrow_mut();
-        if inbox.finished {
-            // Drop requests that arrive after the close, which fails them with `PeerGone`.
-            let mut next = 0;
-            let late = std::iter::from_fn(|| self.take_request(&mut next));
-            return late.fold(false, |_, (index, id, _)| {
-                let port = self.peers.get(index).map(|peer| Rc::clone(&peer.port));
-                drop(Responder {
-                    call: port.map(|port| (port, id)),
-                });
-                true
-            });
-        }
-        if inbox.waiting.is_none() || inbox.stash.is_some() {
-            // The next call to `incoming` checks the queues itself.
-            return false;
-        }
-        let mut next = inbox.next;
-        inbox.stash = self.take_request(&mut next);
-        inbox.next = next;
-        if inbox.stash.is_none() {
-            return false;
-        }
-        if let Some(waker) = inbox.waiting.take() {
-            waker.wake();
-        }
-        true
     }
 }
 
@@ -312,48 +294,22 @@ impl<Q, R> Peer<Q, R> {
 
     /// Delivers the responses that have arrived. If the peer has stopped, fails the remaining
     /// calls.
-    fn deliver_responses(&self, gone: bool) -> bool {
+    fn deliver_responses(&self, gone: bool) {
         let mut calls = self.calls.borrow_mut();
-        let mut busy = false;
         while let Ok((id, response)) = self.responses_in.try_recv() {
             calls.complete(id, response);
-            busy = true;
         }
         if gone {
             calls.peer_gone();
         }
-        busy
     }
 
-    fn wake_blocked_sender(&self, closed: bool) -> bool {
-        if self.send_blocked.load(Ordering::SeqCst) && !closed {
-            return false;
+    fn wake_blocked_sender(&self, closed: bool) {
+        if (closed || !self.send_blocked.load(Ordering::SeqCst))
+            && let Some(waker) = self.space_waker.take()
+        {
+            waker.wake();
         }
-        let waker = self.space_waker.borrow_mut().take();
-        waker.map(Waker::wake).is_some()
-    }
-}
-
-/// Waits on the doorbell, and delivers messages whenever it rings.
-async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
-    loop {
-        let Some(mesh) = inner.upgrade() else { break };
-        let own = mesh.bell(mesh.id);
-        own.asleep.store(true, Ordering::SeqCst);
-        fence(Ordering::SeqCst);
-        let busy = mesh.deliver();
-        if mesh.ended.get() {
-            break;
-        }
-        if busy {
-            own.asleep.store(false, Ordering::SeqCst);
-            continue;
-        }
-        drop(mesh);
-        poll_fn(|context| bell.poll_readable(context)).await;
-        // The eventfd is edge-triggered, so the next ring produces a new event even though the
-        // counter is never read.
-        bell.read_blocked();
     }
 }
 
@@ -361,6 +317,7 @@ async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
 struct ResponsePort<R> {
     responses: Sender<(CallId, Option<R>)>,
     doorbells: Arc<[Doorbell]>,
+    from: ShardId,
     to: ShardId,
     /// Set for calls from a shard to itself, which are completed directly.
     own: Option<Rc<RefCell<Calls<R>>>>,
@@ -388,7 +345,7 @@ impl<R> Responder<R> {
         if port.responses.send((id, response)).is_ok()
             && let Some(doorbell) = port.doorbells.get(port.to.index())
         {
-            doorbell.ring();
+            doorbell.ring(port.from, News::Responses);
         }
     }
 }

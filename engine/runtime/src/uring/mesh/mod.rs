@@ -4,7 +4,7 @@
 //!   shard a                                        shard b
 //!   call ──► requests a→b (bounded) ─────────────► incoming
 //!   Reply ◄─ pump ◄────── responses b→a ◄───────── Responder
-//!                 doorbell a: eventfd, rung only while a's pump sleeps
+//!                 doorbell a: eventfd, written only while a's thread sleeps
 //! ```
 //!
 //! The queues are the standard library's lock-free channels, two per ordered pair of shards.
@@ -13,11 +13,16 @@
 //!
 //! # Avoiding lost wake-ups
 //!
-//! Before a pump sleeps, it sets `asleep` and checks the queues once more. A sender enqueues first
-//! and then checks `asleep`. Both sides have a fence between the two steps, so either the pump
-//! finds the message or the sender rings the doorbell.
+//! A sender enqueues, sets its bit in the receiver's doorbell, and then checks `asleep`. The pump
+//! sets `asleep`, and then checks the bits before it sleeps. All four operations on the doorbell
+//! are sequentially consistent, so on every processor either the pump finds the bit or the sender
+//! finds `asleep`. The receiver clears a bit before it reads that peer's queue, so a message that
+//! it misses leaves the bit set.
 //!
-//! A full queue works the same way. The sender sets `send_blocked` and tries once more, and the
+//! A sender rings at once rather than at the end of its turn. Only the first ring of a sleep is a
+//! system call anyway, and a sender that hangs cannot hold a wake-up back.
+//!
+//! A full queue works the same way, with fences. The sender sets `send_blocked` and tries once more, and the
 //! receiver checks that flag after it dequeues.
 
 mod calls;
@@ -27,6 +32,7 @@ mod queues;
 
 pub(crate) use calls::Reply;
 pub(super) use doorbell::Doorbell;
+pub(super) use end::Mailbox;
 pub(crate) use end::{Mesh, Responder};
 #[cfg(test)]
 pub(super) use queues::QUEUE_REQUESTS_MAX;

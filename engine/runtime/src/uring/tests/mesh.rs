@@ -93,6 +93,37 @@ fn a_full_queue_blocks_the_caller() {
 }
 
 #[test]
+fn peers_with_queued_requests_take_turns() {
+    const COUNT: usize = 50;
+    let sent = [Flag::default(), Flag::default(), Flag::default()];
+    on_shards(3, move |mesh: Mesh<(), ()>| {
+        let sent = sent.clone();
+        async move {
+            if mesh.id() == ShardId(0) {
+                sent[1].wait().await;
+                sent[2].wait().await;
+                let mut last = ShardId(0);
+                for _ in 0..2 * COUNT {
+                    let (from, (), responder) = mesh.incoming().await.unwrap();
+                    assert_ne!(std::mem::replace(&mut last, from), from);
+                    responder.respond(());
+                }
+                return;
+            }
+            let mut replies = Vec::new();
+            for _ in 0..COUNT {
+                replies.push(mesh.call(ShardId(0), ()).await);
+            }
+            sent[mesh.id().index()].set();
+            for reply in replies {
+                assert_eq!(reply.await, Ok(()));
+            }
+        }
+    })
+    .unwrap();
+}
+
+#[test]
 fn a_shard_can_call_itself() {
     on_shards(1, |mesh: Mesh<u32, u32>| async move {
         let serving = spawn(Queue::Latency, {
@@ -179,14 +210,26 @@ fn a_panicking_shard_leaves_no_caller_waiting() {
 /// stalls. A real lost wake-up bug would exceed it.
 const SLOW_MAX: usize = 2;
 
-/// Both shards call and serve concurrently, with pauses that make them fall asleep at varying
-/// points. A lost wake-up would leave a call waiting until the next watchdog check.
 #[test]
 fn no_wake_up_is_lost_when_shards_go_to_sleep() {
+    call_each_other(false);
+}
+
+#[test]
+fn no_wake_up_is_lost_when_shards_sleep_in_the_reactor() {
+    call_each_other(true);
+}
+
+/// Both shards call and serve concurrently, with pauses that make them fall asleep at varying
+/// points. A lost wake-up would leave a call waiting until the next watchdog check.
+fn call_each_other(needs_reactor: bool) {
     let done = [Flag::default(), Flag::default()];
     on_shards(2, move |mesh: Mesh<u64, u64>| {
         let done = done.clone();
         async move {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let blocked = crate::offload(move || released.recv().unwrap_err());
+            let blocked = needs_reactor.then(|| spawn(Queue::Latency, blocked));
             let other = ShardId(1 - mesh.id().0);
             let serving = spawn(Queue::Latency, {
                 let mesh = mesh.clone();
@@ -212,6 +255,10 @@ fn no_wake_up_is_lost_when_shards_go_to_sleep() {
             // Keep serving until the other shard has finished its calls too.
             done[mesh.id().index()].set();
             done[other.index()].wait().await;
+            drop(release);
+            if let Some(blocked) = blocked {
+                blocked.await;
+            }
             mesh.close();
             serving.await;
         }

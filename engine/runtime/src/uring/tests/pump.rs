@@ -38,8 +38,7 @@ fn an_earlier_timer_interrupts_the_pumps_sleep() {
             let is_in_time = Arc::clone(&is_in_time);
             async move {
                 let late = spawn(Queue::Latency, crate::sleep(Duration::from_mins(1)));
-                // This takes longer than the pump sleeps outside the reactor, so it completes
-                // during a sleep in the reactor.
+                // This completes during a sleep in the reactor.
                 crate::offload(|| std::thread::sleep(Duration::from_millis(50))).await;
                 let began = crate::now();
                 crate::sleep(Duration::from_millis(5)).await;
@@ -54,6 +53,52 @@ fn an_earlier_timer_interrupts_the_pumps_sleep() {
         is_in_time.load(Ordering::Relaxed),
         "the timer was late every time"
     );
+}
+
+#[test]
+fn a_quiet_shard_stays_out_of_the_reactor() {
+    const NAP: Duration = Duration::from_millis(20);
+    on_shard("quiet", |_| async {
+        // The periodic run of the reactor can fall into some of the naps.
+        for _ in 0..20 {
+            crate::sleep(NAP).await;
+            if context::with(|context| context.turn.since_reactor_run(crate::now())) >= NAP {
+                return;
+            }
+        }
+        panic!("the reactor ran during every nap");
+    });
+}
+
+/// Dropping a cancelled task is not a poll, but may wake a task in a queue that has just drained.
+#[test]
+fn a_task_that_a_cancellation_wakes_runs_before_the_shard_sleeps() {
+    const QUEUES: [Queue; 3] = [Queue::Latency, Queue::Throughput, Queue::Background];
+    /// A stall of the test machine may delay this many.
+    const LATE_MAX: usize = 2;
+
+    async fn cancel_and_wait(cancelled: Queue, woken: Queue) {
+        let (sender, receiver) = crate::oneshot::<()>();
+        let holder = spawn(cancelled, async move {
+            std::future::pending::<()>().await;
+            drop(sender);
+        });
+        let waiter = spawn(woken, receiver);
+        crate::sleep(Duration::from_micros(200)).await;
+        drop(holder);
+        assert_eq!(waiter.await, Err(crate::Dropped));
+    }
+
+    on_shard("cancellation", |_| async {
+        let mut late = 0;
+        for round in 0..90 {
+            let began = crate::now();
+            let cancelling = cancel_and_wait(QUEUES[round % 3], QUEUES[round / 3 % 3]);
+            spawn(Queue::Latency, cancelling).await;
+            late += usize::from(crate::now().since(began) >= LONG);
+            assert!(late <= LATE_MAX, "only the watchdog woke the shard");
+        }
+    });
 }
 
 #[test]

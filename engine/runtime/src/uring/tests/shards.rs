@@ -14,8 +14,7 @@ use super::super::{context, sys};
 use super::support::{in_child, is_child, on_shard, on_shards};
 use crate::{LaunchError, LaunchOptions, Mesh, Pinning, Queue, Signal, allowed_cpus, spawn};
 
-/// A shard with no turn for this long is idle. This is ten times the pump's longest sleep outside
-/// the reactor.
+/// A shard with no turn for this long is idle.
 const QUIET_MIN: Duration = Duration::from_millis(100);
 
 #[test]
