@@ -1,15 +1,16 @@
-//! Decides when a round starts: immediately on a quiet shard, and after a short linger on a busy
-//! one.
+//! Decides when a round starts: at once while the journal has idle time, and after a short linger
+//! once it has none.
 //!
 //! A round costs the same whether it carries one batch or a hundred: a write, a sync, two wake-ups,
-//! and on a virtual machine the host's work for them, which runs on the same cores. Rounds are
-//! therefore rate limited by a token bucket. A quiet shard always has a token. A shard without one
-//! lingers until the next is added, or until as many appends are waiting as at the end of the last
-//! round. Clients that wait for a response before they send again are thus never delayed for each
-//! other.
+//! and on a virtual machine the host's work for them, which runs on the same cores. The *load* is
+//! the number of appends that arrive in the time of one round. That time includes the wait for the
+//! shard, so the load rises when either the disk or the shard runs out of idle time.
 //!
-//! The interval between tokens is a multiple of the measured round time, including wake-ups. If the
-//! CPU is saturated or the disk is slow, rounds take longer and so become less frequent.
+//! As the load rises, a token bucket spaces the rounds out. A journal without a token lingers until
+//! the next is added, or until as many appends are waiting as at the end of the last round. Clients
+//! that wait for a response before they send again are thus never delayed for each other.
+//!
+//! A disk with a cap on its operations looks idle until it stalls. See [`RateCap`].
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -17,17 +18,27 @@ use std::time::Duration;
 use runtime::Watch;
 use types::Monotonic;
 
-/// A busy shard spends at most one part in this many of its time on rounds.
-const INTERVAL_FACTOR: u32 = 4;
+/// The interval between tokens is one round time for each unit of load above this. Rounds never
+/// overlap, so lingering begins at a load of one more, where the journal is idle 2% of the time.
+const FREE_LOAD: u32 = 2;
+
+/// The longest interval between tokens, in round times.
+const INTERVAL_FACTOR_MAX: u32 = 4;
 
 /// The longest interval between tokens. On a slow disk, appends accumulate during the sync anyway.
 const INTERVAL_MAX: Duration = Duration::from_millis(1);
 
-/// The size of the bucket: the number of back-to-back rounds that a quiet shard may run.
+/// The size of the bucket: the number of back-to-back rounds after a pause.
 const BURST_ROUNDS: u32 = 8;
 
-/// A new measurement has a weight of one in this many in the moving average.
+/// A new measurement has a weight of one in this many in the moving averages.
 const SMOOTHING: u32 = 16;
+
+/// A longer pause between rounds counts as this long, so that the averages soon forget it.
+const PERIOD_MAX: Duration = Duration::from_millis(100);
+
+/// One append in the fixed-point average of appends.
+const APPEND: u64 = 256;
 
 /// A round starts without lingering once this many bytes are waiting.
 pub(crate) const LINGER_BYTES_MAX: u64 = 128 * 1024;
@@ -40,8 +51,14 @@ const DIRECT_LINGER: Duration = Duration::from_millis(2);
 pub(crate) struct RoundPacer {
     /// The time from which a token is available.
     next_token_at: Monotonic,
+    last_began: Monotonic,
     /// The moving average of the round time.
-    average: Duration,
+    round_time: Duration,
+    /// The moving average of the time from the start of one round to the start of the next.
+    period: Duration,
+    /// The moving average of the appends in a round, in parts of [`APPEND`].
+    appends: u64,
+    cap: RateCap,
     /// The number of appends that are expected to wait concurrently.
     expected: u64,
 }
@@ -69,7 +86,11 @@ impl RoundPacer {
     pub(crate) fn new() -> Self {
         Self {
             next_token_at: Monotonic::ZERO,
-            average: Duration::ZERO,
+            last_began: Monotonic::ZERO,
+            round_time: Duration::ZERO,
+            period: INTERVAL_MAX,
+            appends: 0,
+            cap: RateCap::new(),
             expected: 1,
         }
     }
@@ -90,23 +111,100 @@ impl RoundPacer {
         carried: u64,
         arrived: u64,
     ) {
-        let took = ended.since(began).min(INTERVAL_MAX);
-        self.average = if self.average.is_zero() {
-            took
-        } else {
-            (self.average * (SMOOTHING - 1) + took) / SMOOTHING
-        };
+        let period = began.since(std::mem::replace(&mut self.last_began, began));
+        self.period = smooth(self.period, period.min(PERIOD_MAX));
+        self.round_time = smooth(self.round_time, ended.since(began).min(INTERVAL_MAX));
+        let weight = u64::from(SMOOTHING);
+        self.appends = (self.appends * (weight - 1) + carried * APPEND) / weight;
+        self.cap.record(began, ended, self.period);
         // A drop may be random, so the estimate decreases by at most one per round.
         self.expected = (carried + arrived).max(self.expected - 1).max(1);
-        let interval = self.interval();
+        let interval = self.interval(ended);
         let burst = interval * (BURST_ROUNDS - 1);
         let earliest = Monotonic::from_start(began.since_start().saturating_sub(burst));
         // The bucket never goes below empty, because a round only starts early for a good reason.
         self.next_token_at = self.next_token_at.clamp(earliest, began).after(interval);
     }
 
-    fn interval(&self) -> Duration {
-        (self.average * INTERVAL_FACTOR).min(INTERVAL_MAX)
+    fn interval(&self, now: Monotonic) -> Duration {
+        if self.cap.is_assumed(now) {
+            return INTERVAL_MAX;
+        }
+        let (round_time, one) = (self.round_time.as_nanos(), u128::from(APPEND));
+        let load = u128::from(self.appends) * round_time / self.period.as_nanos().max(1);
+        let factor = load.saturating_sub(u128::from(FREE_LOAD) * one);
+        let nanos = round_time * factor.min(u128::from(INTERVAL_FACTOR_MAX) * one) / one;
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(INTERVAL_MAX)
+    }
+}
+
+fn smooth(average: Duration, sample: Duration) -> Duration {
+    (average * (SMOOTHING - 1) + sample) / SMOOTHING
+}
+
+/// A round that takes this long is a stall.
+const STALL_MIN: Duration = Duration::from_millis(5);
+
+/// A stall counts only if rounds were closer together than this. Otherwise lingering would hardly
+/// have made them fewer.
+const STALL_PERIOD_MAX: Duration = Duration::from_micros(750);
+
+/// A disk is taken to be capped once its recent stalls add up to this. One stall counts for at most
+/// half, so at least three are needed.
+const STALLED_MAX: Duration = Duration::from_millis(40);
+
+/// Stalls are forgiven at one part in this many of the time that passes.
+const STALL_SHARE: u32 = 32;
+
+/// The time for which a cap is assumed. It grows while each return to the full rate stalls again.
+const HOLD_MIN: Duration = Duration::from_secs(4);
+const HOLD_MAX: Duration = Duration::from_secs(64);
+const HOLD_GROWTH: u32 = 4;
+
+/// Recognizes a disk with a cap on its operations. Such a disk is fast until its allowance for a
+/// slice of time is used up, and then stalls for the rest of the slice.
+#[derive(Clone, Debug)]
+struct RateCap {
+    /// The time in stalls that has not been forgiven.
+    stalled: Duration,
+    /// The end of the last round or, if that is later, of the time for which a cap is assumed.
+    /// Nothing is learned before then, so a single stall afterwards confirms the cap.
+    observes_from: Monotonic,
+    next_hold: Duration,
+}
+
+impl RateCap {
+    fn new() -> Self {
+        Self {
+            stalled: Duration::ZERO,
+            observes_from: Monotonic::ZERO,
+            next_hold: HOLD_MIN,
+        }
+    }
+
+    fn is_assumed(&self, now: Monotonic) -> bool {
+        now < self.observes_from
+    }
+
+    /// Records a round. `period` is the average time between the recent ones.
+    fn record(&mut self, began: Monotonic, ended: Monotonic, period: Duration) {
+        if self.is_assumed(ended) {
+            return;
+        }
+        let passed = ended.since(std::mem::replace(&mut self.observes_from, ended));
+        self.stalled = self.stalled.saturating_sub(passed / STALL_SHARE);
+        if self.stalled.is_zero() {
+            self.next_hold = HOLD_MIN;
+        }
+        let took = ended.since(began);
+        if took < STALL_MIN || period >= STALL_PERIOD_MAX {
+            return;
+        }
+        self.stalled = (self.stalled + took.min(STALLED_MAX / 2)).min(STALLED_MAX);
+        if self.stalled == STALLED_MAX {
+            self.observes_from = ended.after(self.next_hold);
+            self.next_hold = (self.next_hold * HOLD_GROWTH).min(HOLD_MAX);
+        }
     }
 }
 
@@ -183,20 +281,42 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// The result of one second of load.
-    #[derive(Debug)]
+    /// A modelled disk, which returns the end of a round that begins at a given time.
+    trait Disk: FnMut(Monotonic) -> Monotonic {}
+    impl<F: FnMut(Monotonic) -> Monotonic> Disk for F {}
+
+    fn steady(round_time: Duration) -> impl Disk {
+        move |began: Monotonic| began.after(round_time)
+    }
+
+    /// Models the kernel's I/O controller, which grants a tenth of the rate every 100 ms.
+    fn capped(rounds_per_second: u64) -> impl Disk {
+        let (mut slice, mut used) = (0, 0);
+        move |began: Monotonic| {
+            let current = u64::try_from(began.since_start().as_millis()).unwrap() / 100;
+            if current > slice {
+                (slice, used) = (current, 0);
+            } else if used == rounds_per_second / 10 {
+                (slice, used) = (slice + 1, 0);
+            }
+            used += 1;
+            began.max(at(slice * 100_000)).after(SYNC)
+        }
+    }
+
+    /// The result of a load.
+    #[derive(Default)]
     struct Outcome {
         rounds: u64,
-        /// The number of rounds that lingered.
-        delayed: u64,
+        /// The start times of the rounds that lingered.
+        delayed: Vec<Monotonic>,
+        /// The latencies of the appends, in ascending order.
         latencies: Vec<Duration>,
     }
 
     impl Outcome {
         fn quantile(&self, share: usize) -> Duration {
-            let mut sorted = self.latencies.clone();
-            sorted.sort_unstable();
-            sorted[(sorted.len() - 1) * share / 100]
+            self.latencies[(self.latencies.len() - 1) * share / 100]
         }
     }
 
@@ -205,13 +325,9 @@ mod tests {
     }
 
     /// Simulates appends that arrive at fixed times, independently of responses.
-    fn open_loop(arrivals: &[Monotonic], sync: Duration) -> Outcome {
+    fn open_loop(arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
         let mut pacer = RoundPacer::new();
-        let mut outcome = Outcome {
-            rounds: 0,
-            delayed: 0,
-            latencies: Vec::new(),
-        };
+        let mut outcome = Outcome::default();
         let mut next = 0;
         let mut free = Monotonic::ZERO;
         while next < arrivals.len() {
@@ -220,36 +336,34 @@ mod tests {
             if let Some(linger) = pacer.linger(began, (arrived_by(began) - next) as u64) {
                 let complete = next + usize::try_from(linger.count).unwrap() - 1;
                 let complete = arrivals.get(complete).copied().unwrap_or(linger.until);
-                outcome.delayed += 1;
                 began = linger.until.min(complete).max(began);
+                outcome.delayed.push(began);
             }
             let carried = arrived_by(began) - next;
-            let ended = began.after(sync);
+            let ended = disk(began);
             for &arrival in &arrivals[next..next + carried] {
                 outcome.latencies.push(ended.since(arrival));
             }
             next += carried;
-            pacer.record(
-                began,
-                ended,
-                carried as u64,
-                (arrived_by(ended) - next) as u64,
-            );
+            let arrived = arrived_by(ended) - next;
+            pacer.record(began, ended, carried as u64, arrived as u64);
             outcome.rounds += 1;
             free = ended;
         }
+        outcome.latencies.sort_unstable();
         outcome
     }
 
-    /// Returns arrival times that are uniformly distributed over one second, from a fixed seed.
-    fn random_arrivals(count: u64) -> Vec<Monotonic> {
+    /// Returns arrival times that are uniformly distributed over some seconds, from a fixed seed.
+    fn arrivals(rate: u64, seconds: std::ops::Range<u64>) -> Vec<Monotonic> {
         let mut state = 0x9E37_79B9_7F4A_7C15_u64;
-        let mut times: Vec<_> = (0..count)
+        let length = seconds.end - seconds.start;
+        let mut times: Vec<_> = (0..rate * length)
             .map(|_| {
                 state ^= state << 13;
                 state ^= state >> 7;
                 state ^= state << 17;
-                at(1_000 + state % 1_000_000)
+                at(seconds.start * 1_000_000 + state % (length * 1_000_000))
             })
             .collect();
         times.sort_unstable();
@@ -257,57 +371,128 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_shard_syncs_at_once() {
-        let outcome = open_loop(&random_arrivals(1_000), SYNC);
-        assert!(outcome.delayed < 20, "{outcome:?}");
-        assert_eq!(outcome.quantile(50), SYNC);
+    fn a_journal_with_idle_time_never_lingers() {
+        let quiet = open_loop(&arrivals(1_000, 0..1), steady(SYNC));
+        assert_eq!((quiet.delayed.len(), quiet.quantile(50)), (0, SYNC));
+        for round_time in [SYNC / 5, SYNC, SYNC * 2] {
+            let outcome = open_loop(&arrivals(5_000, 0..1), steady(round_time));
+            assert_eq!(outcome.delayed.len(), 0, "{round_time:?}");
+            // An append waits for at most the round in flight and its own.
+            assert!(outcome.quantile(100) <= round_time * 2);
+        }
     }
 
     #[test]
-    fn a_busy_shard_lingers() {
-        let outcome = open_loop(&random_arrivals(5_000), SYNC);
-        assert!(outcome.rounds < 2_200, "{}", outcome.rounds);
-        assert!(
-            outcome.quantile(99) < SYNC * 6,
-            "{:?}",
-            outcome.quantile(99)
-        );
-        let busier = open_loop(&random_arrivals(50_000), SYNC);
-        assert!(busier.rounds < 2_200, "{}", busier.rounds);
-        assert!(busier.quantile(99) < SYNC * 6);
+    fn rounds_become_fewer_as_idle_time_runs_out() {
+        let rounds = [15_000, 30_000, 50_000].map(|rate| {
+            let outcome = open_loop(&arrivals(rate, 0..1), steady(SYNC));
+            assert!(outcome.quantile(99) < SYNC * 6, "{rate}");
+            outcome.rounds
+        });
+        assert!(rounds[0] > 5_000 && rounds[2] < 2_200, "{rounds:?}");
+        assert!(rounds[0] > rounds[1] && rounds[1] > rounds[2], "{rounds:?}");
+    }
+
+    #[test]
+    fn a_busy_shard_lingers_at_a_lower_rate() {
+        let arrivals = arrivals(15_000, 0..1);
+        let waits_for_shard = Duration::from_micros(250);
+        let outcome = open_loop(&arrivals, steady(SYNC + waits_for_shard));
+        assert!(outcome.rounds < 1_300, "{}", outcome.rounds);
+    }
+
+    #[test]
+    fn lingering_ends_with_the_load() {
+        let arrivals = [arrivals(50_000, 0..1), arrivals(5_000, 1..2)].concat();
+        let outcome = open_loop(&arrivals, steady(SYNC));
+        assert!(*outcome.delayed.last().unwrap() < at(1_050_000));
     }
 
     #[test]
     fn rounds_do_not_linger_on_a_slow_disk() {
-        let sync = Duration::from_millis(5);
-        let outcome = open_loop(&random_arrivals(5_000), sync);
-        assert_eq!(outcome.delayed, 0);
+        let outcome = open_loop(&arrivals(5_000, 0..1), steady(Duration::from_millis(5)));
+        assert_eq!(outcome.delayed.len(), 0);
     }
 
     #[test]
-    fn closed_loop_clients_do_not_wait_for_each_other() {
-        for clients in [1, 2, 7, 64] {
-            let mut pacer = RoundPacer::new();
-            let mut now = at(1_000);
-            let mut paused = 0;
-            for _ in 0..1_000 {
-                // All clients send again shortly after their responses, one after another.
-                let first = now.after(Duration::from_micros(20));
-                let last = first.after(Duration::from_micros(clients));
-                let delay = pacer.linger(first, 1);
-                let (began, carried) = match delay {
-                    None => (first, 1),
-                    Some(linger) if linger.count <= clients => (last, linger.count),
-                    Some(linger) => {
-                        paused += 1;
-                        (linger.until.max(last), clients)
-                    }
-                };
-                let ended = began.after(SYNC);
-                pacer.record(began, ended, carried, clients - carried);
-                now = ended;
+    fn a_capped_disk_is_kept_below_its_cap() {
+        // A round may count as two operations, a write and a cache flush.
+        for cap in [1_500, 3_000] {
+            let (mut disk, mut stalls) = (capped(cap), 0);
+            let counting = |began: Monotonic| {
+                let ended = disk(began);
+                stalls += u32::from(ended.since(began) > SYNC);
+                ended
+            };
+            let outcome = open_loop(&arrivals(5_000, 0..30), counting);
+            // Three stalls reveal the cap, and one confirms it after 4 s and after 16 s more.
+            assert!((5..=8).contains(&stalls), "{stalls} stalls at {cap}");
+            assert!(outcome.quantile(98) < INTERVAL_MAX * 2, "{cap}");
+        }
+    }
+
+    #[test]
+    fn a_cap_that_is_not_reached_causes_no_lingering() {
+        let outcome = open_loop(&arrivals(2_000, 0..5), capped(3_000));
+        assert_eq!(outcome.delayed.len(), 0);
+    }
+
+    #[test]
+    fn lingering_ends_when_a_cap_is_lifted() {
+        let mut disk = capped(3_000);
+        let lifted = |began: Monotonic| {
+            if began < at(1_000_000) {
+                disk(began)
+            } else {
+                began.after(SYNC)
             }
-            assert_eq!(paused, 0, "{clients} clients");
+        };
+        let outcome = open_loop(&arrivals(5_000, 0..6), lifted);
+        assert!(*outcome.delayed.last().unwrap() < at(500_000).after(HOLD_MIN));
+    }
+
+    #[test]
+    fn occasional_stalls_are_not_taken_for_a_cap() {
+        for (every_us, stall_ms) in [(500_000, 10), (1_000_000, 200)] {
+            let mut next = at(every_us);
+            let disk = |began: Monotonic| {
+                if began < next {
+                    return began.after(SYNC);
+                }
+                next = next.after(Duration::from_micros(every_us));
+                began.after(Duration::from_millis(stall_ms))
+            };
+            let outcome = open_loop(&arrivals(5_000, 0..10), disk);
+            let delayed = outcome.delayed.len() as u64;
+            assert!(delayed < outcome.rounds / 100, "{delayed}");
+        }
+    }
+
+    #[test]
+    fn closed_loop_clients_share_rounds_without_waiting_for_a_deadline() {
+        for clients in [1, 2, 7, 64] {
+            let (mut pacer, mut free) = (RoundPacer::new(), Monotonic::ZERO);
+            let mut sends: Vec<_> = (0..clients).map(at).collect();
+            let mut appends = 0;
+            for _ in 0..1_000 {
+                sends.sort_unstable();
+                let sent_by = |now| sends.partition_point(|&at| at <= now) as u64;
+                let mut began = free.max(sends[0]);
+                if let Some(linger) = pacer.linger(began, sent_by(began)) {
+                    assert!(linger.count <= clients, "{clients} clients");
+                    let complete = sends[usize::try_from(linger.count).unwrap() - 1];
+                    began = linger.until.min(complete);
+                }
+                free = began.after(SYNC);
+                let carried = sent_by(began);
+                pacer.record(began, free, carried, sent_by(free) - carried);
+                appends += carried;
+                // The clients send again shortly after their responses, one after another.
+                for (order, send) in (0..carried).zip(&mut sends) {
+                    *send = free.after(Duration::from_micros(20 + order));
+                }
+            }
+            assert!(clients < 64 || appends > 60_000, "{appends} appends");
         }
     }
 }
