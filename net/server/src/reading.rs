@@ -97,8 +97,11 @@ pub(crate) async fn read_requests<S: Service>(
         } else if let Some(shard) = connection.session.moves_to() {
             return Ok(ReadEnd::Moves(shard));
         }
-        // Yield, so that a connection that always has a frame ready cannot starve the others.
-        runtime::yield_if_due().await;
+        // Yield, so that a connection that always has a frame ready cannot starve the others. One
+        // with a single request in flight is about to wait anyway, or yields after its second.
+        if connection.window.in_flight() != 1 || reader.has_frame() {
+            runtime::yield_if_due().await;
+        }
     }
 }
 

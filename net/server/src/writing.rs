@@ -148,6 +148,10 @@ impl<S> WritingHalf<S> {
             {
                 DeferredReply::Close(Refusal::SessionExpired)
             }
+            Reply::Later(later) if self.queued() == 0 => {
+                self.release();
+                later.await
+            }
             Reply::Later(mut later) => {
                 match poll_fn(|context| Poll::Ready(later.as_mut().poll(context))).await {
                     Poll::Ready(reply) => reply,
@@ -195,6 +199,7 @@ impl<S> WritingHalf<S> {
                 if self.queued() >= FLUSH_SIZE_MAX.0 {
                     self.seal();
                     self.flush_piece().await?;
+                    runtime::yield_if_due().await;
                 }
                 continue;
             }
@@ -203,6 +208,7 @@ impl<S> WritingHalf<S> {
         }
         if self.queued() >= FLUSH_SIZE_MAX.0 {
             self.flush().await?;
+            runtime::yield_if_due().await;
         }
         Ok(())
     }
@@ -212,6 +218,7 @@ impl<S> WritingHalf<S> {
             let space = FLUSH_SIZE_MAX.0.saturating_sub(self.queued());
             if space == 0 {
                 self.flush_piece().await?;
+                runtime::yield_if_due().await;
                 continue;
             }
             let piece = take_front(&mut rest, space);
@@ -226,12 +233,18 @@ impl<S> WritingHalf<S> {
         if self.queued() > 0 {
             self.flush_piece().await?;
         }
-        self.fetch_responses.clear();
-        self.control_responses.clear();
+        self.release();
         Ok(())
     }
 
-    /// Sends what is queued, which may be only part of a response.
+    /// Releases the memory of the responses that have been sent.
+    fn release(&mut self) {
+        self.fetch_responses.clear();
+        self.control_responses.clear();
+    }
+
+    /// Sends what is queued, which may be only part of a response. A caller that has more to send
+    /// must yield.
     async fn flush_piece(&mut self) -> Result<(), Error> {
         let liveness = &self.connection.liveness;
         let queued = self.writer.queued();
@@ -250,7 +263,6 @@ impl<S> WritingHalf<S> {
         liveness.writing.set(Writing::Idle {
             since: runtime::coarse_now(),
         });
-        runtime::yield_if_due().await;
         Ok(())
     }
 

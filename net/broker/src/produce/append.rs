@@ -5,17 +5,16 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use runtime::{LocalQueue, Queue, Receiver, Responder, Sender, oneshot};
-use types::{ByteCount, Monotonic, TopicPartition};
+use types::{ByteCount, Monotonic};
 
+use super::acknowledge::{Acknowledgers, Results, Targets, missing};
 use super::order;
 use crate::mutants::{self, Mutant};
-use crate::partition::{Acks, AppendRejection, AppendedBatch, GaveUp, Partition};
+use crate::partition::{AppendRejection, AppendedBatch, GaveUp, Partition};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 
 /// The memory of a queued batch besides its records.
 const PART_SIZE: u64 = 256;
-
-pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
 
 struct QueuedAppend {
     parts: Vec<AppendPart>,
@@ -37,6 +36,7 @@ pub(crate) struct AppendQueue {
     shard: Rc<Shard>,
     /// One for each store, once they are open.
     queues: OnceCell<Vec<Rc<DirectoryQueue>>>,
+    acknowledgers: Rc<Acknowledgers>,
 }
 
 /// The queue of one data directory.
@@ -50,6 +50,7 @@ impl AppendQueue {
         Self {
             shard: Rc::clone(shard),
             queues: OnceCell::new(),
+            acknowledgers: Acknowledgers::new(shard),
         }
     }
 
@@ -116,7 +117,7 @@ impl AppendQueue {
                 waiting.push((slots, receiver));
             }
         }
-        let shard = Rc::clone(&self.shard);
+        let acknowledgers = Rc::clone(&self.acknowledgers);
         self.shard.tasks.spawn(Queue::Latency, async move {
             for (slots, receiver) in waiting {
                 let Ok(share) = receiver.await else { return };
@@ -124,7 +125,7 @@ impl AppendQueue {
                     results[slot] = result;
                 }
             }
-            done.finish(&shard, targets, results);
+            done.finish(&acknowledgers, targets, results);
         });
     }
 
@@ -134,7 +135,11 @@ impl AppendQueue {
             appends: LocalQueue::new(usize::MAX),
             size: Cell::new(0),
         });
-        let appending = append_in_order(Rc::clone(&self.shard), Rc::clone(&queue));
+        let appending = append_in_order(
+            Rc::clone(&self.shard),
+            Rc::clone(&queue),
+            Rc::clone(&self.acknowledgers),
+        );
         self.shard.tasks.spawn(Queue::Latency, appending);
         queue
     }
@@ -152,7 +157,7 @@ impl AppendQueue {
         if queue.size.get() > size_max {
             let results = time_out_each(&self.shard, &queued.parts);
             let targets = Targets::of(&queued.parts);
-            return queued.done.finish(&self.shard, targets, results);
+            return queued.done.finish(&self.acknowledgers, targets, results);
         }
         queue
             .size
@@ -165,15 +170,25 @@ impl AppendQueue {
         for queue in self.queues.get().into_iter().flatten() {
             queue.appends.close();
         }
+        self.acknowledgers.close();
     }
 }
 
 /// Executes queued appends one at a time, so that offsets are assigned in the order of sending.
-async fn append_in_order(shard: Rc<Shard>, queue: Rc<DirectoryQueue>) {
+async fn append_in_order(
+    shard: Rc<Shard>,
+    queue: Rc<DirectoryQueue>,
+    acknowledgers: Rc<Acknowledgers>,
+) {
     while let Some(QueuedAppend { parts, done }) = queue.appends.pop().await {
         let appended = append_each(&shard, &parts).await;
         queue.size.update(|size| size - size_of_parts(&parts));
-        done.finish(&shard, Targets::of(&parts), appended);
+        done.finish(&acknowledgers, Targets::of(&parts), appended);
+        // The records pin their frame, which must not outlast its request.
+        drop(parts);
+        if !queue.appends.is_empty() {
+            runtime::yield_if_due().await;
+        }
     }
 }
 
@@ -184,34 +199,15 @@ fn size_of_parts(parts: &[AppendPart]) -> u64 {
 }
 
 impl Done {
-    fn finish(self, shard: &Rc<Shard>, targets: Targets, appended: Results) {
+    fn finish(self, acknowledgers: &Rc<Acknowledgers>, targets: Targets, appended: Results) {
         match self {
             Self::Share(sender) => drop(sender.send(appended)),
             Self::Request(AppendAck::Appended, responder) => {
                 responder.respond(ShardResponse::Appended(appended));
             }
             Self::Request(AppendAck::Acknowledged(acks), responder) => {
-                let waiting = Rc::clone(shard);
-                shard.tasks.spawn(Queue::Latency, async move {
-                    let outcomes = acknowledge_each(&waiting, &targets, appended, acks).await;
-                    responder.respond(ShardResponse::Appended(outcomes));
-                });
+                acknowledgers.respond(targets, appended, acks, responder);
             }
-        }
-    }
-}
-
-/// The part of a request's batches that is kept once they are appended.
-pub(super) struct Targets {
-    partitions: Vec<TopicPartition>,
-    deadline: Monotonic,
-}
-
-impl Targets {
-    pub(super) fn of(parts: &[AppendPart]) -> Self {
-        Self {
-            partitions: parts.iter().map(|part| part.partition).collect(),
-            deadline: parts.first().map_or(Monotonic::ZERO, |part| part.deadline),
         }
     }
 }
@@ -222,6 +218,10 @@ pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results 
     let now = runtime::wall_clock();
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
+        // The callers yield between requests if there is a next one.
+        if !outcomes.is_empty() {
+            runtime::yield_if_due().await;
+        }
         let result = match shard.partition(part.partition) {
             Some(partition) => {
                 let first_sequence = order::first_sequence(shard, part);
@@ -232,7 +232,6 @@ pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results 
         };
         order::record_result(shard, part, &result);
         outcomes.push(result);
-        runtime::yield_if_due().await;
     }
     outcomes
 }
@@ -264,41 +263,4 @@ pub(super) async fn append_in_time(
     }
     let appended = partition.within(limit, append).await;
     appended.map_err(|why| partition.write_error(why))?
-}
-
-/// Waits until each appended batch can be acknowledged.
-pub(super) async fn acknowledge_each(
-    shard: &Shard,
-    targets: &Targets,
-    appended: Results,
-    acks: Acks,
-) -> Results {
-    let limit = shard.acknowledgement_limit(targets.deadline);
-    let mut outcomes = Vec::with_capacity(appended.len());
-    for (&id, appended) in targets.partitions.iter().zip(appended) {
-        outcomes.push(match (appended, shard.partition(id)) {
-            (Ok(appended), Some(partition)) => {
-                let acknowledged = pin!(partition.acknowledged(appended, acks));
-                if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
-                    // This wait has its own timeout, and a leader with a hung disk resigns.
-                    acknowledged.await
-                } else {
-                    let acknowledged = partition.within(limit, acknowledged).await;
-                    acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
-                }
-            }
-            (Ok(_), None) => Err(missing(shard, id)),
-            (Err(error), _) => Err(error),
-        });
-    }
-    outcomes
-}
-
-/// Returns the error for a partition that this shard does not have.
-fn missing(shard: &Shard, partition: TopicPartition) -> AppendRejection {
-    if shard.is_on_other_nodes(partition) {
-        AppendRejection::NotLeader
-    } else {
-        AppendRejection::Gone
-    }
 }

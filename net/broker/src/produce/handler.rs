@@ -22,7 +22,7 @@ use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
 use wire::messages::topic::TopicRef;
 
-use super::append::Results;
+use super::acknowledge::Results;
 use super::error::{append_code, record_errors};
 use super::pending::{self, Dispatch};
 use super::sequences;

@@ -1,5 +1,6 @@
 //! Produce, and the APIs for idempotent producers.
 
+mod acknowledge;
 mod append;
 mod error;
 mod handler;

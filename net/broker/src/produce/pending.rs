@@ -7,7 +7,8 @@ use runtime::{Either, Queue, race};
 use transaction::TransactionalId;
 use types::{ErrorCode, Monotonic, ShardId};
 
-use super::append::{Results, Targets, acknowledge_each, append_each};
+use super::acknowledge::{Results, Targets, acknowledge_each};
+use super::append::append_each;
 use super::transactional;
 use crate::api::ByOwner;
 use crate::partition::Acks;

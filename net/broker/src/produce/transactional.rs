@@ -12,9 +12,8 @@ use storage::FirstSequence;
 use transaction::{Claim, FirstBatch, Producer, Protocol, TransactionError, TransactionalId};
 use types::{Sequence, ShardId, TimestampMs};
 
-use super::append::{
-    Results, Targets, acknowledge_each, append_each, append_in_time, time_out_each,
-};
+use super::acknowledge::{Results, Targets, acknowledge_each};
+use super::append::{append_each, append_in_time, time_out_each};
 use super::order;
 use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
 use crate::shard::{AppendPart, Pending, Shard};

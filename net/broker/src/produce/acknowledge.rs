@@ -1,0 +1,121 @@
+//! Waits until appended batches can be acknowledged, on the shard that owns their partitions.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::Rc;
+
+use runtime::{LocalQueue, Queue, Responder};
+use types::{Monotonic, TopicPartition};
+
+use crate::partition::{Acks, AppendRejection, AppendedBatch};
+use crate::shard::{AppendPart, Shard, ShardResponse};
+
+/// The most tasks of [`Acknowledgers`] that stay without work. Each takes about 1 KiB.
+const IDLE_TASKS_MAX: usize = 256;
+
+pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
+
+/// The part of a request's batches that is kept once they are appended.
+pub(super) struct Targets {
+    partitions: Vec<TopicPartition>,
+    deadline: Monotonic,
+}
+
+impl Targets {
+    pub(super) fn of(parts: &[AppendPart]) -> Self {
+        Self {
+            partitions: parts.iter().map(|part| part.partition).collect(),
+            deadline: parts.first().map_or(Monotonic::ZERO, |part| part.deadline),
+        }
+    }
+}
+
+/// The tasks that respond to the appends of other shards. They are reused, because a spawn takes a
+/// lock that all shards share.
+///
+/// There is an idle task for each queued request. So none waits for another's disk or replicas,
+/// and the queue is no longer than the number of requests in flight.
+pub(super) struct Acknowledgers {
+    shard: Rc<Shard>,
+    queue: LocalQueue<(Targets, Results, Acks, Responder<ShardResponse>)>,
+    idle: Cell<usize>,
+}
+
+impl Acknowledgers {
+    pub(super) fn new(shard: &Rc<Shard>) -> Rc<Self> {
+        Rc::new(Self {
+            shard: Rc::clone(shard),
+            queue: LocalQueue::new(usize::MAX),
+            idle: Cell::new(0),
+        })
+    }
+
+    /// Responds once each appended batch can be acknowledged.
+    pub(super) fn respond(
+        self: &Rc<Self>,
+        targets: Targets,
+        appended: Results,
+        acks: Acks,
+        responder: Responder<ShardResponse>,
+    ) {
+        // A closed queue drops the responder, which fails the request.
+        let _closed = self.queue.try_push((targets, appended, acks, responder));
+        if self.queue.len() > self.idle.get() {
+            self.idle.update(|idle| idle + 1);
+            let serving = Rc::clone(self).serve();
+            self.shard.tasks.spawn(Queue::Latency, serving);
+        }
+    }
+
+    /// Ends the tasks once they are idle.
+    pub(super) fn close(&self) {
+        self.queue.close();
+    }
+
+    async fn serve(self: Rc<Self>) {
+        while let Some((targets, appended, acks, responder)) = self.queue.pop().await {
+            self.idle.update(|idle| idle - 1);
+            let results = acknowledge_each(&self.shard, &targets, appended, acks).await;
+            responder.respond(ShardResponse::Appended(results));
+            if self.idle.get() >= IDLE_TASKS_MAX {
+                return;
+            }
+            self.idle.update(|idle| idle + 1);
+        }
+    }
+}
+
+/// Waits until each appended batch can be acknowledged.
+pub(super) async fn acknowledge_each(
+    shard: &Shard,
+    targets: &Targets,
+    mut results: Results,
+    acks: Acks,
+) -> Results {
+    let limit = shard.acknowledgement_limit(targets.deadline);
+    for (&id, result) in targets.partitions.iter().zip(&mut results) {
+        let Ok(appended) = *result else { continue };
+        let Some(partition) = shard.partition(id) else {
+            *result = Err(missing(shard, id));
+            continue;
+        };
+        let acknowledged = pin!(partition.acknowledged(appended, acks));
+        *result = if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
+            // This wait has its own timeout, and a leader with a hung disk resigns.
+            acknowledged.await
+        } else {
+            let acknowledged = partition.within(limit, acknowledged).await;
+            acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
+        };
+    }
+    results
+}
+
+/// Returns the error for a partition that this shard does not have.
+pub(super) fn missing(shard: &Shard, partition: TopicPartition) -> AppendRejection {
+    if shard.is_on_other_nodes(partition) {
+        AppendRejection::NotLeader
+    } else {
+        AppendRejection::Gone
+    }
+}
