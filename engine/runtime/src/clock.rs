@@ -1,5 +1,7 @@
 //! Clocks and random numbers. In the simulator, time is virtual and randomness comes from the seed.
 
+use std::time::Duration;
+
 use types::{Monotonic, TimestampMs};
 
 /// Reads the monotonic clock. All shards of a process share its origin.
@@ -13,6 +15,11 @@ pub fn now() -> Monotonic {
 /// seconds.
 pub fn coarse_now() -> Monotonic {
     dispatch!(coarse_now())
+}
+
+/// Returns the total time for which the shard has been awake, up to the start of its current turn.
+pub fn busy_time() -> Duration {
+    dispatch!(busy_time())
 }
 
 /// Reads the wall clock, which may jump forward or backward.

@@ -12,6 +12,7 @@
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
 //! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
+//! | `busy_time` | `fn() -> Duration` |
 //! | `wall_clock` | `fn() -> TimestampMs` |
 //! | `fill_random` | `fn(&mut [u8])` |
 //! | `take_buffer` | `fn(len: usize) -> AlignedBuffer`. The content is stale. The caller has checked the length. |

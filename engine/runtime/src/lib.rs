@@ -77,7 +77,7 @@ pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
-pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
+pub use clock::{busy_time, coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, LaunchError, LaunchOptions, LockError, OpenMode,

@@ -24,6 +24,15 @@ pub(crate) fn coarse_now() -> Monotonic {
     now()
 }
 
+/// Computations take almost no virtual time. So that both cases occur, a shard counts as busy in
+/// the first half of each second and as idle in the second.
+pub(crate) fn busy_time() -> Duration {
+    let elapsed = now().since_start();
+    let seconds = Duration::from_secs(elapsed.as_secs());
+    let fraction = Duration::from_nanos(elapsed.subsec_nanos().into());
+    seconds / 2 + fraction.min(Duration::from_millis(500))
+}
+
 pub(crate) fn wall_clock() -> TimestampMs {
     Context::with(|context| {
         let elapsed = context.world.executor.now().as_millis();

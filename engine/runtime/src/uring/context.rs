@@ -9,6 +9,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use glommio::TaskQueueHandle;
 use types::Monotonic;
@@ -122,6 +123,10 @@ pub(super) fn has_ended() -> bool {
 /// Returns the time at which the shard's current turn began.
 pub(crate) fn coarse_now() -> Monotonic {
     with(|context| context.turn.began())
+}
+
+pub(crate) fn busy_time() -> Duration {
+    with(|context| context.turn.busy_time())
 }
 
 pub(crate) fn stalls() -> Stalls {

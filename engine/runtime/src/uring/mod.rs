@@ -69,7 +69,7 @@ pub(crate) use background::in_background;
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
-pub(crate) use context::{coarse_now, next_signal, shortages, stalls, take_buffer};
+pub(crate) use context::{busy_time, coarse_now, next_signal, shortages, stalls, take_buffer};
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,

@@ -27,6 +27,8 @@ pub(super) struct Turn {
     accounted: Cell<Duration>,
     /// The number of task polls so far.
     polls: Cell<u64>,
+    /// The total duration of the turns that have ended.
+    busy: Cell<Duration>,
     heartbeat: Arc<Heartbeat>,
 }
 
@@ -39,6 +41,7 @@ impl Turn {
             in_reactor: Cell::new(now),
             accounted: Cell::new(Duration::ZERO),
             polls: Cell::new(0),
+            busy: Cell::new(Duration::ZERO),
             heartbeat,
         }
     }
@@ -69,8 +72,7 @@ impl Turn {
             self.began.set(clock::now());
             self.in_reactor.set(self.began());
             let ran = mark.saturating_sub(before);
-            self.heartbeat
-                .turn(ran.saturating_sub(self.accounted.take()));
+            self.end(ran.saturating_sub(self.accounted.take()));
         }
     }
 
@@ -87,8 +89,17 @@ impl Turn {
     /// Starts a new turn, and returns the duration of the previous one.
     pub(super) fn next(&self) -> Duration {
         let ran = self.restart();
-        self.heartbeat.turn(ran);
+        self.end(ran);
         ran
+    }
+
+    fn end(&self, ran: Duration) {
+        self.busy.update(|busy| busy + ran);
+        self.heartbeat.turn(ran);
+    }
+
+    pub(super) fn busy_time(&self) -> Duration {
+        self.busy.get()
     }
 
     /// Starts a new turn without counting the elapsed time as a turn, as after a sleep. Returns the

@@ -170,7 +170,8 @@ impl Rounds {
         measured.finish();
         let ended = runtime::now();
         let arrived = self.shared.queues.backlog.count();
-        self.pacer.record(began, ended, carried, arrived);
+        let busy_time = runtime::busy_time();
+        self.pacer.record(began, ended, carried, arrived, busy_time);
         self.end_sync(counter, ended.since(began), chunk.staged);
         Ok(())
     }

@@ -22,11 +22,15 @@ use types::Monotonic;
 /// overlap, so lingering begins at a load of one more, where the journal is idle 2% of the time.
 const FREE_LOAD: u32 = 2;
 
-/// The longest interval between tokens, in round times.
+/// The longest interval between tokens, in round times, unless the shard is busy.
 const INTERVAL_FACTOR_MAX: u32 = 4;
 
-/// The longest interval between tokens. On a slow disk, appends accumulate during the sync anyway.
+/// The same as a time. On a slow disk, appends accumulate during the sync anyway.
 const INTERVAL_MAX: Duration = Duration::from_millis(1);
+
+/// Between these percentages of the shard's time, the longest interval rises to twice its length.
+const BUSY_FROM: u128 = 50;
+const BUSY_TO: u128 = 75;
 
 /// The size of the bucket: the number of back-to-back rounds after a pause.
 const BURST_ROUNDS: u32 = 8;
@@ -58,6 +62,9 @@ pub(crate) struct RoundPacer {
     period: Duration,
     /// The moving average of the appends in a round, in parts of [`APPEND`].
     appends: u64,
+    last_busy_time: Duration,
+    /// The moving average of the time for which the shard was awake in a period.
+    busy: Duration,
     cap: RateCap,
     /// The number of appends that are expected to wait concurrently.
     expected: u64,
@@ -90,6 +97,8 @@ impl RoundPacer {
             round_time: Duration::ZERO,
             period: INTERVAL_MAX,
             appends: 0,
+            last_busy_time: Duration::ZERO,
+            busy: Duration::ZERO,
             cap: RateCap::new(),
             expected: 1,
         }
@@ -104,13 +113,17 @@ impl RoundPacer {
     }
 
     /// Records a round that carried `carried` appends, and during which `arrived` more came in.
+    /// `busy_time` is the total time for which the shard has been awake.
     pub(crate) fn record(
         &mut self,
         began: Monotonic,
         ended: Monotonic,
         carried: u64,
         arrived: u64,
+        busy_time: Duration,
     ) {
+        let busy = busy_time.saturating_sub(std::mem::replace(&mut self.last_busy_time, busy_time));
+        self.busy = smooth(self.busy, busy.min(PERIOD_MAX));
         let period = began.since(std::mem::replace(&mut self.last_began, began));
         self.period = smooth(self.period, period.min(PERIOD_MAX));
         self.round_time = smooth(self.round_time, ended.since(began).min(INTERVAL_MAX));
@@ -127,14 +140,22 @@ impl RoundPacer {
     }
 
     fn interval(&self, now: Monotonic) -> Duration {
-        if self.cap.is_assumed(now) {
-            return INTERVAL_MAX;
-        }
         let (round_time, one) = (self.round_time.as_nanos(), u128::from(APPEND));
-        let load = u128::from(self.appends) * round_time / self.period.as_nanos().max(1);
-        let factor = load.saturating_sub(u128::from(FREE_LOAD) * one);
-        let nanos = round_time * factor.min(u128::from(INTERVAL_FACTOR_MAX) * one) / one;
-        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(INTERVAL_MAX)
+        let period = self.period.as_nanos().max(1);
+        let load = u128::from(self.appends) * round_time / period;
+        let wanted = round_time * load.saturating_sub(u128::from(FREE_LOAD) * one) / one;
+        let busy = (self.busy.as_nanos() * 100 / period).clamp(BUSY_FROM, BUSY_TO);
+        let longest = (self.round_time * INTERVAL_FACTOR_MAX)
+            .min(INTERVAL_MAX)
+            .as_nanos();
+        let longest = longest + longest * (busy - BUSY_FROM) / (BUSY_TO - BUSY_FROM);
+        let nanos = u64::try_from(wanted.min(longest)).expect("the limit is milliseconds");
+        let shortest = if self.cap.is_assumed(now) {
+            INTERVAL_MAX
+        } else {
+            Duration::ZERO
+        };
+        Duration::from_nanos(nanos).max(shortest)
     }
 }
 
@@ -325,7 +346,12 @@ mod tests {
     }
 
     /// Simulates appends that arrive at fixed times, independently of responses.
-    fn open_loop(arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
+    fn open_loop(arrivals: &[Monotonic], disk: impl Disk) -> Outcome {
+        open_loop_at(0, arrivals, disk)
+    }
+
+    /// The same on a shard that is awake for a percentage of the time.
+    fn open_loop_at(busy: u32, arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
         let mut pacer = RoundPacer::new();
         let mut outcome = Outcome::default();
         let mut next = 0;
@@ -346,7 +372,8 @@ mod tests {
             }
             next += carried;
             let arrived = arrived_by(ended) - next;
-            pacer.record(began, ended, carried as u64, arrived as u64);
+            let busy_time = ended.since_start() * busy / 100;
+            pacer.record(began, ended, carried as u64, arrived as u64, busy_time);
             outcome.rounds += 1;
             free = ended;
         }
@@ -394,11 +421,20 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_shard_lingers_at_a_lower_rate() {
+    fn a_shard_that_delays_its_rounds_lingers_at_a_lower_rate() {
         let arrivals = arrivals(15_000, 0..1);
         let waits_for_shard = Duration::from_micros(250);
         let outcome = open_loop(&arrivals, steady(SYNC + waits_for_shard));
         assert!(outcome.rounds < 1_300, "{}", outcome.rounds);
+    }
+
+    #[test]
+    fn a_busy_shard_lingers_up_to_twice_as_long() {
+        let (many, few) = (arrivals(40_000, 0..1), arrivals(5_000, 0..1));
+        let rounds = [50, 100].map(|busy| open_loop_at(busy, &many, steady(SYNC * 2)).rounds);
+        assert!((1_000..1_200).contains(&rounds[0]), "{rounds:?}");
+        assert!((500..700).contains(&rounds[1]), "{rounds:?}");
+        assert_eq!(open_loop_at(100, &few, steady(SYNC * 2)).delayed.len(), 0);
     }
 
     #[test]
@@ -485,7 +521,13 @@ mod tests {
                 }
                 free = began.after(SYNC);
                 let carried = sent_by(began);
-                pacer.record(began, free, carried, sent_by(free) - carried);
+                pacer.record(
+                    began,
+                    free,
+                    carried,
+                    sent_by(free) - carried,
+                    Duration::ZERO,
+                );
                 appends += carried;
                 // The clients send again shortly after their responses, one after another.
                 for (order, send) in (0..carried).zip(&mut sends) {

@@ -70,6 +70,27 @@ fn a_quiet_shard_stays_out_of_the_reactor() {
     });
 }
 
+#[test]
+fn busy_time_counts_work_but_not_sleep() {
+    const SPAN: Duration = Duration::from_millis(20);
+    on_shard("busy-time", |_| async {
+        let before = crate::busy_time();
+        std::thread::sleep(SPAN);
+        crate::sleep(Duration::from_millis(1)).await;
+        crate::sleep(SPAN).await;
+        assert!(crate::busy_time() >= before + SPAN);
+        // A stall of the test machine can fall into some of the naps.
+        for _ in 0..20 {
+            let before = crate::busy_time();
+            crate::sleep(SPAN).await;
+            if crate::busy_time() < before + SPAN / 2 {
+                return;
+            }
+        }
+        panic!("sleeping counts as work");
+    });
+}
+
 /// Dropping a cancelled task is not a poll, but may wake a task in a queue that has just drained.
 #[test]
 fn a_task_that_a_cancellation_wakes_runs_before_the_shard_sleeps() {
