@@ -57,6 +57,13 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         )
     }
 
+    /// Like [`Self::call`], but the response is discarded on the other shard, so it does not wake
+    /// this one.
+    pub async fn notify(&self, to: ShardId, request: Q) {
+        assert!(to.0 < self.shards(), "there is no shard {to}");
+        on_backend!(&self.0, MeshBackend, mesh => mesh.notify(to, request).await);
+    }
+
     /// Waits for the next request. Returns `None` once this endpoint is closed and drained.
     ///
     /// Only one task per shard may call this.

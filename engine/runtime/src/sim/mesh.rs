@@ -166,6 +166,10 @@ impl<Q, R> Mesh<Q, R> {
         Reply(reply)
     }
 
+    pub(crate) async fn notify(&self, to: ShardId, request: Q) {
+        drop(self.call(to, request).await);
+    }
+
     pub(crate) async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
         let inbox = &self.inboxes[self.own.index()];
         let mut key = None;

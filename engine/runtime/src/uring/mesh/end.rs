@@ -82,8 +82,8 @@ struct Inner<Q, R> {
 
 struct Peer<Q, R> {
     port: Rc<ResponsePort<R>>,
-    requests_out: SyncSender<(CallId, Q)>,
-    requests_in: Receiver<(CallId, Q)>,
+    requests_out: SyncSender<(Option<CallId>, Q)>,
+    requests_in: Receiver<(Option<CallId>, Q)>,
     responses_in: Receiver<(CallId, Option<R>)>,
     send_blocked: Arc<AtomicBool>,
     remote_blocked: Arc<AtomicBool>,
@@ -117,8 +117,16 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         self.0.bell(to).load.try_admit()
     }
 
+    pub(crate) fn call(&self, to: ShardId, request: Q) -> impl Future<Output = Reply<R>> {
+        self.enqueue(to, request, true)
+    }
+
+    pub(crate) async fn notify(&self, to: ShardId, request: Q) {
+        drop(self.enqueue(to, request, false).await);
+    }
+
     /// Enqueues a request, waiting while the queue is full.
-    pub(crate) async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
+    async fn enqueue(&self, to: ShardId, request: Q, is_call: bool) -> Reply<R> {
         let (peer, bell) = (self.0.peer(to), self.0.bell(to));
         let mut request = Some(request);
         let _permit = match peer.send_lock.try_acquire(1) {
@@ -132,7 +140,7 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
             let Some(taken) = request.take() else {
                 return Poll::Ready(None);
             };
-            match peer.poll_enqueue(context, taken) {
+            match peer.poll_enqueue(context, taken, is_call) {
                 Ok(id) => Poll::Ready(Some(id)),
                 Err(rejected) => {
                     request = Some(rejected);
@@ -151,7 +159,7 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         }
         // If the peer has stopped since the check above, the pump has yet to collect that news, and
         // will then fail this call too.
-        Reply::new(Rc::clone(&peer.calls), id)
+        id.map_or_else(Reply::gone, |id| Reply::new(Rc::clone(&peer.calls), id))
     }
 
     pub(crate) async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
@@ -244,7 +252,7 @@ impl<Q, R> Inner<Q, R> {
             {
                 self.bell(from).ring(self.id, News::Responses);
             }
-            let call = Some((Rc::clone(&peer.port), id));
+            let call = id.map(|id| (Rc::clone(&peer.port), id));
             return Some((from, request, Responder { call }));
         }
     }
@@ -268,8 +276,13 @@ impl<Q, R> Inner<Q, R> {
 impl<Q, R> Peer<Q, R> {
     /// Tries to enqueue a request. If the queue is full, registers the waker and returns the
     /// request.
-    fn poll_enqueue(&self, context: &Context<'_>, request: Q) -> Result<CallId, Q> {
-        let id = self.calls.borrow_mut().open();
+    fn poll_enqueue(
+        &self,
+        context: &Context<'_>,
+        request: Q,
+        is_call: bool,
+    ) -> Result<Option<CallId>, Q> {
+        let id = is_call.then(|| self.calls.borrow_mut().open());
         let request = match self.try_enqueue(id, request) {
             Ok(()) => return Ok(id),
             Err(request) => request,
@@ -278,11 +291,13 @@ impl<Q, R> Peer<Q, R> {
         *self.space_waker.borrow_mut() = Some(context.waker().clone());
         fence(Ordering::SeqCst);
         self.try_enqueue(id, request).map(|()| id).inspect_err(|_| {
-            self.calls.borrow_mut().cancel(id);
+            if let Some(id) = id {
+                self.calls.borrow_mut().cancel(id);
+            }
         })
     }
 
-    fn try_enqueue(&self, id: CallId, request: Q) -> Result<(), Q> {
+    fn try_enqueue(&self, id: Option<CallId>, request: Q) -> Result<(), Q> {
         self.requests_out
             .try_send((id, request))
             .map_err(|error| match error {

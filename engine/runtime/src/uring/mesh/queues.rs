@@ -17,8 +17,9 @@ pub(in crate::uring) const QUEUE_REQUESTS_MAX: usize = 256;
 
 /// The four channel ends that connect one shard to one peer.
 pub(super) struct Ends<Q, R> {
-    pub(super) requests_out: SyncSender<(CallId, Q)>,
-    pub(super) requests_in: Receiver<(CallId, Q)>,
+    /// A request without an ID gets no response.
+    pub(super) requests_out: SyncSender<(Option<CallId>, Q)>,
+    pub(super) requests_in: Receiver<(Option<CallId>, Q)>,
     pub(super) responses_out: Sender<(CallId, Option<R>)>,
     pub(super) responses_in: Receiver<(CallId, Option<R>)>,
     /// Set while this shard waits for space in `requests_out`.

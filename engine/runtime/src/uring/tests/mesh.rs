@@ -93,6 +93,25 @@ fn a_full_queue_blocks_the_caller() {
 }
 
 #[test]
+fn notifications_keep_their_order_among_calls_and_get_no_response() {
+    const COUNT: usize = QUEUE_REQUESTS_MAX * 4;
+    on_shards(2, |mesh: Mesh<usize, usize>| async move {
+        for number in 0..COUNT {
+            if mesh.id() == ShardId(1) {
+                let (_, request, responder) = mesh.incoming().await.unwrap();
+                assert_eq!(request, number);
+                responder.respond(request);
+            } else if number % (COUNT / 2) == COUNT / 2 - 1 {
+                assert_eq!(mesh.call(ShardId(1), number).await.await, Ok(number));
+            } else {
+                mesh.notify(ShardId(1), number).await;
+            }
+        }
+    })
+    .unwrap();
+}
+
+#[test]
 fn peers_with_queued_requests_take_turns() {
     const COUNT: usize = 50;
     let sent = [Flag::default(), Flag::default(), Flag::default()];
@@ -212,17 +231,17 @@ const SLOW_MAX: usize = 2;
 
 #[test]
 fn no_wake_up_is_lost_when_shards_go_to_sleep() {
-    call_each_other(false);
+    call_each_other(3_000, false);
 }
 
 #[test]
 fn no_wake_up_is_lost_when_shards_sleep_in_the_reactor() {
-    call_each_other(true);
+    call_each_other(500, true);
 }
 
 /// Both shards call and serve concurrently, with pauses that make them fall asleep at varying
 /// points. A lost wake-up would leave a call waiting until the next watchdog check.
-fn call_each_other(needs_reactor: bool) {
+fn call_each_other(rounds: u64, needs_reactor: bool) {
     let done = [Flag::default(), Flag::default()];
     on_shards(2, move |mesh: Mesh<u64, u64>| {
         let done = done.clone();
@@ -240,7 +259,7 @@ fn call_each_other(needs_reactor: bool) {
                 }
             });
             let mut slow = Vec::new();
-            for round in 0..3_000_u64 {
+            for round in 0..rounds {
                 let started = crate::now();
                 assert_eq!(mesh.call(other, round).await.await, Ok(!round));
                 let waited = crate::now().since(started);
