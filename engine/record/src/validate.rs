@@ -8,8 +8,8 @@
 //! 4. For every record: syntax, offset deltas 0, 1, 2, ..., a key if the topic is compacted, and
 //!    the timestamp.
 //!
-//! A compressed body is streamed through a fixed buffer and is never in memory all at once. Every
-//! record is checked, with no allocation per record.
+//! A small compressed body is decompressed into a buffer that the thread reuses, and any other is
+//! streamed through a fixed buffer. Every record is checked, with no allocation per record.
 //!
 //! Storage checks producer sequence numbers. The Produce handler checks whether the client may
 //! write, and rejects zstd in old request versions.
@@ -20,9 +20,9 @@ use bytes::Bytes;
 use types::{ByteCount, TimestampMs};
 
 use crate::builder::{BuildError, length_of, seal};
-use crate::checked::{CheckedBatch, OwnedBatch};
+use crate::checked::{CheckedBatch, LargestTimestamp, OwnedBatch};
 use crate::codec::Compression;
-use crate::compression::{DECOMPRESSED_SIZE_MAX, Decoder, DecompressError};
+use crate::compression::{DECOMPRESSED_SIZE_MAX, Decoder, DecompressError, with_one_block};
 use crate::error::{Malformed, RecordFault};
 use crate::header::{BATCH_HEADER_SIZE, BatchHeader, TimestampType};
 use crate::invalid::Invalid;
@@ -35,7 +35,7 @@ use crate::view::Batch;
 /// Validates the records that a client sent for one partition.
 ///
 /// `bytes` must start with the batch. An incomplete batch after it is ignored. Validation takes one
-/// pass for the CRC, a few nanoseconds per record, and one streaming decompression if the body is
+/// pass for the CRC, a few nanoseconds per record, and one decompression if the body is
 /// compressed.
 pub fn validate_produced<'a>(bytes: &'a [u8], rules: &Rules) -> Result<CheckedBatch<'a>, Invalid> {
     validate_produced_within(bytes, rules, DECOMPRESSED_SIZE_MAX)
@@ -115,7 +115,41 @@ pub fn validate_produced_within<'a>(
     let record_count = check_header(header)?;
     let compression = header.attributes().compression()?;
     check_timestamp_type(header, rules)?;
-    let mut validator = RecordValidator::new(header, rules);
+    let accepted = check_one_block(&batch, record_count, rules, compression, decompressed_max);
+    let largest = match accepted {
+        Some(largest) => largest,
+        None => check_streamed(&batch, record_count, rules, compression, decompressed_max)?,
+    };
+    Ok(CheckedBatch::new(batch, record_count, largest))
+}
+
+/// Accepts a valid body of one compressed block. Any other body is left to [`check_streamed`], so
+/// every error comes from there.
+fn check_one_block(
+    batch: &Batch<'_>,
+    record_count: u32,
+    rules: &Rules,
+    compression: Compression,
+    decompressed_max: ByteCount,
+) -> Option<LargestTimestamp> {
+    with_one_block(compression, batch.body(), decompressed_max, |body| {
+        let mut validator = RecordValidator::new(batch.header(), rules);
+        validator
+            .run(record_count, &mut SliceSource::new(body))
+            .ok()?;
+        validator.finish().ok()
+    })
+}
+
+/// Validates the records of any body, and decompresses it on the way.
+fn check_streamed(
+    batch: &Batch<'_>,
+    record_count: u32,
+    rules: &Rules,
+    compression: Compression,
+    decompressed_max: ByteCount,
+) -> Result<LargestTimestamp, Invalid> {
+    let mut validator = RecordValidator::new(batch.header(), rules);
     match Decoder::new(compression, batch.body(), decompressed_max) {
         Ok(None) => validator.run(record_count, &mut SliceSource::new(batch.body()))?,
         Ok(Some(decoder)) => {
@@ -128,9 +162,7 @@ pub fn validate_produced_within<'a>(
             return Err(Invalid::DecompressedTooLarge { max });
         }
     }
-    validator
-        .finish()
-        .map(|largest| CheckedBatch::new(batch, record_count, largest))
+    validator.finish()
 }
 
 /// Rejects a batch with the log append time flag if the flag would take effect. If the records' own
@@ -239,4 +271,77 @@ fn put_record(
     put_varint(target, offset_delta);
     target.extend_from_slice(rest);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::builder::{BatchBuilder, NewRecord};
+    use crate::compression::compress;
+    use crate::iter::Header;
+    use crate::rules::{Keys, TimestampWindow};
+
+    /// Builds an uncompressed batch from each record's timestamp, value size and whether it has a
+    /// key and a header.
+    fn build(records: &[(i64, usize, bool, bool)]) -> Bytes {
+        let mut builder = BatchBuilder::new(Compression::None);
+        let headers = [Header {
+            key: b"header",
+            value: None,
+        }];
+        for &(timestamp, size, has_key, has_header) in records {
+            let record = NewRecord {
+                timestamp: TimestampMs(timestamp),
+                key: has_key.then_some(b"key"),
+                value: Some(&[7; 200][..size]),
+                headers: &headers[..usize::from(has_header)],
+            };
+            builder.push(&record).unwrap();
+        }
+        builder.build().unwrap()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 2_000,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn one_block_is_accepted_exactly_if_it_is_accepted_when_streamed(
+            records in vec((0..20_000_i64, 0..200_usize, any::<bool>(), any::<bool>()), 1..6),
+            codec in select(&[Compression::Lz4, Compression::Zstd]),
+            keys in select(&[Keys::Optional, Keys::Optional, Keys::Required]),
+            damage in vec((any::<Index>(), any::<u8>()), 0..3),
+            max in (0..4_000_u64).prop_map(ByteCount),
+        ) {
+            let plain = build(&records);
+            let plain = Batch::parse(&plain).unwrap();
+            let mut body = plain.body().to_vec();
+            for (index, byte) in damage {
+                *index.get_mut(&mut body) = byte;
+            }
+            let mut bytes = vec![0; BATCH_HEADER_SIZE];
+            compress(codec, &body, &mut bytes).unwrap();
+            let bytes = seal(bytes, *plain.header()).unwrap();
+            let batch = Batch::parse(&bytes).unwrap();
+            let rules = Rules {
+                batch_size_max: ByteCount::mib(1),
+                timestamp_type: TimestampType::CreateTime,
+                timestamp_window: TimestampWindow::around(TimestampMs(0), 0, 19_000),
+                keys,
+            };
+            let count = check_header(batch.header()).unwrap();
+            prop_assert_eq!(
+                check_one_block(&batch, count, &rules, codec, max),
+                check_streamed(&batch, count, &rules, codec, max).ok()
+            );
+        }
+    }
 }

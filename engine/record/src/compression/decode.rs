@@ -25,7 +25,7 @@ pub const DECOMPRESSED_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 /// Kafka and its consumers. The window's memory is only touched as it fills, so usage never exceeds
 /// the output size.
 pub const ZSTD_WINDOW_SIZE_MAX: usize = 1 << ZSTD_WINDOW_LOG_MAX;
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// Output is read in steps of this size, so memory use tracks the actual output.
 const READ_STEP: usize = 64 << 10;
@@ -172,18 +172,18 @@ impl Read for GzipReader<'_> {
     }
 }
 
-const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
+pub(super) const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 
 /// The LZ4 flag bits for format version, block independence and dictionary ID.
 const LZ4_KIND_MASK: u8 = 0b1110_0001;
-const LZ4_KIND: u8 = 0b0110_0000;
+pub(super) const LZ4_KIND: u8 = 0b0110_0000;
 
-const LZ4_BLOCK_CHECKSUM: u8 = 0b0001_0000;
-const LZ4_CONTENT_SIZE: u8 = 0b0000_1000;
-const LZ4_CONTENT_CHECKSUM: u8 = 0b0000_0100;
+pub(super) const LZ4_BLOCK_CHECKSUM: u8 = 0b0001_0000;
+pub(super) const LZ4_CONTENT_SIZE: u8 = 0b0000_1000;
+pub(super) const LZ4_CONTENT_CHECKSUM: u8 = 0b0000_0100;
 
 /// Masks out the highest bit of an LZ4 block size, which marks an uncompressed block.
-const LZ4_BLOCK_SIZE_MASK: u32 = !(1 << 31);
+pub(super) const LZ4_BLOCK_SIZE_MASK: u32 = !(1 << 31);
 
 /// Returns the LZ4 frame at the start of `body`, from its magic number to its end mark or checksum.
 ///

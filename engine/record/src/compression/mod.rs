@@ -14,9 +14,11 @@
 
 mod decode;
 mod encode;
+mod one_block;
 mod snappy;
 
 pub use decode::{DECOMPRESSED_SIZE_MAX, DecompressError, ZSTD_WINDOW_SIZE_MAX, decompress};
 
 pub(crate) use decode::Decoder;
 pub(crate) use encode::compress;
+pub(crate) use one_block::with_one_block;
