@@ -68,6 +68,8 @@ const _: () = {
 pub(crate) struct SendQueue {
     chunks: VecDeque<Chunk>,
     size: u64,
+    /// Whether more data follows at once, so that the kernel need not send a partial segment.
+    pub(crate) is_continued: bool,
 }
 
 impl SendQueue {

@@ -209,6 +209,12 @@ impl FileReader {
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         on_backend!(&self.0, FileReaderBackend, reader => reader.read_at(position, len).await)
     }
+
+    /// Promises that the file is not written again before a [`File::set_len`]. Until then, more
+    /// than the requested ranges may be read into the page cache.
+    pub fn allow_read_ahead(&self) {
+        on_backend!(&self.0, FileReaderBackend, reader => reader.allow_read_ahead());
+    }
 }
 
 impl fmt::Debug for FileReader {

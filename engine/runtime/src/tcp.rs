@@ -333,6 +333,7 @@ impl Encryption {
     async fn send(&mut self, half: &mut WriteBackend, queue: &mut SendQueue) -> io::Result<()> {
         loop {
             if !self.unsent.is_empty() {
+                self.unsent.is_continued = !queue.is_empty();
                 on_backend!(&mut *half, WriteBackend, half => half.send(&mut self.unsent).await)?;
                 if queue.is_empty() {
                     return Ok(());

@@ -6,18 +6,19 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use types::ByteCount;
+use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::descriptor::Descriptor;
 use super::direct::{DirectFile, disk_ring};
 use super::file_threads::Pool;
 use super::residency::ReadHistory;
-use super::{context, residency, sys};
+use super::{context, read_ahead, residency, sys};
 use crate::cipher::unaligned_buffer;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
@@ -33,7 +34,7 @@ const NOT_FILLING: u64 = u64::MAX;
 
 thread_local! {
     /// A scratch buffer for reads whose only purpose is to populate the page cache.
-    static FILL_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static FILL_BUFFER: RefCell<BytesMut> = RefCell::default();
 }
 
 /// A shard-local direct I/O file.
@@ -168,6 +169,7 @@ impl File {
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
+        self.reader.forbid_read_ahead().await;
         self.direct.set_len(len).await
     }
 
@@ -221,35 +223,75 @@ struct Readable {
     history: ReadHistory,
     /// The position that is being read into the page cache, or [`NOT_FILLING`].
     filling_at: AtomicU64,
+    /// The end of the range that is being read into the page cache.
+    filling_until: AtomicU64,
+    /// Whether the file will not be written before its length is set.
+    may_read_ahead: AtomicBool,
+    /// Held by the helper thread that reads ahead. No shard ever locks it.
+    reading_ahead: Mutex<()>,
 }
 
-/// The exclusive right to read parts of a file into the page cache.
-pub(super) struct FillGuard<'a>(&'a FileReader);
+/// The exclusive right to read parts of a file into the page cache. A helper thread shares it,
+/// because its read goes on when the caller gives up.
+pub(super) struct FillGuard(FileReader);
 
-impl Drop for FillGuard<'_> {
+impl Drop for FillGuard {
     fn drop(&mut self) {
         self.0.0.filling_at.store(NOT_FILLING, Ordering::Release);
     }
 }
 
-impl FillGuard<'_> {
-    /// Reads a range into the page cache on a helper thread.
-    pub(super) async fn fill(&self, position: u64, length: u64) -> io::Result<()> {
+impl FillGuard {
+    /// Reads at least a range into the page cache on a helper thread.
+    pub(super) async fn fill(self: &Arc<Self>, position: u64, length: u64) -> io::Result<()> {
+        let pool = self.0.file().pool();
+        let limits = context::with(|context| context.cold.of(pool.directory()));
+        if self.0.0.may_read_ahead.load(Ordering::Acquire)
+            && length <= read_ahead::EXTENT_SIZE
+            && context::with(|context| context.cold.is_quiet())
+            && let Some(_permit) = limits.read_ahead.try_acquire(1)
+        {
+            let guard = Arc::clone(self);
+            match context::on_pool(pool, move || guard.read_ahead(position)).await {
+                Ok(()) => return Ok(()),
+                // If the error is within the range, the reads below report it.
+                Err(error) => tracing::debug!(%error, "filling the page cache without read-ahead"),
+            }
+        }
         let end = position + length;
         let mut next = position;
         while next < end {
             let size = FILL_SIZE.min(end - next);
-            self.0.0.filling_at.store(next, Ordering::Release);
+            self.cover(next, size);
             // These reads share the in-flight limit with direct reads.
-            let pool = self.0.file().pool();
-            let limits = context::with(|context| context.cold.of(pool.directory()));
             let permit = limits.in_flight.acquire(1).await;
-            let reader = self.0.clone();
-            context::on_pool(pool, move || reader.fill_now(next, size)).await?;
+            let guard = Arc::clone(self);
+            context::on_pool(pool, move || guard.0.fill_now(next, size)).await?;
             drop(permit);
             next += size;
         }
         Ok(())
+    }
+
+    fn read_ahead(&self, position: u64) -> io::Result<()> {
+        let readable = &*self.0.0;
+        let _running = readable.reading_ahead.lock();
+        if !readable.may_read_ahead.load(Ordering::Acquire) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.cover(position, read_ahead::EXTENT_SIZE);
+        read_ahead::cache_extent(&readable.file, position, |reached| {
+            readable.filling_at.store(reached, Ordering::Release);
+        })
+    }
+
+    /// Keeps the shards from sending a range from the page cache.
+    fn cover(&self, position: u64, length: u64) {
+        let readable = &*self.0.0;
+        readable
+            .filling_until
+            .store(position + length, Ordering::Release);
+        readable.filling_at.store(position, Ordering::Release);
     }
 }
 
@@ -271,25 +313,49 @@ impl FileReader {
             file: Descriptor::new(file, pool, false),
             history: ReadHistory::new(),
             filling_at: AtomicU64::new(NOT_FILLING),
+            filling_until: AtomicU64::new(0),
+            may_read_ahead: AtomicBool::new(false),
+            reading_ahead: Mutex::new(()),
         })))
     }
 
     /// Reads through the page cache, using a helper thread if the range is not resident.
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let length = u64::try_from(len).map_err(io::Error::other)?;
-        if residency::is_resident(self.file(), position, length) {
+        if self.is_cached(position, length) {
             return self.read_now(position, len);
         }
         let reader = self.clone();
-        context::on_pool(self.file().pool(), move || reader.read_now(position, len)).await
+        let read = move || {
+            sys::disable_readahead(reader.file().as_fd())?;
+            reader.read_now(position, len)
+        };
+        context::on_pool(self.file().pool(), read).await
     }
 
     pub(super) fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let mut buffer = unaligned_buffer(len);
-        buffer.resize(len, 0);
-        let filled = residency::read(self.file(), position, &mut buffer)?;
-        buffer.truncate(filled);
+        residency::read(self.file(), position, len, &mut buffer)?;
         Ok(buffer.freeze())
+    }
+
+    pub(crate) fn allow_read_ahead(&self) {
+        self.0.may_read_ahead.store(true, Ordering::Release);
+    }
+
+    /// Waits until no read-ahead is running, and lets none start.
+    async fn forbid_read_ahead(&self) {
+        if self.0.may_read_ahead.swap(false, Ordering::AcqRel) {
+            let reader = self.clone();
+            let wait = move || drop(reader.0.reading_ahead.lock());
+            context::on_pool(self.file().pool(), wait).await;
+        }
+    }
+
+    /// Returns whether a range can be read without waiting for the disk.
+    pub(super) fn is_cached(&self, position: u64, length: u64) -> bool {
+        // In the other order, the pages of a fill that starts in between would count.
+        residency::is_resident(self.file(), position, length) && !self.is_filling(position, length)
     }
 
     pub(super) fn file(&self) -> &Descriptor {
@@ -305,26 +371,27 @@ impl FileReader {
     /// disk.
     pub(super) fn is_filling(&self, position: u64, length: u64) -> bool {
         let at = self.0.filling_at.load(Ordering::Acquire);
-        at != NOT_FILLING && at < position + length && position < at + FILL_SIZE
+        let until = self.0.filling_until.load(Ordering::Acquire);
+        // The kernel reads whole pages.
+        at != NOT_FILLING && block_floor(at) < position + length && position < block_ceil(until)
     }
 
     /// Starts a page cache fill at `position`. Returns `None` if another fill is running.
-    pub(super) fn begin_filling(&self, position: u64) -> Option<FillGuard<'_>> {
+    pub(super) fn begin_filling(&self, position: u64) -> Option<Arc<FillGuard>> {
         let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
         let current = &self.0.filling_at;
         let begun = current.compare_exchange(NOT_FILLING, position, acquire, relaxed);
-        // `then_some` would construct and drop a guard on failure, which would end the other fill.
-        begun.is_ok().then(|| FillGuard(self))
+        begun.ok()?;
+        let guard = FillGuard(self.clone());
+        guard.cover(position, FILL_SIZE);
+        Some(Arc::new(guard))
     }
 
     fn fill_now(&self, position: u64, length: u64) -> io::Result<()> {
         // Disable readahead, so that the kernel does not cache blocks beyond the written end.
         sys::disable_readahead(self.file().as_fd())?;
-        FILL_BUFFER.with_borrow_mut(|buffer| {
-            buffer.resize(ByteCount(FILL_SIZE).as_usize(), 0);
-            let (buffer, _) = buffer.split_at_mut(ByteCount(length).as_usize());
-            residency::read(self.file(), position, buffer).map(drop)
-        })
+        let len = ByteCount(length).as_usize();
+        FILL_BUFFER.with_borrow_mut(|buffer| residency::read(self.file(), position, len, buffer))
     }
 
     /// Returns whether both readers share a descriptor.

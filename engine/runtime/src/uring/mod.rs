@@ -20,6 +20,7 @@
 //! | Listeners avoid `SO_REUSEPORT`, set close-on-exec, and back off when descriptors run out. | `tcp` |
 //! | Polling sockets through the ring interrupts the shard for every message, so epoll is used. | `poller` |
 //! | sendfile blocks on a page cache miss, so it is only used for resident ranges. | `send_file` |
+//! | The kernel's read-ahead would continue on the shard, so it is confined to a helper thread. | `read_ahead` |
 //! | Inherited soft resource limits are low, so they are raised before anything is opened. | `preflight` |
 //! | The kernel's default worker limit allows only two concurrent syncs, so it is raised. | `shard` |
 //! | Registering for membarrier takes milliseconds once threads exist, so it is done first. | `shard` |
@@ -50,6 +51,7 @@ mod preflight;
 mod pump;
 mod pump_waker;
 mod reactor;
+mod read_ahead;
 mod residency;
 mod send_file;
 mod shard;

@@ -6,6 +6,9 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::BytesMut;
+use types::ByteCount;
+
 use super::sys;
 
 const PAGE_SIZE: u64 = 4096;
@@ -63,20 +66,25 @@ fn pages(position: u64, length: u64) -> u64 {
     last - first + 1
 }
 
-/// Reads through the page cache until the buffer is full or the file ends.
-pub(super) fn read(file: &File, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-    use std::os::unix::fs::FileExt;
-    let mut filled = 0;
-    while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        let at = position + u64::try_from(filled).map_err(io::Error::other)?;
-        match file.read_at(rest, at) {
+/// Replaces the buffer's content with `len` bytes that are read through the page cache, or fewer at
+/// the end of the file.
+pub(super) fn read(
+    file: &File,
+    position: u64,
+    len: usize,
+    buffer: &mut BytesMut,
+) -> io::Result<()> {
+    buffer.clear();
+    buffer.reserve(len);
+    while buffer.len() < len {
+        let (at, missing) = (position + ByteCount::of(buffer).0, len - buffer.len());
+        match sys::read_at(file.as_fd(), buffer, at, missing) {
             Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+            Ok(_) | Err(_) => {}
         }
     }
-    Ok(filled)
+    Ok(())
 }
 
 /// The granularity at which reads are counted.

@@ -3,7 +3,7 @@
 //! | range | method | cost |
 //! |---|---|---|
 //! | in the page cache | non-blocking sendfile | no copy, 0.16 CPU-s/GiB |
-//! | not cached, or unknown | direct reads of 128 KiB with one read ahead, then send | 0.33 CPU-s/GiB, leaves the cache unchanged |
+//! | not cached, or unknown | direct reads of 128 or 512 KiB with one read ahead, then send | 0.33 CPU-s/GiB, leaves the cache unchanged |
 //! | not cached, but hot | a helper thread fills the page cache, then sendfile | paid once, later readers hit the cache |
 //! | not cached, and no descriptor for direct reads | buffered reads of 64 KiB on a helper thread, then send | fills the cache |
 //!
@@ -20,6 +20,7 @@ use types::ByteCount;
 use types::size::block_ceil;
 
 use super::buffer::ReadBuffer;
+use super::cold_limits::IN_FLIGHT_MAX;
 use super::direct::DirectFile;
 use super::file::FileReader;
 use super::stream::{SEND_SIZE_MAX, Stream};
@@ -33,15 +34,20 @@ use crate::file::FileReaderBackend;
 use crate::semaphore::Permit;
 
 /// The number of bytes checked for residency and passed to sendfile at a time.
-const WARM_PIECE_MAX: u64 = 256 * 1024;
+const WARM_PIECE_MAX: u64 = 1024 * 1024;
+
+/// The same after the socket has refused part of a piece, because the rest is checked again.
+const CONGESTED_PIECE_MAX: u64 = 256 * 1024;
 
 /// The number of bytes read into the page cache before sending resumes.
-const FILL_MAX: u64 = 1024 * 1024;
+const FILL_MAX: u64 = WARM_PIECE_MAX;
 
 /// The per-connection state for sending file ranges.
 #[derive(Default)]
 pub(super) struct FileSender {
     nonblocking: bool,
+    is_corked: bool,
+    is_congested: bool,
     cold: Option<ColdFile>,
 }
 
@@ -64,8 +70,9 @@ struct FileRange {
 
 impl FileSender {
     /// Marks the end of a flush, and closes the direct descriptor if the flush did not use it.
-    pub(super) fn end(&mut self) {
+    pub(super) fn end(&mut self, stream: &Stream) -> io::Result<()> {
         self.cold.take_if(|cold| !std::mem::take(&mut cold.used));
+        self.set_cork(stream, false)
     }
 
     /// Sends some or all of the file range at the front of the queue.
@@ -81,14 +88,56 @@ impl FileSender {
             stream.socket().set_nonblocking(true)?;
             self.nonblocking = true;
         }
-        let piece = range.length.min(WARM_PIECE_MAX);
-        let is_resident = !range.reader.is_filling(range.position, piece)
-            && residency::is_resident(range.reader.file(), range.position, piece);
-        if is_resident || fill(&range).await? {
-            send_warm(stream, &range, piece, queue).await
+        let piece_max = if self.is_congested {
+            CONGESTED_PIECE_MAX
         } else {
-            self.send_cold(stream, range, queue).await
+            WARM_PIECE_MAX
+        };
+        let piece = range.length.min(piece_max);
+        if !range.reader.is_cached(range.position, piece) {
+            // What is already sent must not wait for the disk.
+            self.set_cork(stream, false)?;
+            if !fill(&range).await? {
+                return self.send_cold(stream, range, queue).await;
+            }
         }
+        self.send_warm(stream, &range, piece, queue).await
+    }
+
+    /// Sends some of a piece that is in the page cache, or waits for room in the socket. The piece
+    /// may be evicted meanwhile, so the caller must check it again.
+    async fn send_warm(
+        &mut self,
+        stream: &Stream,
+        range: &FileRange,
+        piece: u64,
+        queue: &mut SendQueue,
+    ) -> io::Result<()> {
+        if queue.size().0 > piece {
+            // sendfile has no `MSG_MORE`, so the few bytes that end a response would get a segment
+            // of their own.
+            self.set_cork(stream, true)?;
+        }
+        let count = ByteCount(piece).as_usize();
+        let file = range.reader.file().as_fd();
+        let sent = stream
+            .try_write(|socket| sys::send_file(socket.as_fd(), file, range.position, count))?;
+        self.is_congested = sent != Some(count);
+        match sent {
+            Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Some(sent) => queue.advance(ByteCount::from(sent).0),
+            None => stream.writable().await,
+        }
+        Ok(())
+    }
+
+    /// Sets `TCP_CORK`, with which the kernel holds back a partial segment for up to 200 ms.
+    fn set_cork(&mut self, stream: &Stream, is_corked: bool) -> io::Result<()> {
+        if self.is_corked != is_corked {
+            stream.socket().set_tcp_cork(is_corked)?;
+            self.is_corked = is_corked;
+        }
+        Ok(())
     }
 
     /// Reads about `size_max` bytes of the file range at the front of the queue into memory. It
@@ -96,10 +145,8 @@ impl FileSender {
     pub(super) async fn read(&mut self, queue: &SendQueue, size_max: u64) -> io::Result<Bytes> {
         let range = front(queue).expect("a file range is at the front");
         let piece = range.length.min(size_max);
-        let is_resident = !range.reader.is_filling(range.position, piece)
-            && residency::is_resident(range.reader.file(), range.position, piece);
         let size = ByteCount(piece).as_usize();
-        if is_resident {
+        if range.reader.is_cached(range.position, piece) {
             return range.reader.read_now(range.position, size);
         }
         // Count only this piece as read, since each piece of the range comes by here.
@@ -107,7 +154,8 @@ impl FileSender {
         if !(is_hot && fill_hot(&range).await?)
             && let Some(direct) = self.open_cold(&range.reader)?
         {
-            let read = ColdRead::start(&direct, range.position..range.position + piece, true);
+            let wanted = range.position..range.position + piece;
+            let read = ColdRead::start(&direct, wanted, COLD_READ_SIZE, true);
             let bytes = read.expect("the first read always starts").finish().await?;
             let mut copy = unaligned_buffer(bytes.as_slice().len());
             copy.extend_from_slice(bytes.as_slice());
@@ -129,9 +177,10 @@ impl FileSender {
         let end = range.position + range.length;
         let mut ahead = VecDeque::new();
         let mut next = range.position;
+        let size = cold_read_size(range.length);
         loop {
             while next < end && ahead.len() < READS_AHEAD_MAX {
-                let Some(read) = ColdRead::start(&direct, next..end, ahead.is_empty()) else {
+                let Some(read) = ColdRead::start(&direct, next..end, size, ahead.is_empty()) else {
                     break;
                 };
                 next = read.until();
@@ -214,25 +263,6 @@ async fn fill_hot(range: &FileRange) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Sends a piece that is in the page cache.
-async fn send_warm(
-    stream: &Stream,
-    range: &FileRange,
-    piece: u64,
-    queue: &mut SendQueue,
-) -> io::Result<()> {
-    let count = ByteCount(piece).as_usize();
-    let file = range.reader.file().as_fd();
-    let sent = stream
-        .when_writable(|socket| sys::send_file(socket.as_fd(), file, range.position, count))
-        .await?;
-    if sent == 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    queue.advance(ByteCount::from(sent).0);
-    Ok(())
-}
-
 /// Sends an uncached piece by reading it through the page cache. This is the fallback when no
 /// direct descriptor is available.
 ///
@@ -276,6 +306,25 @@ async fn send_all(stream: &Stream, mut bytes: &[u8], queue: &mut SendQueue) -> i
 /// The size of one direct read.
 pub(super) const COLD_READ_SIZE: u64 = 128 * 1024;
 
+/// The size of a direct read while nothing is written. It is the only one in flight, so a commit
+/// round that starts waits for no more bytes than otherwise.
+pub(super) const LARGE_READ_SIZE: u64 = IN_FLIGHT_MAX * COLD_READ_SIZE;
+
+/// Returns the size of the direct reads for a range of this length.
+fn cold_read_size(length: u64) -> u64 {
+    let may_be_large = length > COLD_READ_SIZE
+        && context::with(|context| {
+            // Slow consumers keep what was read for them, and must leave memory for others.
+            let memory = &context.cold.memory;
+            memory.available() > memory.capacity() / 2 && context.cold.is_quiet()
+        });
+    if may_be_large {
+        LARGE_READ_SIZE
+    } else {
+        COLD_READ_SIZE
+    }
+}
+
 /// The size of a read that is not charged to the shard's read-ahead memory.
 const FALLBACK_READ_SIZE: u64 = 64 * 1024;
 
@@ -305,19 +354,21 @@ impl ColdRead {
     ///
     /// Returns `None` if the shard's read-ahead memory is exhausted and the connection already has
     /// a read outstanding.
-    fn start(file: &DirectFile, range: Range<u64>, is_first: bool) -> Option<Self> {
+    fn start(file: &DirectFile, range: Range<u64>, piece: u64, is_first: bool) -> Option<Self> {
         let position = range.start;
         let until = |piece| block_ceil(position + piece).min(range.end);
-        let size = until(COLD_READ_SIZE) - position;
+        let size = until(piece) - position;
         let memory = context::with(|context| context.cold.memory.try_acquire(size));
         let until = match &memory {
-            Some(_) => until(COLD_READ_SIZE),
+            Some(_) => until(piece),
             None if is_first => until(FALLBACK_READ_SIZE),
             None => return None,
         };
         let len = ByteCount(until - position).as_usize();
-        let permit =
-            context::with(|context| context.cold.of(file.directory()).in_flight.acquire(1));
+        // The few bytes up to a block boundary do not count.
+        let permits = (until - position).min(piece).div_ceil(COLD_READ_SIZE);
+        let limits = context::with(|context| context.cold.of(file.directory()));
+        let permit = limits.in_flight.acquire(permits);
         let file = file.clone();
         // Use a separate task, so that the permit is released when the read completes even if the
         // socket is blocked.

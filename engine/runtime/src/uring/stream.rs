@@ -59,13 +59,24 @@ impl Stream {
     /// Sends as much as the socket accepts without blocking, which may be nothing.
     pub(super) fn send_now(&self, bytes: &[u8]) -> io::Result<usize> {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        match self.socket().send_with_flags(bytes, flags) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.registration.write_blocked();
-                Ok(0)
+        let sent = self.try_write(|socket| socket.send_with_flags(bytes, flags))?;
+        Ok(sent.unwrap_or(0))
+    }
+
+    /// Returns the result of `call`, or `None` if the send buffer is full.
+    pub(super) fn try_write(
+        &self,
+        mut call: impl FnMut(&Socket) -> io::Result<usize>,
+    ) -> io::Result<Option<usize>> {
+        loop {
+            match call(self.socket()) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.registration.write_blocked();
+                    return Ok(None);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result.map(Some),
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
-            result => result,
         }
     }
 
@@ -75,13 +86,9 @@ impl Stream {
         mut call: impl FnMut(&Socket) -> io::Result<usize>,
     ) -> io::Result<usize> {
         loop {
-            match call(self.socket()) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.registration.write_blocked();
-                    self.registration.writable().await;
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => return result,
+            match self.try_write(&mut call)? {
+                Some(count) => return Ok(count),
+                None => self.writable().await,
             }
         }
     }

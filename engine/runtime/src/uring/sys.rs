@@ -470,6 +470,24 @@ pub(super) fn receive(
     Ok(received)
 }
 
+/// Reads up to `count` bytes of a file, starting at `position`, into the buffer's spare capacity.
+pub(super) fn read_at(
+    file: BorrowedFd<'_>,
+    buffer: &mut BytesMut,
+    position: u64,
+    count: usize,
+) -> io::Result<usize> {
+    let position = libc::off_t::try_from(position).map_err(io::Error::other)?;
+    let spare = buffer.spare_capacity_mut();
+    let count = spare.len().min(count);
+    // SAFETY: the spare capacity is valid for writes of `count` bytes, and is never read.
+    let read = unsafe { libc::pread(file.as_raw_fd(), spare.as_mut_ptr().cast(), count, position) };
+    let read = check(isize_to_long(read))?;
+    // SAFETY: the kernel has initialized `read` bytes, which is at most the spare capacity.
+    unsafe { buffer.advance_mut(read) };
+    Ok(read)
+}
+
 /// `struct epoll_event` from epoll_ctl(2).
 #[derive(Clone, Copy)]
 #[repr(transparent)]
@@ -637,6 +655,15 @@ pub(super) fn thread_time() -> Duration {
     let time = unsafe { time.assume_init() };
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// Returns a counter that grows with every write of this process to a disk.
+pub(super) fn blocks_written() -> io::Result<i64> {
+    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the pointer is valid for writes.
+    check(unsafe { libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr()) }.into())?;
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
+    Ok(unsafe { usage.assume_init() }.ru_oublock)
 }
 
 /// The size of a transparent huge page. See the kernel's

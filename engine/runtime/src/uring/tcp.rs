@@ -296,6 +296,11 @@ impl WriteHalf {
         socket.set_tcp_user_timeout(Some(limit))
     }
 
+    #[cfg(test)]
+    pub(super) fn socket(&self) -> &Socket {
+        self.stream.socket()
+    }
+
     /// Sends chunks until the queue is empty.
     pub(crate) async fn send(&mut self, queue: &mut SendQueue) -> io::Result<()> {
         loop {
@@ -308,8 +313,7 @@ impl WriteHalf {
                 yield_if_due().await;
             }
         }
-        self.files.end();
-        Ok(())
+        self.files.end(&self.stream)
     }
 
     /// Reads the start of the file range at the front of the queue.
@@ -344,13 +348,17 @@ impl WriteHalf {
 
 /// Sends memory chunks from the front of the queue in one system call.
 fn send_memory(socket: &Socket, queue: &SendQueue) -> io::Result<usize> {
-    const FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+    // If more data follows, let the kernel coalesce it into full segments.
+    let flags = |sent_chunks| {
+        let has_more = sent_chunks < queue.len() || queue.is_continued;
+        libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | if has_more { libc::MSG_MORE } else { 0 }
+    };
     // Most responses are a single chunk, for which send is cheaper than sendmsg.
     if queue.len() == 1
         && let Some(Chunk::Memory(bytes)) = queue.front()
     {
         let bytes = bytes.get(..SEND_SIZE_MAX).unwrap_or(bytes);
-        return socket.send_with_flags(bytes, FLAGS);
+        return socket.send_with_flags(bytes, flags(1));
     }
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
     let mut remaining = SEND_SIZE_MAX;
@@ -364,11 +372,5 @@ fn send_memory(socket: &Socket, queue: &SendQueue) -> io::Result<usize> {
             break;
         }
     }
-    // If more chunks follow, let the kernel coalesce them into full segments.
-    let more = if used < queue.len() {
-        libc::MSG_MORE
-    } else {
-        0
-    };
-    socket.send_vectored_with_flags(slices.get(..used).unwrap_or_default(), FLAGS | more)
+    socket.send_vectored_with_flags(slices.get(..used).unwrap_or_default(), flags(used))
 }

@@ -161,7 +161,7 @@ async fn read_segment(
         let ranges = state.verified.get(&segment);
         ranges.map_or(start.1, |ranges| ranges.end_from(start.1))
     };
-    let reader = shared.files.lend(&open.file);
+    let reader = lend(shared, core, &open);
     let is_verified = verified >= stop.1.min(start.1.saturating_add(limits.size_max));
     let memory_max = limits.memory_max.unwrap_or(u64::MAX);
     let bounded = if is_verified && reader.is_some() {
@@ -203,6 +203,16 @@ async fn read_segment(
     } else {
         RangeRead::Batches(chunk, end.0)
     })
+}
+
+/// Returns a reader for sending the segment to a client, if another file may stay open.
+fn lend(shared: &Shared, core: &LogCore, open: &OpenSegment<'_>) -> Option<FileReader> {
+    let reader = shared.files.lend(&open.file)?;
+    // Only a truncation reopens a closed segment, and it sets the file's length first.
+    if core.state.borrow().closed.contains_key(&open.index.segment) {
+        reader.allow_read_ahead();
+    }
+    Some(reader)
 }
 
 fn file_chunk(reader: FileReader, position: u64, (_, end): (Offset, u64)) -> Chunk {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -268,6 +269,7 @@ impl File {
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         self.check_writable()?;
+        self.handle.may_read_ahead.store(false, Ordering::Relaxed);
         let handle = Arc::clone(&self.handle);
         self.resize(move |_| {
             handle.inode.lock().content.set_len(len);
@@ -322,6 +324,11 @@ impl File {
     }
 
     fn submit(&self, operation: Operation) -> io::Result<Submitted> {
+        let may_read_ahead = self.handle.may_read_ahead.load(Ordering::Relaxed);
+        assert!(
+            !(operation == Operation::Write && may_read_ahead),
+            "a file is written while it may be read ahead"
+        );
         let submitted = Submitted::new(operation, &self.handle.path);
         if submitted.generation == self.generation {
             Ok(submitted)
@@ -345,6 +352,10 @@ pub(crate) struct FileReader {
 }
 
 impl FileReader {
+    pub(crate) fn allow_read_ahead(&self) {
+        self.handle.may_read_ahead.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let submitted = Submitted::new(Operation::Read, &self.handle.path);
         read(submitted, &self.handle, position, len).await

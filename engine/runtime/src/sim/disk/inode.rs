@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use types::ByteCount;
@@ -149,6 +150,7 @@ impl Inode {
         Arc::new(Handle {
             inode: self.clone(),
             path,
+            may_read_ahead: AtomicBool::new(false),
         })
     }
 
@@ -180,6 +182,8 @@ pub(crate) struct Handle {
     pub(crate) inode: Inode,
     /// The path used to open the file, for matching faults.
     pub(crate) path: PathBuf,
+    /// While this is set, a write panics.
+    pub(crate) may_read_ahead: AtomicBool,
 }
 
 impl Drop for Handle {

@@ -6,10 +6,11 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use super::super::{context, residency, send_file, sys};
-use super::support::{Pair, on_shard, pair, pattern};
+use super::super::{context, read_ahead, residency, send_file, sys, tcp};
+use super::support::{Pair, any_port, on_shard, pair, pattern};
+use crate::chunk::SendQueue;
 use crate::file::FileReaderBackend;
-use crate::{AlignedBuffer, Chunk, File, FileReader, FrameReader, OpenMode};
+use crate::{AlignedBuffer, Chunk, File, FileReader, FrameReader, Listener, OpenMode};
 use bytes::Bytes;
 
 const FILE_SIZE: usize = 12 * 1024 * 1024;
@@ -25,6 +26,13 @@ async fn cold_file(path: &Path) -> File {
         file.write_at(buffer, position).await.unwrap();
     }
     file.sync_data().await.unwrap();
+    file
+}
+
+/// Creates a file whose content does not matter, which is faster than writing a pattern.
+async fn sparse_file(path: &Path, size: u64) -> File {
+    let file = File::open(path, OpenMode::CreateNew).await.unwrap();
+    file.set_len(size).await.unwrap();
     file
 }
 
@@ -46,6 +54,16 @@ fn is_resident(reader: &FileReader, position: u64, length: u64) -> bool {
 fn assert_cached(file: &std::fs::File, position: u64, length: u64) {
     let pages = sys::cache_stat(file.as_fd(), position, length).unwrap();
     assert_eq!(pages.cached + pages.evicted, length / 4096, "{pages:?}");
+}
+
+/// Returns the number of pages from `position` on that have ever been read into the page cache.
+fn pages_from(reader: &FileReader, position: u64) -> u64 {
+    let pages = sys::cache_stat(uring(reader).file().as_fd(), position, 0).unwrap();
+    pages.cached + pages.evicted
+}
+
+fn assume_quiet(is_quiet: bool) {
+    context::with(|context| context.cold.assume_quiet.set(Some(is_quiet)));
 }
 
 async fn warm(reader: &FileReader, position: u64, len: usize) {
@@ -154,6 +172,95 @@ fn only_the_range_being_filled_counts_as_not_resident() {
 }
 
 #[test]
+fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
+    on_shard("read_ahead", |dir| async move {
+        let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
+        let reader = file.reader();
+        reader.allow_read_ahead();
+        assume_quiet(true);
+        let (start, length) = (5 * 4096, 1024 * 1024);
+        let filling = uring(&reader).begin_filling(start).unwrap();
+        filling.fill(start, length).await.unwrap();
+        drop(filling);
+        let window = read_ahead::window_size(uring(&reader).file());
+        let cached = window.map_or(length, |_| read_ahead::EXTENT_SIZE);
+        assert_cached(uring(&reader).file(), start, cached);
+        let Pair {
+            mut client,
+            mut server,
+        } = pair().await;
+        server.1.queue(Chunk::File {
+            reader: file.reader(),
+            position: start,
+            length: cached,
+        });
+        let sending = crate::spawn(crate::Queue::Latency, async move {
+            server.1.close().await.unwrap();
+            server.0
+        });
+        receive(&mut client.0, usize::try_from(cached).unwrap()).await;
+        sending.await;
+        assert_eq!(pages_from(&reader, start + cached), 0);
+    });
+}
+
+#[test]
+fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
+    on_shard("no_read_ahead", |dir| async move {
+        let file = sparse_file(&dir.join("file"), read_ahead::EXTENT_SIZE).await;
+        let reader = file.reader();
+        let step = 1024 * 1024;
+        let fills_exactly = async |position| {
+            let filling = uring(&reader).begin_filling(position).unwrap();
+            filling.fill(position, step).await.unwrap();
+            assert_eq!(pages_from(&reader, position), step / 4096);
+        };
+        assume_quiet(true);
+        warm(&reader, 0, 4096).await;
+        assert_eq!(pages_from(&reader, 0), 1);
+        fills_exactly(0).await;
+        reader.allow_read_ahead();
+        assume_quiet(false);
+        fills_exactly(step).await;
+        assume_quiet(true);
+        file.set_len(8 * step).await.unwrap();
+        fills_exactly(2 * step).await;
+    });
+}
+
+#[test]
+fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
+    on_shard("truncated", |dir| async move {
+        let file = File::open(&dir.join("file"), OpenMode::CreateNew)
+            .await
+            .unwrap();
+        let (size, kept) = (8 * 1024 * 1024, 5 * 1024 * 1024 + 4096);
+        let mut old = AlignedBuffer::zeroed(size);
+        old[..kept].copy_from_slice(&pattern(0, kept));
+        file.write_at(old, 0).await.unwrap();
+        let reader = file.reader();
+        reader.allow_read_ahead();
+        assume_quiet(true);
+        let (length, end) = (u64::try_from(size).unwrap(), u64::try_from(kept).unwrap());
+        let filling = uring(&reader).begin_filling(0).unwrap();
+        let mut new = AlignedBuffer::zeroed(size - kept);
+        new.copy_from_slice(&pattern(end, size - kept));
+        let fill = crate::spawn(
+            crate::Queue::Latency,
+            async move { filling.fill(0, 4096).await },
+        );
+        while pages_from(&reader, 0) == 0 {
+            crate::sleep(Duration::from_micros(100)).await;
+        }
+        file.set_len(end).await.unwrap();
+        file.write_at(new, end).await.unwrap();
+        fill.await.unwrap();
+        assert!(!is_resident(&reader, end, 4096));
+        sends_the_range(&reader, 0, length).await;
+    });
+}
+
+#[test]
 fn a_warm_range_arrives_whole() {
     on_shard("warm_range", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
@@ -165,6 +272,25 @@ fn a_warm_range_arrives_whole() {
         sends_the_range(&reader, 0, 1).await;
         sends_the_range(&reader, 4095, 2).await;
         file.close().await.unwrap();
+    });
+}
+
+#[test]
+fn no_bytes_are_held_back_after_a_flush() {
+    on_shard("uncorked", |dir| async move {
+        let file = sparse_file(&dir.join("file"), 4096).await;
+        warm(&file.reader(), 0, 4096).await;
+        let listener = Listener::bind(any_port()).unwrap();
+        let mut writer = tcp::connect(listener.local_addr()).await.unwrap().write;
+        let mut queue = SendQueue::default();
+        queue.push(Chunk::File {
+            reader: file.reader(),
+            position: 0,
+            length: 100,
+        });
+        queue.push(Chunk::Memory(Bytes::from_static(b"tail")));
+        writer.send(&mut queue).await.unwrap();
+        assert!(!writer.socket().tcp_cork().unwrap());
     });
 }
 
@@ -257,14 +383,24 @@ fn without_cachestat_and_mincore_every_range_is_cold() {
 /// Data that was read ahead for a stalled peer must not hold an in-flight read permit.
 #[test]
 fn slow_readers_of_cold_ranges_do_not_stop_others() {
-    on_shard("slow_cold_readers", |dir| async move {
+    slow_readers_do_not_stop_others("slow_cold_readers", send_file::COLD_READ_SIZE);
+}
+
+#[test]
+fn slow_readers_of_large_pieces_do_not_stop_others() {
+    slow_readers_do_not_stop_others("slow_large_readers", send_file::LARGE_READ_SIZE);
+}
+
+fn slow_readers_do_not_stop_others(name: &'static str, read_size: u64) {
+    on_shard(name, move |dir| async move {
+        assume_quiet(read_size == send_file::LARGE_READ_SIZE);
         let file = cold_file(&dir.join("file")).await;
         let length = u64::try_from(FILE_SIZE).unwrap();
         let mut slow = Vec::new();
         for index in 0..6 {
             let Pair { client, mut server } = pair().await;
             // Use a separate file, because a shared one would become hot and be cached.
-            let own = cold_file(&dir.join(index.to_string())).await;
+            let own = sparse_file(&dir.join(index.to_string()), length).await;
             let reader = own.reader();
             server.1.queue(Chunk::File {
                 reader,
@@ -279,8 +415,7 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
         // Wait until every slow reader has filled its read-ahead and no read is in flight.
         let (memory, in_flight) =
             context::with(|context| (context.cold.memory.clone(), context.cold.of(None).in_flight));
-        let ahead =
-            6 * u64::try_from(send_file::READS_AHEAD_MAX).unwrap() * send_file::COLD_READ_SIZE;
+        let ahead = 6 * u64::try_from(send_file::READS_AHEAD_MAX).unwrap() * read_size;
         let is_stuck = || {
             memory.capacity() - memory.available() == ahead
                 && in_flight.available() == in_flight.capacity()

@@ -1,0 +1,73 @@
+//! Fills the page cache with the kernel's read-ahead, within fixed bounds.
+//!
+//! Only read-ahead makes the kernel cache large folios, which are cheaper to check and to send than
+//! single pages. But it normally leaves two things behind that would block a shard: pages that are
+//! still being read, and a marked page whose first reader starts the next read.
+//!
+//! ```text
+//!   start                                                   barrier        end
+//!     |------------ 2. read in order, with read-ahead ---------|-- 1. read --|
+//! ```
+//!
+//! The kernel marks only pages that it adds, and reads at most two windows beyond its reader. So
+//! read-ahead ends in a barrier of that size that is already cached, and leaves neither behind.
+
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use types::ByteCount;
+
+use super::descriptor::Descriptor;
+use super::{residency, sys};
+
+/// The number of bytes that one call caches. Read-ahead takes a few windows to reach large folios.
+pub(super) const EXTENT_SIZE: u64 = 16 * 1024 * 1024;
+
+/// The largest read-ahead window of a device that is used. Beyond it, too much of an extent would
+/// be barrier, and too much would be in flight when a commit round starts.
+const WINDOW_SIZE_MAX: u64 = 1024 * 1024;
+
+/// The size of one read. The kernel may enlarge a smaller window to this size.
+const READ_SIZE: u64 = 128 * 1024;
+
+/// Caches [`EXTENT_SIZE`] bytes from `start`, and blocks meanwhile. `reached` gets the positions
+/// below which the pages may be sent.
+///
+/// Fails with `Unsupported` if the device's window is unknown or too large.
+pub(super) fn cache_extent(file: &Descriptor, start: u64, reached: impl Fn(u64)) -> io::Result<()> {
+    let window = window_size(file).ok_or(io::ErrorKind::Unsupported)?;
+    let end = start + EXTENT_SIZE;
+    let barrier = end - 2 * window.max(READ_SIZE).next_multiple_of(READ_SIZE);
+    // Read-ahead is a property of the descriptor, and a new one has the device's current window.
+    let ahead = fs::File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+    let ahead = Descriptor::new(ahead, Arc::clone(file.pool()), false);
+    let (step, mut buffer) = (ByteCount(READ_SIZE).as_usize(), BytesMut::new());
+    sys::disable_readahead(file.as_fd())?;
+    for position in (barrier..end).step_by(step) {
+        residency::read(file, position, step, &mut buffer)?;
+    }
+    for position in (start..barrier).step_by(step) {
+        reached(position);
+        residency::read(&ahead, position, step, &mut buffer)?;
+    }
+    Ok(())
+}
+
+/// Returns the read-ahead window of the file's device, if it is known and small enough.
+pub(super) fn window_size(file: &fs::File) -> Option<u64> {
+    let device = file.metadata().ok()?.dev();
+    let (major, minor) = (libc::major(device), libc::minor(device));
+    // A partition has the queue of its parent.
+    let setting = ["queue", "../queue"].into_iter().find_map(|queue| {
+        fs::read_to_string(format!(
+            "/sys/dev/block/{major}:{minor}/{queue}/read_ahead_kb"
+        ))
+        .ok()
+    })?;
+    let size = setting.trim().parse::<u64>().ok()?.checked_mul(1024)?;
+    (size <= WINDOW_SIZE_MAX).then_some(size)
+}
