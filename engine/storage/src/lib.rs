@@ -83,6 +83,6 @@ pub use metrics::{CompactionMetrics, StoreMetrics};
 pub use producers::{ActiveProducer, FirstSequence};
 pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
 pub use segment::FirstBatch;
-pub use state::{EpochEnd, Positions, Progress, Watermark};
+pub use state::{EpochEnd, Observer, Positions, Progress, Watermark};
 pub use store::{OpenLog, ShardStore};
 pub use transactions::{AbortedTransaction, OpenTransaction};

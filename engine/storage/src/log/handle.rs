@@ -19,7 +19,7 @@ use crate::producers::ActiveProducer;
 use crate::segment::load_roll_base;
 use crate::shared::{Shared, health};
 use crate::state::{
-    Appends, EpochEnd, LoadState, LogCore, LogState, Positions, Progress, Watermark,
+    Appends, EpochEnd, LoadState, LogCore, LogState, Observer, Positions, Progress, Watermark,
 };
 
 /// One incarnation of a partition's log, owned by its shard.
@@ -131,6 +131,11 @@ impl Log {
     /// Returns a watch that changes when the log's offsets move or the log goes offline.
     pub fn progress(&self) -> &Watch<Progress> {
         &self.core.progress
+    }
+
+    /// Replaces the log's observer.
+    pub fn set_observer(&self, observer: Rc<dyn Observer>) {
+        self.core.observer.replace(Some(observer));
     }
 
     /// Waits until all records below `offset` are durable.

@@ -4,12 +4,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 
 use runtime::{Permit, Semaphore, Sender, Synced, Watch};
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::epochs::Epochs;
-use super::offsets::{Offsets, Positions, Progress};
+use super::offsets::{Observer, Offsets, Positions, Progress};
 use super::ranges::Ranges;
 use super::snapshot::Snapshot;
 use super::tail::{Content, SegmentPosition, Tail, TailBatch, TailSize};
@@ -28,6 +29,7 @@ use crate::transactions::{Summaries, Transactions};
 pub(crate) struct LogCore {
     pub(crate) id: LogId,
     pub(crate) progress: Watch<Progress>,
+    pub(crate) observer: RefCell<Option<Rc<dyn Observer>>>,
     /// A mutex for writing to the log's files.
     ///
     /// Lazy writes, checkpoints and truncation share the last block of a segment, so two of them in
@@ -297,6 +299,7 @@ impl LogCore {
         Self {
             id,
             progress: Watch::new(state.progress()),
+            observer: RefCell::new(None),
             io: Semaphore::new(1),
             syncing: Semaphore::new(1),
             loading: Semaphore::new(1),
@@ -342,6 +345,7 @@ impl LogCore {
             (controls, state.snapshots.waiting.take())
         };
         drop((controls, snapshot));
+        self.notify_observer(false);
         // `Removed` overrides `Failed`, because the journal is kept for a failed log but not for a
         // removed one.
         if self.progress.get().offline.is_none() || why == Offline::Removed {
@@ -372,12 +376,19 @@ impl LogCore {
     /// Wakes the watchers if the progress has changed.
     pub(crate) fn publish(&self) {
         let known = self.progress.get();
+        self.notify_observer(known.offline.is_none());
         let moved = Progress {
             offline: known.offline,
             ..self.state.borrow().progress()
         };
         if known != moved {
             self.progress.set(moved);
+        }
+    }
+
+    fn notify_observer(&self, is_online: bool) {
+        if let Some(observer) = &*self.observer.borrow() {
+            observer.observe(self.state.borrow().positions(), is_online);
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use log_core::{
     WaitingSnapshot,
 };
 pub(crate) use offsets::Offsets;
-pub use offsets::{Positions, Progress, Watermark};
+pub use offsets::{Observer, Positions, Progress, Watermark};
 pub(crate) use ranges::Ranges;
 pub(crate) use snapshot::Snapshot;
 pub(crate) use tail::{Content, Recent, SegmentPosition, TailBatch, TailSize, copy_batch};

@@ -18,6 +18,7 @@
 //!
 //! A truncation lowers them all (`log/truncate.rs`). Recovery and a reset start them afresh.
 
+use std::fmt;
 use std::ops::Range;
 
 use types::Offset;
@@ -214,6 +215,13 @@ pub struct Progress {
     pub last_stable: Offset,
     /// Set when the log goes offline, and never cleared.
     pub offline: Option<Offline>,
+}
+
+/// Learns of a log's changes synchronously, before any task that waits for them. It must not call
+/// into the log.
+pub trait Observer: fmt::Debug {
+    /// Called whenever the offsets may have changed, and when the log goes offline.
+    fn observe(&self, positions: Positions, is_online: bool);
 }
 
 #[cfg(test)]
