@@ -52,3 +52,4 @@ mod tls;
 mod transactions;
 mod versions;
 mod waiting;
+mod watchlists;

@@ -67,6 +67,10 @@ types::mutants! {
         FrameKeptUntilResponse,
         /// A fetch waits for the memory that slow readers hold, instead of sending from the file.
         FetchWaitsForMemory,
+        /// A fetch parks although a partition has changed since the fetch has checked it.
+        FetchParksAfterChange,
+        /// A new fetch checks its watchlist for changes only if it is about to park.
+        FetchChecksChangesLate,
         /// The appends from other shards have one queue for all data directories.
         DirectoriesShareAppendQueue,
         /// An append waits for a hung directory without a limit.

@@ -48,6 +48,14 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Broker(Broker::FetchWaitsForMemory),
     ),
     (
+        "fetch-parks-after-change",
+        Mutant::Broker(Broker::FetchParksAfterChange),
+    ),
+    (
+        "fetch-checks-changes-late",
+        Mutant::Broker(Broker::FetchChecksChangesLate),
+    ),
+    (
         "directories-share-append-queue",
         Mutant::Broker(Broker::DirectoriesShareAppendQueue),
     ),

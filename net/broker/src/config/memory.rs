@@ -20,6 +20,7 @@ pub(crate) enum Pool {
     Indexes,
     Reads,
     FetchSessions,
+    Watchlists,
     Replication,
     Producers,
     Transactions,
@@ -28,12 +29,13 @@ pub(crate) enum Pool {
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
         Self::Reads,
         Self::FetchSessions,
+        Self::Watchlists,
         Self::Replication,
         Self::Producers,
         Self::Transactions,
@@ -49,6 +51,7 @@ impl Pool {
             Self::Indexes => "indexes",
             Self::Reads => "reads",
             Self::FetchSessions => "fetch_sessions",
+            Self::Watchlists => "watchlists",
             Self::Replication => "replication",
             Self::Producers => "producers",
             Self::Transactions => "transactions",
@@ -73,7 +76,9 @@ impl NodeConfig {
             Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9),
             Pool::Indexes => self.index_cache_max,
             Pool::Reads => self.read_buffers_max(),
-            Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
+            Pool::FetchSessions | Pool::Watchlists | Pool::Replication => {
+                self.scaled(ByteCount::mib(16))
+            }
             Pool::Producers => Pool::producer_memory(ByteCount::from(self.producers_max).0),
             Pool::Transactions => self.transaction_memory_max,
             Pool::AbortedTransactions => self.aborted_size_max(),

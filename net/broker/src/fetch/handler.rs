@@ -2,7 +2,7 @@
 //! and waits if there is too little data.
 //!
 //! ```text
-//! request ─► session ─► plan ─► read on each owner ─► enough data, error or timeout? ─► response
+//! request ─► session ─► plan ─► read what changed ──► enough data, error or timeout? ─► response
 //!                                  ▲                        │ no
 //!                                  └── wait for any owner ◄─┘
 //! ```
@@ -31,12 +31,13 @@ use super::read::{ReadPlan, ReadResults, ReadSource, Reader, is_unknown};
 use super::session::{
     FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
 };
-use super::wait::{self, Deadline, Waits};
+use super::wait::{self, Deadline};
+use super::watchlist::{SLOT_SIZE, Watchlist, Watchlists};
 use crate::api::{
     HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
 };
 use crate::config::Pool;
-use crate::partition::{Isolation, PartitionData};
+use crate::partition::{Isolation, PartitionData, Wants};
 use crate::shard::{Shard, Sharded};
 
 /// The first version whose response includes the current leader (KIP-951).
@@ -66,8 +67,7 @@ const PARTITION_WORK_SIZE: usize = 400;
 pub(crate) struct FetchManager {
     /// The fetch sessions of this shard's connections.
     pub(crate) sessions: RefCell<Sessions>,
-    /// Fetches from other shards that are waiting for data on this shard.
-    pub(crate) waits: Rc<Waits>,
+    pub(crate) watchlists: Watchlists,
     sharded: Sharded<Self>,
 }
 
@@ -78,7 +78,7 @@ impl FetchManager {
         let size_max = shard.config.pool_size(Pool::FetchSessions, shards);
         Self {
             sessions: RefCell::new(Sessions::new(count_max, size_max)),
-            waits: Rc::default(),
+            watchlists: Watchlists::new(shard.config.pool_size(Pool::Watchlists, shards)),
             sharded,
         }
     }
@@ -98,10 +98,11 @@ impl FetchManager {
     }
 }
 
-/// Handles a Fetch request.
+/// Handles a Fetch request. `connection` is the client's address, unless the request was forwarded.
 pub(crate) fn fetch(
     context: &RequestContext<'_>,
     manager: &Rc<FetchManager>,
+    connection: Option<SocketAddr>,
     request: Request,
 ) -> HandlerResult {
     let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
@@ -123,14 +124,24 @@ pub(crate) fn fetch(
             access,
         };
         let in_session = manager.sessions.borrow().partition_count(view.session_id());
-        let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
+        let (partitions, watchlists) = (entries + in_session, &manager.watchlists);
+        let isolation = Isolation::from_wire(view.isolation_level());
+        let mut watchlist = watchlists.take(&shard, connection, isolation, partitions);
+        // The entries of an incremental fetch are mostly in its session already.
+        let new_slots = entries
+            .max(in_session)
+            .saturating_sub(watchlist.slot_count());
+        let work = ByteCount::from(partitions * PARTITION_WORK_SIZE + new_slots * SLOT_SIZE);
         let _work = budget.for_fetch_work(work).await;
         let plan = match plan(&manager, &view, &session) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
         let (gathered, _memory) =
-            gather(&context, &manager.waits, &view, &plan, &budget, deadline).await;
+            gather(&context, &mut watchlist, &view, &plan, &budget, deadline).await;
+        if let Some(connection) = connection {
+            watchlists.keep(connection, watchlist);
+        }
         DeferredReply::Response(respond(&context, &manager, &view, &plan, gathered).await)
     }))
 }
@@ -218,7 +229,7 @@ fn deadline(view: &RequestView, received: Monotonic, session: &Session) -> Deadl
 /// memory reserved for the response.
 async fn gather(
     context: &RequestContext<'_>,
-    waits: &Waits,
+    watchlist: &mut Watchlist,
     view: &RequestView,
     plan: &Plan,
     budget: &ResponseBudget,
@@ -244,11 +255,21 @@ async fn gather(
         isolation: Isolation::from_wire(view.isolation_level()),
         claims_replica: view.replica().replica_id >= 0,
     };
-    let plan = || ReadPlan::plan(context, &plan.requested, reader, view.rack_id(), size_max);
-    let (mut read_plan, mut revision) = (plan(), shard.image().revision());
-    affinity::record_request(shard, context.session, read_plan.owners());
+    let (requested, rack) = (&plan.requested, view.rack_id());
+    let plan = |it: &mut Watchlist| ReadPlan::plan(context, it, requested, reader, rack, size_max);
+    let (mut read_plan, mut revision) = (plan(watchlist), shard.image().revision());
+    let owners = read_plan.two_owners(watchlist).into_iter().flatten();
+    affinity::record_request(shard, context.session, owners);
+    let wants = if size_min > 1 {
+        Wants::Wakeup
+    } else {
+        Wants::Batches
+    };
+    let mut delivery = None;
     loop {
-        let (gathered, memory) = read_plan.gather_within(shard, budget).await;
+        let (gathered, memory) = read_plan
+            .gather_within(shard, watchlist, delivery, budget)
+            .await;
         let enough = gathered.size.0 >= size_min || gathered.is_urgent || read_plan.is_empty();
         if enough || deadline.has_passed(budget) || shard.is_stopping() {
             return (gathered, memory);
@@ -256,7 +277,7 @@ async fn gather(
         let positions = read_plan.positions(&gathered);
         drop((gathered, memory));
         let last_read = runtime::now();
-        wait::for_data(shard, waits, positions, budget, deadline).await;
+        delivery = wait::for_data(shard, watchlist, (wants, positions), budget, deadline).await;
         if size_min > 1 {
             let next = last_read.after(REREAD_INTERVAL);
             runtime::sleep_until(next.min(deadline.requested)).await;
@@ -265,7 +286,7 @@ async fn gather(
         if revision != planned_at || !context.is_unrestricted() {
             // The client chooses how long it waits. Meanwhile, the leader may have changed, or the
             // client may have lost its permission.
-            read_plan = plan();
+            read_plan = plan(watchlist);
         }
     }
 }
@@ -306,7 +327,8 @@ fn build_response(
         .outcomes
         .into_iter()
         .zip(gathered.preferred_replicas);
-    for ((partition, _), (outcome, preferred_replica)) in plan.requested.iter().zip(outcomes) {
+    let requested = plan.requested.iter().enumerate();
+    for ((index, (partition, _)), (outcome, preferred_replica)) in requested.zip(outcomes) {
         let (mut head, mut chunks) = partition_head(partition, outcome, read_committed);
         if has_expired {
             chunks.clear();
@@ -330,7 +352,8 @@ fn build_response(
                 last_stable: head.last_stable_offset,
                 log_start: head.log_start_offset,
             };
-            sessions.record_sent(plan.id, partition, marks, !chunks.is_empty())
+            let is_unchanged = chunks.is_empty() && plan.sent.get(index) == Some(&Some(marks));
+            !is_unchanged && sessions.record_sent(plan.id, partition, marks, !chunks.is_empty())
         };
         if has_changed || !plan.incremental || preferred_replica.is_some() {
             entries.push((&partition.topic, head, chunks));

@@ -6,6 +6,8 @@ mod offsets;
 mod read;
 mod session;
 mod wait;
+mod wake;
+mod watchlist;
 
 pub(crate) use handler::{FetchManager, fetch};
 #[cfg(test)]

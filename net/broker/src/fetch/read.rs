@@ -1,5 +1,5 @@
-//! The read path of a fetch. Each shard that owns some of the partitions gets one request, the
-//! shards read concurrently, and the results are merged in the client's order.
+//! The read path of a fetch. Each shard that owns changed partitions gets one request, the shards
+//! read concurrently, and the results are merged in the client's order.
 //!
 //! On the owning shard, data in memory is returned immediately. Disk reads run for several
 //! partitions at a time, so that their latencies overlap.
@@ -10,12 +10,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::Image;
+use controller::image::Topic;
 use runtime::{Either, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 
-use super::session::{FetchParams, PartitionRef};
+use super::session::{FetchParams, PartitionRef, TopicRef};
+use super::wake::subscribe;
+use super::watchlist::Watchlist;
 use crate::api::{
     ByOwner, Group, RequestContext, check_epoch, check_leader, find_partition, on, op,
     partition_error_code, resolve,
@@ -23,7 +26,7 @@ use crate::api::{
 use crate::mutants::{self, Mutant};
 use crate::partition::{Isolation, Partition, PartitionData, PartitionError};
 use crate::shard::{
-    READ_TIME_MAX, ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart,
+    Delivery, READ_TIME_MAX, ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart,
 };
 
 /// The memory that a partition needs in a response, excluding its records.
@@ -50,21 +53,33 @@ pub(super) struct Reader {
     pub(super) claims_replica: bool,
 }
 
-/// The partitions of one fetch, validated and grouped by owning shard.
+/// The partitions of one fetch, validated and selected in its watchlist.
 pub(super) struct ReadPlan {
-    /// The validation error of each requested partition, in the client's order.
-    errors: Vec<Option<ErrorCode>>,
+    /// Each requested partition or its validation error, in the client's order.
+    parts: Vec<Result<Planned, ErrorCode>>,
     /// The preferred read replica of each partition, if any.
     preferred_replicas: Vec<Option<NodeId>>,
-    by_owner: ByOwner<ReadPart>,
+    isolation: Isolation,
     size_max: ByteCount,
     /// The sum of the per-partition byte limits.
     requested_size: ByteCount,
 }
 
+/// A valid partition of a fetch.
+#[derive(Clone, Copy)]
+struct Planned {
+    partition: TopicPartition,
+    from: Offset,
+    size_max: ByteCount,
+    /// Its index in the watchlist.
+    watched: usize,
+}
+
+type Outcomes = Vec<Result<PartitionData, ErrorCode>>;
+
 /// The read results, in the client's order.
 pub(super) struct ReadResults {
-    pub(super) outcomes: Vec<Result<PartitionData, ErrorCode>>,
+    pub(super) outcomes: Outcomes,
     /// The preferred read replica of each partition, if any.
     pub(super) preferred_replicas: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
@@ -73,76 +88,72 @@ pub(super) struct ReadResults {
 }
 
 impl ReadPlan {
-    /// Validates the requested partitions and groups them by owning shard.
+    /// Validates the requested partitions and selects the valid ones in the watchlist.
     pub(super) fn plan(
         context: &RequestContext<'_>,
+        watchlist: &mut Watchlist,
         requested: &[(PartitionRef, FetchParams)],
         reader: Reader,
         rack: &str,
         size_max: ByteCount,
     ) -> Self {
-        let shard = context.shard;
+        let (shard, node) = (context.shard, context.shard.node());
         let image = shard.image();
-        let mut plan = Self {
-            errors: Vec::with_capacity(requested.len()),
-            preferred_replicas: Vec::with_capacity(requested.len()),
-            by_owner: ByOwner::new(),
-            size_max,
-            requested_size: ByteCount::ZERO,
-        };
-        for (slot, (key, params)) in requested.iter().enumerate() {
-            let checked = check(context, &image, key, *params, reader);
-            plan.errors.push(checked.as_ref().err().copied());
-            let preferred = match &checked {
-                Ok((partition, _)) if !rack.is_empty() => {
-                    preferred_replica(&image, *partition, rack, shard.node())
-                }
-                _ => None,
-            };
-            plan.preferred_replicas.push(preferred);
-            let Ok((partition, from)) = checked else {
-                continue;
-            };
-            let limit = u64::try_from(params.bytes_max).unwrap_or(0).min(size_max.0);
-            plan.requested_size.0 += limit;
-            let part = ReadPart {
-                partition,
-                from,
-                isolation: reader.isolation,
-                size_max: ByteCount(limit),
-            };
-            plan.by_owner
-                .push(shard.router.owner(partition), slot, part);
+        let mut parts = Vec::with_capacity(requested.len());
+        let mut preferred_replicas = Vec::with_capacity(requested.len());
+        for run in requested.chunk_by(|(one, _), (next, _)| one.topic == next.topic) {
+            let topic = check_topic(context, &image, &run[0].0.topic, reader);
+            for (key, params) in run {
+                let checked = topic.and_then(|it| check(it, key.partition, *params, reader, node));
+                preferred_replicas.push(match checked {
+                    Ok((id, _)) if !rack.is_empty() => preferred_replica(&image, id, rack, node),
+                    _ => None,
+                });
+                parts.push(checked.map(|(partition, from)| Planned {
+                    partition,
+                    from,
+                    size_max: ByteCount(u64::try_from(params.bytes_max).unwrap_or(0)).min(size_max),
+                    watched: 0,
+                }));
+            }
         }
-        plan
+        let indexes = watchlist.select(shard, parts.iter().flatten().map(|it| it.partition));
+        let mut requested_size = ByteCount::ZERO;
+        for (part, index) in parts.iter_mut().flatten().zip(indexes) {
+            part.watched = index;
+            requested_size.0 += part.size_max.0;
+        }
+        Self {
+            parts,
+            preferred_replicas,
+            isolation: reader.isolation,
+            size_max,
+            requested_size,
+        }
     }
 
     /// Returns whether there is no valid partition to wait for.
     pub(super) fn is_empty(&self) -> bool {
-        self.by_owner.groups().is_empty()
+        self.parts.iter().all(Result::is_err)
     }
 
-    /// Iterates over the shards that own the valid partitions.
-    pub(super) fn owners(&self) -> impl Iterator<Item = ShardId> {
-        self.by_owner.groups().iter().map(|group| group.owner)
+    /// Returns the owner of the first valid partition, and another owner if there is one.
+    pub(super) fn two_owners(&self, watchlist: &Watchlist) -> [Option<ShardId>; 2] {
+        let mut owners = (self.parts.iter().flatten()).map(|it| watchlist.owner(it.watched));
+        let first = owners.next();
+        [first, owners.find(|&owner| Some(owner) != first)]
     }
 
-    /// Returns each owner's partitions, with the offset at which new data would start.
-    pub(super) fn positions(&self, gathered: &ReadResults) -> Vec<(ShardId, Vec<WaitPart>)> {
-        let position = |(part, &slot): (&ReadPart, &usize)| {
-            let data = gathered.outcomes[slot].as_ref();
-            let until = data.map_or(part.from, |data| {
-                part.isolation.end(data.high_watermark, data.last_stable)
-            });
-            (part.partition, until.max(part.from), part.isolation)
-        };
-        let groups = self.by_owner.groups().iter();
-        groups
-            .map(|group| {
-                let parts = group.parts.iter().zip(&group.slots);
-                (group.owner, parts.map(position).collect())
-            })
-            .collect()
+    /// Returns the valid partitions, with the offset at which new data would start.
+    pub(super) fn positions(&self, gathered: &ReadResults) -> Vec<WaitPart> {
+        let mut positions = Vec::with_capacity(self.parts.len());
+        for (part, data) in self.parts.iter().zip(&gathered.outcomes) {
+            if let (Ok(part), Ok(data)) = (part, data) {
+                let until = self.isolation.end(data.high_watermark, data.last_stable);
+                positions.push((part.partition, until.max(part.from), self.isolation));
+            }
+        }
+        positions
     }
 
     /// Reads as much as fits in the available memory. If not even the first batch fits, it is sent
@@ -150,12 +161,17 @@ impl ReadPlan {
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
+        watchlist: &mut Watchlist,
+        mut delivery: Option<Box<Delivery>>,
         response_budget: &ResponseBudget,
     ) -> (ReadResults, Reservation) {
-        let heads = ByteCount::from(self.errors.len() * PARTITION_HEAD_SIZE).0;
-        let owners = ByteCount::from(self.by_owner.groups().len().max(1)).0;
+        let heads = ByteCount::from(self.parts.len() * PARTITION_HEAD_SIZE).0;
         let mut first_batch = ByteCount::ZERO;
         let mut may_use_files = !mutants::is_on(Mutant::FetchWaitsForMemory);
+        // Delivered batches are not charged yet, so they must not be held during a wait for memory.
+        delivery = delivery.filter(|it| {
+            response_budget.has_space_for_records(ByteCount(heads + it.data.memory().0))
+        });
         loop {
             let uses_files = first_batch > ByteCount::ZERO
                 && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
@@ -164,6 +180,8 @@ impl ReadPlan {
             let memory = response_budget
                 .for_fetch_response(needed, self.requested_size.min(self.size_max))
                 .await;
+            let (mut outcomes, unknown) = self.look_up(watchlist, delivery.take());
+            let owners = ByteCount::from(unknown.groups().len().max(1)).0;
             let records = ByteCount(memory.size().0 - heads);
             let checked_max = (records.0 / owners).max(first_batch.0).max(1);
             // Batches in the tail are already in memory, so they are charged only once it is known
@@ -173,69 +191,68 @@ impl ReadPlan {
                 shared_max: records.max(response_budget.share()),
                 checked_max: ByteCount(if uses_files { 0 } else { checked_max }),
             };
-            let gathered = self.gather(shard, budget).await;
-            match gathered.within(records.max(response_budget.share())) {
+            for (slots, results) in read_on_owners(shard, unknown, budget).await {
+                for (slot, result) in slots.into_iter().zip(results) {
+                    outcomes[slot] = result.map_err(|error| partition_error_code(&error));
+                    let part = self.parts[slot].expect("only valid partitions are read");
+                    watchlist.record(part.watched, outcomes[slot].as_ref().ok());
+                }
+            }
+            match (self.fit(outcomes)).within(records.max(response_budget.share())) {
                 Ok(gathered) => return (gathered, memory),
                 Err(size) => first_batch = first_batch.max(size),
             }
         }
     }
 
-    /// Reads on all owning shards concurrently.
-    async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> ReadResults {
-        let deadline = runtime::coarse_now().after(READ_TIME_MAX + OWNER_GRACE);
-        let mut replies = Vec::new();
-        for Group {
-            owner,
-            slots,
-            parts,
-        } in self.by_owner.groups()
-        {
-            if *owner != shard.id() {
-                let request = ShardRequest::Read {
-                    parts: parts.clone(),
-                    budget,
-                };
-                replies.push((slots, shard.mesh.call(*owner, request).await));
+    /// Returns the outcomes that are known without a read, and the partitions that must be read.
+    fn look_up(
+        &self,
+        watchlist: &mut Watchlist,
+        mut delivery: Option<Box<Delivery>>,
+    ) -> (Outcomes, ByOwner<ReadPart>) {
+        watchlist.begin_check();
+        let mut unknown = ByOwner::new();
+        let look_up = |(slot, part): (usize, &Result<Planned, ErrorCode>)| {
+            let Planned {
+                partition,
+                from,
+                size_max,
+                watched,
+            } = (*part)?;
+            // The delivery may be meant for an earlier fetch.
+            let delivered = delivery.take_if(|it| {
+                (it.part.partition, it.part.from, it.part.size_max) == (partition, from, size_max)
+                    && watchlist.is_current(watched, it.data.changes)
+            });
+            if let Some(delivered) = delivered {
+                watchlist.record(watched, Some(&delivered.data));
+                return Ok(delivered.data);
             }
-        }
-        let mut outcomes: Vec<Option<Result<PartitionData, ErrorCode>>> =
-            self.errors.iter().map(|error| error.map(Err)).collect();
-        for Group {
-            owner,
-            slots,
-            parts,
-        } in self.by_owner.groups()
-        {
-            if *owner == shard.id() {
-                fill_slots(&mut outcomes, slots, read_each(shard, parts, budget).await);
+            if let Some(data) = watchlist.unchanged(watched, from) {
+                return Ok(data);
             }
-        }
-        for (slots, reply) in replies {
-            match race(reply, runtime::sleep_until(deadline)).await {
-                Either::Left(Ok(ShardResponse::Read(results))) => {
-                    fill_slots(&mut outcomes, slots, results);
-                }
-                // The owning shard is stopping or hung.
-                _ => {
-                    for &slot in slots {
-                        outcomes[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
-                    }
-                }
-            }
-        }
-        let outcomes = outcomes
-            .into_iter()
-            .map(|data| data.expect("every slot is filled"));
-        self.fit(outcomes.collect())
+            let subscription = watchlist.subscription(watched);
+            let part = ReadPart {
+                partition,
+                from,
+                size_max,
+                subscription,
+            };
+            unknown.push(watchlist.owner(watched), slot, part);
+            // This remains only if the owning shard is stopping or hung.
+            Err(ErrorCode::NotLeaderOrFollower)
+        };
+        let outcomes = self.parts.iter().enumerate().map(look_up).collect();
+        (outcomes, unknown)
     }
 
     /// Enforces the size limit of the response by dropping the records of partitions that do not
     /// fit. The first records are always sent (KIP-74).
-    fn fit(&self, mut outcomes: Vec<Result<PartitionData, ErrorCode>>) -> ReadResults {
+    fn fit(&self, mut outcomes: Outcomes) -> ReadResults {
         let mut size = ByteCount::ZERO;
         let mut is_urgent = false;
-        for (data, error) in outcomes.iter_mut().zip(&self.errors) {
+        for (data, part) in outcomes.iter_mut().zip(&self.parts) {
             match data {
                 Ok(data) => {
                     let total = size.0 + data.size.0;
@@ -246,7 +263,7 @@ impl ReadPlan {
                         size = ByteCount(total);
                     }
                 }
-                Err(_) => is_urgent |= !error.is_some_and(is_unknown),
+                Err(_) => is_urgent |= !part.is_err_and(is_unknown),
             }
         }
         ReadResults {
@@ -278,14 +295,37 @@ impl ReadResults {
     }
 }
 
-fn fill_slots(
-    outcomes: &mut [Option<Result<PartitionData, ErrorCode>>],
-    slots: &[usize],
-    results: Vec<Result<PartitionData, PartitionError>>,
-) {
-    for (&slot, result) in slots.iter().zip(results) {
-        outcomes[slot] = Some(result.map_err(|error| partition_error_code(&error)));
+/// Reads on all owning shards concurrently. Returns the slots and results of those that respond.
+async fn read_on_owners(
+    shard: &Rc<Shard>,
+    by_owner: ByOwner<ReadPart>,
+    budget: ReadBudget,
+) -> Vec<(Vec<usize>, Vec<Result<PartitionData, PartitionError>>)> {
+    let deadline = runtime::coarse_now().after(READ_TIME_MAX + OWNER_GRACE);
+    let (mut local, mut replies, mut all) = (None, Vec::new(), Vec::new());
+    for Group {
+        owner,
+        slots,
+        parts,
+    } in by_owner.into_groups()
+    {
+        if owner == shard.id() {
+            local = Some((slots, parts));
+        } else {
+            let request = ShardRequest::Read { parts, budget };
+            replies.push((slots, shard.mesh.call(owner, request).await));
+        }
     }
+    if let Some((slots, parts)) = local {
+        all.push((slots, read_each(shard, &parts, budget).await));
+    }
+    for (slots, reply) in replies {
+        let reply = race(reply, runtime::sleep_until(deadline)).await;
+        if let Either::Left(Ok(ShardResponse::Read(results))) = reply {
+            all.push((slots, results));
+        }
+    }
+    all
 }
 
 /// Returns whether `code` means that the partition is not in the metadata. As in Kafka's
@@ -317,28 +357,36 @@ fn preferred_replica(
     entry.isr().find(|&node| is_in_rack(node))
 }
 
-/// Validates a requested partition against the metadata.
-fn check(
+/// Authorizes a requested topic, and finds it in the metadata.
+fn check_topic<'a>(
     context: &RequestContext<'_>,
-    image: &Image,
-    key: &PartitionRef,
-    params: FetchParams,
+    image: &'a Image,
+    topic: &TopicRef,
     reader: Reader,
-) -> Result<(TopicPartition, Offset), ErrorCode> {
-    let (source, node) = (reader.source, context.shard.node());
-    let topic = if reader.claims_replica {
+) -> Result<&'a Topic, ErrorCode> {
+    if reader.claims_replica {
         let allowed = context.authorize(op::ClusterAction, on::Cluster);
         allowed.map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
-        resolve(image, &key.topic.on_wire())?
+        resolve(image, &topic.on_wire())
     } else {
-        context
-            .topic(op::Read, image, &key.topic.on_wire())?
-            .into_inner()
-    };
-    let (id, entry) = find_partition(topic, key.partition)?;
+        Ok(context
+            .topic(op::Read, image, &topic.on_wire())?
+            .into_inner())
+    }
+}
+
+/// Validates a requested partition against the metadata.
+fn check(
+    topic: &Topic,
+    index: i32,
+    params: FetchParams,
+    reader: Reader,
+    node: NodeId,
+) -> Result<(TopicPartition, Offset), ErrorCode> {
+    let (id, entry) = find_partition(topic, index)?;
     // Fetch treats any negative epoch as absent.
     let claimed = params.current_leader_epoch.max(-1);
-    if source == ReadSource::Leader || entry.replica(node).is_none() {
+    if reader.source == ReadSource::Leader || entry.replica(node).is_none() {
         check_leader(entry, node, claimed)?;
     } else {
         check_epoch(entry.leader_epoch, claimed)?;
@@ -357,6 +405,8 @@ type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError
 /// budgets of the response, less the reservations of reads in flight.
 struct Reads<'a> {
     outcomes: Vec<Option<Result<PartitionData, PartitionError>>>,
+    /// Each subscription's count of changes before its read.
+    changes: Vec<Option<u64>>,
     left: ByteCount,
     shared_left: ByteCount,
     checked_left: ByteCount,
@@ -384,9 +434,10 @@ pub(crate) fn serve_read(
     });
 }
 
-/// Reads the available data of each partition, in order, until the budget is exhausted.
+/// Subscribes to each partition and reads its available data, in order, until the budget is
+/// exhausted.
 async fn read_each(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     parts: &[ReadPart],
     budget: ReadBudget,
 ) -> Vec<Result<PartitionData, PartitionError>> {
@@ -395,6 +446,7 @@ async fn read_each(
     let uses_files = budget.checked_max == ByteCount::ZERO;
     let mut reads = Reads {
         outcomes: parts.iter().map(|_| None).collect(),
+        changes: vec![None; parts.len()],
         left: budget.size_max,
         shared_left: budget.shared_max,
         checked_left: budget.checked_max,
@@ -416,8 +468,9 @@ async fn read_each(
             }));
             continue;
         };
+        reads.changes[slot] = subscribe(shard, &partition, part);
         let size_max = part.size_max.min(reads.left);
-        let from = (part.from, part.isolation);
+        let from = (part.from, part.isolation());
         if reads.left == ByteCount::ZERO || reads.is_exhausted {
             reads.put(slot, read_offsets(shard, &partition, deadline).await);
         } else if !uses_files && partition.is_in_memory(part.from) {
@@ -469,8 +522,9 @@ async fn read_offsets(
 }
 
 impl Reads<'_> {
-    fn put(&mut self, slot: usize, data: Result<PartitionData, PartitionError>) {
-        if let Ok(data) = &data {
+    fn put(&mut self, slot: usize, mut data: Result<PartitionData, PartitionError>) {
+        if let Ok(data) = &mut data {
+            data.changes = self.changes[slot];
             // A partition's first batch is returned whole, so it may exceed the budget.
             self.left.0 = self.left.0.saturating_sub(data.size.0);
             self.shared_left.0 = self.shared_left.0.saturating_sub(data.memory().0);

@@ -101,9 +101,9 @@ pub(crate) struct SentMarks {
 
 #[derive(Debug)]
 struct Slot {
+    partition: PartitionRef,
     params: FetchParams,
     sent: Option<SentMarks>,
-    rank: u64,
 }
 
 #[derive(Debug)]
@@ -114,38 +114,45 @@ pub(super) struct Session {
     epoch: i32,
     uses_ids: bool,
     last_used: Monotonic,
-    partitions: BTreeMap<PartitionRef, Slot>,
+    /// The key of each partition in `order`.
+    partitions: BTreeMap<PartitionRef, u64>,
     /// The order in which partitions are served. A partition that returns data moves to the end, so
     /// the response size limit cannot starve the others.
-    order: BTreeMap<u64, PartitionRef>,
+    order: BTreeMap<u64, Slot>,
     rank_next: u64,
     /// The memory used by the session's partitions.
     size: u64,
 }
 
 impl Session {
+    fn slot(&mut self, partition: &PartitionRef) -> Option<&mut Slot> {
+        self.order.get_mut(self.partitions.get(partition)?)
+    }
+
     fn set(&mut self, partition: PartitionRef, params: FetchParams) {
-        if let Some(slot) = self.partitions.get_mut(&partition) {
+        if let Some(slot) = self.slot(&partition) {
             slot.params = params;
             return;
         }
         self.size += partition.size();
-        let rank = self.rank_next;
-        self.rank_next += 1;
-        self.order.insert(rank, partition.clone());
-        self.partitions.insert(
+        self.push(Slot {
             partition,
-            Slot {
-                params,
-                sent: None,
-                rank,
-            },
-        );
+            params,
+            sent: None,
+        });
+    }
+
+    /// Makes a slot the last one to be served.
+    fn push(&mut self, slot: Slot) {
+        self.partitions
+            .insert(slot.partition.clone(), self.rank_next);
+        self.order.insert(self.rank_next, slot);
+        self.rank_next += 1;
     }
 
     fn forget(&mut self, partition: &PartitionRef) {
-        if let Some(slot) = self.partitions.remove(partition) {
-            self.order.remove(&slot.rank);
+        if let Some(rank) = self.partitions.remove(partition) {
+            self.order.remove(&rank);
             self.size -= partition.size();
         }
     }
@@ -181,6 +188,8 @@ pub(crate) struct Plan {
     pub(super) incremental: bool,
     /// The partitions to read, in order.
     pub(super) requested: Vec<(PartitionRef, FetchParams)>,
+    /// The offsets last sent for each partition of an incremental fetch.
+    pub(super) sent: Vec<Option<SentMarks>>,
 }
 
 impl Plan {
@@ -190,6 +199,7 @@ impl Plan {
             id,
             incremental: false,
             requested,
+            sent: Vec::new(),
         }
     }
 }
@@ -197,7 +207,10 @@ impl Plan {
 /// Removes duplicate partitions. Each keeps the position of its first entry and the parameters of
 /// its last.
 fn deduplicate(requested: Vec<(PartitionRef, FetchParams)>) -> Vec<(PartitionRef, FetchParams)> {
-    if requested.is_sorted_by(|(one, _), (next, _)| one < next) {
+    // A sorted list has no duplicates, even if it is rotated, as librdkafka does for fairness.
+    let following = requested.iter().cycle().skip(1);
+    let descents = (requested.iter().zip(following)).filter(|(one, next)| one.0 >= next.0);
+    if descents.count() <= 1 {
         return requested;
     }
     let mut last = BTreeMap::new();
@@ -318,16 +331,13 @@ impl Sessions {
         let Some(session) = self.by_id.get_mut(&id) else {
             return true;
         };
-        let Some(slot) = session.partitions.get_mut(partition) else {
+        let Some(slot) = session.slot(partition) else {
             return true;
         };
-        let changed = slot.sent != Some(sent);
-        slot.sent = Some(sent);
+        let changed = slot.sent.replace(sent) != Some(sent);
         if has_records {
-            session.order.remove(&slot.rank);
-            slot.rank = session.rank_next;
-            session.rank_next += 1;
-            session.order.insert(slot.rank, partition.clone());
+            let slot = session.order.remove(&session.partitions[partition]);
+            session.push(slot.expect("it was just found"));
         }
         changed || has_records
     }
@@ -337,7 +347,7 @@ impl Sessions {
         let slot = self
             .by_id
             .get_mut(&id)
-            .and_then(|s| s.partitions.get_mut(partition));
+            .and_then(|session| session.slot(partition));
         if let Some(slot) = slot {
             slot.sent = None;
         }
@@ -429,14 +439,8 @@ impl Sessions {
             self.remove(request.id);
             return Ok(Plan::full(NO_SESSION, Vec::new()));
         }
-        let mut requested = Vec::with_capacity(session.order.len());
-        for partition in session.order.values() {
-            let slot = session
-                .partitions
-                .get(partition)
-                .expect("every ranked partition is in the session");
-            requested.push((partition.clone(), slot.params));
-        }
+        let entry = |it: &Slot| ((it.partition.clone(), it.params), it.sent);
+        let (requested, sent) = session.order.values().map(entry).unzip();
         if !self.evict_to_fit(0, 0, now) {
             // The client retries with a full fetch, which is then served without a session.
             self.remove(request.id);
@@ -446,6 +450,7 @@ impl Sessions {
             id: request.id,
             incremental: true,
             requested,
+            sent,
         })
     }
 }
@@ -554,6 +559,23 @@ mod tests {
                     (partition_ref(0), params_at(6))
                 ]
             );
+        }
+    }
+
+    #[test]
+    fn duplicates_are_removed_in_any_order() {
+        for (requested, unique) in [
+            (&[][..], &[][..]),
+            (&[1, 1], &[1]),
+            (&[2, 0, 1], &[2, 0, 1]),
+            (&[2, 0, 1, 2], &[2, 0, 1]),
+            (&[1, 2, 0, 1, 3], &[1, 2, 0, 3]),
+        ] {
+            let list = |indexes: &[i32]| -> Vec<_> {
+                let entry = |&index: &i32| (partition_ref(index), params_at(0));
+                indexes.iter().map(entry).collect()
+            };
+            assert_eq!(deduplicate(list(requested)), list(unique));
         }
     }
 

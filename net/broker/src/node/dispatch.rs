@@ -67,7 +67,9 @@ impl Handlers {
     async fn serve(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         match request.key {
             ApiKey::Fetch => {
-                fetch::fetch(context, &self.services.fetches, request).unwrap_or_else(Reply::Close)
+                let connection = Some(context.session.peer());
+                fetch::fetch(context, &self.services.fetches, connection, request)
+                    .unwrap_or_else(Reply::Close)
             }
             ApiKey::Produce => {
                 let produced = Box::pin(async {
@@ -118,7 +120,7 @@ impl Handlers {
         let transactions = &self.services.transactions;
         let result = match request.key {
             ApiKey::Produce => Box::pin(produce::produce(&context, transactions, request)).await,
-            ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, request),
+            ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, None, request),
             _ => Box::pin(execute(&context, &self.services, &request)).await,
         };
         result.unwrap_or_else(Reply::Close)

@@ -17,7 +17,7 @@ use crate::shard::{ShardRequest, ShardResponse, spawn_job};
 /// Serves other shards until the mesh is closed.
 pub(super) async fn serve(node: Rc<Worker>) {
     let (shard, services) = (&node.shard, &node.services);
-    let (coordinators, waits) = (&services.coordinators, &services.fetches.waits);
+    let coordinators = &services.coordinators;
     let appends = AppendQueue::new(shard);
     while let Some((from, request, responder)) = shard.mesh.incoming().await {
         if from != shard.id() {
@@ -26,11 +26,11 @@ pub(super) async fn serve(node: Rc<Worker>) {
         match request {
             ShardRequest::Append { parts, ack } => appends.push(parts, ack, responder),
             ShardRequest::Read { parts, budget } => serve_read(shard, parts, budget, responder),
-            ShardRequest::AwaitData { wait, parts } => {
-                waits.serve(shard, from, wait, parts, responder);
-            }
-            ShardRequest::EndWait(wait) => {
-                waits.end(from, wait);
+            ShardRequest::Ready {
+                watchlist,
+                delivery,
+            } => {
+                shard.parked.wake(watchlist, delivery);
                 responder.respond(ShardResponse::Done);
             }
             ShardRequest::Coordinate { partition, request } => {

@@ -71,10 +71,12 @@ impl Worker {
 
     /// Serves a connection until it ends, on this shard or on the one that it moves to.
     pub(super) async fn serve_connection(&self, incoming: Box<IncomingConnection>) {
+        let (fetches, peer) = (&self.services.fetches, incoming.peer_addr());
+        let served = self.server.serve(incoming).await;
+        fetches.watchlists.close(peer);
         // The server has already logged any error.
-        if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
+        if let Ok(Served::Moves { to, incoming }) = served {
             Box::pin(async move {
-                let (fetches, peer) = (&self.services.fetches, incoming.peer_addr());
                 fetches.hand_over(peer, to).await;
                 self.hand_over(to, incoming).await;
             })
@@ -254,6 +256,7 @@ impl Worker {
             Pool::Indexes => sum(|it| it.index_cache_bytes),
             Pool::Reads => sum(|it| it.read_buffer_bytes),
             Pool::FetchSessions => self.services.fetches.sessions.borrow().size(),
+            Pool::Watchlists => self.services.fetches.watchlists.size(),
             Pool::Replication => self.services.replicas.memory(),
             Pool::Producers => Pool::producer_memory(sum(|it| it.producers).0),
             Pool::Transactions => self.services.transactions.memory(),

@@ -3,7 +3,7 @@
 //! Each partition is owned by one shard. The log of a sole replica advances its own high watermark.
 //! Otherwise `replication` advances it and sets the role.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -22,6 +22,7 @@ use types::{
 
 use super::role::{Isolation, Role, Stall};
 use super::validator::{BatchValidator, ValidationError};
+use super::watchers::Watchers;
 use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
 
@@ -59,6 +60,8 @@ pub struct Partition {
     pub(super) confirmations: RefCell<(LeaderEpoch, Confirmations)>,
     /// Called when this leader appends a marker.
     pub(super) on_marker: RefCell<Option<MarkerListener>>,
+    /// Set by the first fetch.
+    pub(super) watchers: OnceCell<Rc<Watchers>>,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -242,6 +245,7 @@ impl Partition {
             traffic: Cell::default(),
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
             on_marker: RefCell::new(None),
+            watchers: OnceCell::new(),
         }
     }
 
@@ -293,17 +297,20 @@ impl Partition {
                 self.last_led.set(Some((epoch, self.high_watermark())));
             }
             self.role.set(role);
-            // Waiting fetches check the role when they wake, which saves each a second registration.
+            self.interrupt_fetches();
+            // The tasks that follow the log's progress also depend on the role.
             self.log.progress().update(|_| ());
         }
     }
 
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub fn is_cut_off(&self) -> bool {
         self.is_cut_off.get()
     }
 
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.set(is_cut_off);
+        if self.is_cut_off.replace(is_cut_off) != is_cut_off {
+            self.interrupt_fetches();
+        }
     }
 
     /// Returns whether other nodes have replicas of this partition.

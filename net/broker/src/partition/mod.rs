@@ -4,11 +4,13 @@ mod handle;
 mod read;
 mod refusals;
 mod role;
+mod signals;
 #[cfg(test)]
 mod tests;
 mod transactional;
 mod validator;
 mod waits;
+mod watchers;
 
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
@@ -17,4 +19,6 @@ pub(crate) use refusals::Refusals;
 pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;
+pub(crate) use signals::{Bell, SharedSlot, Wants};
 pub(crate) use waits::{GaveUp, WaitLimit};
+pub(crate) use watchers::{Subscriber, Subscription, Wakeup, WatchlistId};

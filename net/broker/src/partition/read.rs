@@ -1,11 +1,15 @@
 //! Reads a partition for a consumer, up to the high watermark or the last stable offset.
 
+use std::rc::Rc;
+use std::sync::Arc;
+
 use runtime::Chunk;
-use storage::{AbortedTransaction, FirstBatch, ReadLimits};
+use storage::{AbortedTransaction, FirstBatch, Observer as _, ReadLimits};
 use types::{ByteCount, Offset};
 
 use super::handle::{Partition, PartitionError};
 use super::role::{Isolation, Role};
+use super::watchers::{Subscription, Wakeup, Watchers, WatchlistId};
 
 /// The result of reading a partition.
 #[derive(Debug)]
@@ -22,9 +26,26 @@ pub struct PartitionData {
     pub(crate) checked: ByteCount,
     /// The memory that the next batch needs, if it was omitted for lack of memory.
     pub(crate) needs_memory: ByteCount,
+    /// The subscription's count of changes before the read, if the reader is subscribed.
+    pub(crate) changes: Option<u64>,
 }
 
 impl PartitionData {
+    /// Creates a result without records.
+    pub(crate) fn empty(log_start: Offset, last_stable: Offset, high_watermark: Offset) -> Self {
+        Self {
+            chunks: Vec::new(),
+            size: ByteCount::ZERO,
+            high_watermark,
+            last_stable,
+            aborted: Vec::new(),
+            log_start,
+            checked: ByteCount::ZERO,
+            needs_memory: ByteCount::ZERO,
+            changes: None,
+        }
+    }
+
     /// Returns the memory that the chunks hold.
     pub(crate) fn memory(&self) -> ByteCount {
         ByteCount(self.chunks.iter().map(memory_of).sum())
@@ -70,16 +91,11 @@ impl Partition {
             return Err(PartitionError::NotLeader);
         }
         let positions = self.log().positions();
-        Ok(PartitionData {
-            chunks: Vec::new(),
-            size: ByteCount::ZERO,
-            high_watermark: positions.high_watermark,
-            last_stable: positions.last_stable,
-            aborted: Vec::new(),
-            log_start: positions.start,
-            checked: ByteCount::ZERO,
-            needs_memory: ByteCount::ZERO,
-        })
+        Ok(PartitionData::empty(
+            positions.start,
+            positions.last_stable,
+            positions.high_watermark,
+        ))
     }
 
     /// Returns whether a read at `from` starts in memory.
@@ -132,16 +148,37 @@ impl Partition {
         })
     }
 
-    /// Waits until there is data to read at `from`, the role changes, or the log goes offline.
-    pub(crate) async fn has_data(&self, from: Offset, isolation: Isolation) {
-        let role = self.role();
-        self.log()
-            .progress()
-            .wait_until(|now| {
-                isolation.end(now.high_watermark, now.last_stable) > from
-                    || now.offline.is_some()
-                    || self.role() != role
-            })
-            .await;
+    /// Subscribes a watchlist, which must read the partition afterwards. Returns the subscription's
+    /// count of changes, or `None` if it is no longer wanted.
+    ///
+    /// The partition's first subscription calls `waker` for the function that wakes parked fetches.
+    pub(crate) fn subscribe(
+        &self,
+        subscription: &Arc<Subscription>,
+        size_max: ByteCount,
+        waker: impl FnOnce() -> Box<dyn Fn(Wakeup)>,
+    ) -> Option<u64> {
+        let (positions, is_online) = (self.log().positions(), self.is_online());
+        let watchers = self.watchers.get_or_init(|| {
+            let watchers = Rc::new(Watchers::new(positions, is_online, waker()));
+            self.log().set_observer(Rc::<Watchers>::clone(&watchers));
+            watchers
+        });
+        // A truncation or a reset changes the offsets some time before it publishes them.
+        watchers.observe(positions, is_online);
+        watchers.subscribe(subscription, size_max)
+    }
+
+    pub(crate) fn unsubscribe(&self, id: WatchlistId) {
+        if let Some(watchers) = self.watchers.get() {
+            watchers.unsubscribe(id);
+        }
+    }
+
+    /// Makes every watchlist read this partition again.
+    pub(super) fn interrupt_fetches(&self) {
+        if let Some(watchers) = self.watchers.get() {
+            watchers.interrupt();
+        }
     }
 }

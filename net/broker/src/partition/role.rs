@@ -53,7 +53,7 @@ impl Isolation {
     }
 
     /// Returns the offset at which reads end.
-    pub(crate) fn end(self, high_watermark: Offset, last_stable: Offset) -> Offset {
+    pub fn end(self, high_watermark: Offset, last_stable: Offset) -> Offset {
         match self {
             Self::ReadUncommitted => high_watermark,
             Self::ReadCommitted => last_stable,

@@ -19,7 +19,7 @@ use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, T
 
 use crate::metrics::ShardReport;
 use crate::partition::{
-    Acks, AppendRejection, AppendedBatch, Isolation, PartitionData, PartitionError,
+    Acks, AppendRejection, AppendedBatch, Isolation, PartitionData, PartitionError, Subscription,
 };
 
 /// One shard's end of the mesh.
@@ -36,19 +36,17 @@ pub enum ShardRequest {
         parts: Vec<AppendPart>,
         ack: AppendAck,
     },
-    /// Reads the available data of partitions, in order, until the budget is spent.
+    /// Subscribes to partitions and reads their available data, in order, until the budget is
+    /// spent.
     Read {
         parts: Vec<ReadPart>,
         budget: ReadBudget,
     },
-    /// Responds when a partition has data beyond its offset, or when the wait is ended.
-    AwaitData {
-        /// Identifies the wait among those of the sending shard.
-        wait: u64,
-        parts: Vec<WaitPart>,
+    /// Wakes the parked fetch of a watchlist. Nothing waits for the response.
+    Ready {
+        watchlist: u64,
+        delivery: Option<Box<Delivery>>,
     },
-    /// Ends a wait that [`Self::AwaitData`] began.
-    EndWait(u64),
     /// Submits a request to the group coordinator of one partition of `__consumer_offsets`.
     Coordinate {
         partition: PartitionIndex,
@@ -121,18 +119,28 @@ pub struct ReadBudget {
     pub(crate) checked_max: ByteCount,
 }
 
-/// A partition, and the offset at which a consumer waits for data.
-pub type WaitPart = (TopicPartition, Offset, Isolation);
-
 /// One partition to read from.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct ReadPart {
     pub(crate) partition: TopicPartition,
     /// The fetch offset.
     pub(crate) from: Offset,
-    pub(crate) isolation: Isolation,
     /// The size limit. The first batch is returned whole even if it is larger (KIP-74).
     pub(crate) size_max: ByteCount,
+    pub(crate) subscription: Arc<Subscription>,
+}
+
+impl ReadPart {
+    pub(crate) fn isolation(&self) -> Isolation {
+        self.subscription.subscriber.isolation
+    }
+}
+
+/// A read that an owner has done for a parked fetch, without being asked.
+#[derive(Debug)]
+pub struct Delivery {
+    pub(crate) part: ReadPart,
+    pub(crate) data: PartitionData,
 }
 
 /// Usage to charge to a quota entity.

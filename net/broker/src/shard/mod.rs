@@ -8,6 +8,7 @@ mod health;
 mod messages;
 mod metrics;
 mod operations;
+mod parked;
 mod router;
 mod run_on;
 mod state;
@@ -17,8 +18,8 @@ pub(crate) use disk_waits::READ_TIME_MAX;
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub(crate) use health::{Cause, ControllerContact, NodeHealth, hung_shard_reason};
 pub use messages::{
-    AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,
-    ShardResponse, WaitPart,
+    AppendAck, AppendPart, Charge, Delivery, MetadataChange, ReadBudget, ReadPart, ShardMesh,
+    ShardRequest, ShardResponse,
 };
 #[cfg(test)]
 pub(crate) use metrics::SHARD_METRICS;
@@ -26,6 +27,7 @@ pub(crate) use metrics::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
 };
 pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
+pub use parked::{ParkedFetches, WaitPart};
 pub use router::Router;
 pub(crate) use run_on::{Pending, Sharded, run_on, spawn_job};
 pub use state::Shard;

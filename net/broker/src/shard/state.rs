@@ -25,6 +25,7 @@ use super::audit_limits::AuditLimits;
 use super::faults::FaultLog;
 use super::health::{Cause, NodeHealth, hung_shard_reason};
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
+use super::parked::ParkedFetches;
 use super::router::Router;
 use super::stores::{Directories, Stores};
 use crate::causes::with_causes;
@@ -64,6 +65,7 @@ pub struct Shard {
     /// The logs with a read that its request has abandoned and that has not completed yet.
     pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
     pub(crate) refusals: Refusals,
+    pub parked: ParkedFetches,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
     directory_id: Cell<Option<[u8; 16]>>,
@@ -96,6 +98,7 @@ impl Shard {
             blocking_work: BlockingWork::new(),
             abandoned_reads: Rc::default(),
             refusals: Refusals::default(),
+            parked: ParkedFetches::default(),
             controller_node: Cell::new(None),
             image: Rc::new(RefCell::new(Image::empty())),
             cluster_id: OnceCell::new(),
@@ -354,7 +357,7 @@ impl Shard {
         self.is_stopping.set(true);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.get()
     }
 

@@ -1,0 +1,300 @@
+//! The partitions that a connection fetches, with their last known offsets (decision 0046).
+//!
+//! A watchlist stays subscribed at the owners between fetches, so a fetch reads only the partitions
+//! that have changed. It holds no permissions and no metadata: every fetch validates its partitions
+//! before it looks at the watchlist.
+//!
+//! Invariants:
+//! 1. A slot's offsets are current while its count of changes equals that of the read that returned
+//!    them.
+//! 2. A slot that is not wanted has no offsets, so it is read and subscribed again before its use.
+//! 3. The watchlists between two fetches stay within their pool. A fetch reserves work memory for
+//!    the slots that it adds.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::Queue;
+use types::{ByteCount, Monotonic, Offset, ShardId, TopicPartition};
+
+use crate::api::{ByOwner, Group};
+use crate::mutants::{self, Mutant};
+use crate::partition::{
+    Bell, Isolation, PartitionData, SharedSlot, Subscriber, Subscription, Wants, WatchlistId,
+};
+use crate::shard::Shard;
+
+/// The memory of one partition in a watchlist, including its subscription at the owner.
+pub(super) const SLOT_SIZE: usize = 320;
+
+/// The memory of a watchlist without its slots.
+const WATCHLIST_SIZE: usize = 1024;
+
+/// Clients leave out the partitions for which they have buffered records. A watchlist is replaced
+/// once it has this many slots more than twice the partitions of a fetch.
+const SPARE_SLOTS_MAX: usize = 1024;
+
+/// A full pool evicts the watchlists that have not been used for this long.
+const EVICTABLE_AFTER: Duration = Duration::from_secs(30);
+
+/// The watchlists of one shard's connections.
+pub(crate) struct Watchlists {
+    /// Those that no fetch is using, by client address, each with the time of its last use.
+    idle: RefCell<BTreeMap<SocketAddr, (Watchlist, Monotonic)>>,
+    created: Cell<u64>,
+    size: Rc<Cell<usize>>,
+    size_max: usize,
+    next_eviction: Cell<Monotonic>,
+}
+
+impl Watchlists {
+    pub(super) fn new(size_max: ByteCount) -> Self {
+        Self {
+            idle: RefCell::default(),
+            created: Cell::new(0),
+            size: Rc::default(),
+            size_max: size_max.as_usize(),
+            next_eviction: Cell::new(Monotonic::ZERO),
+        }
+    }
+
+    /// Returns the memory that is charged to the pool.
+    pub(crate) fn size(&self) -> ByteCount {
+        ByteCount::from(self.size.get())
+    }
+
+    /// Takes a connection's watchlist for a fetch of about `partitions` partitions, or creates one.
+    pub(super) fn take(
+        &self,
+        shard: &Rc<Shard>,
+        connection: Option<SocketAddr>,
+        isolation: Isolation,
+        partitions: usize,
+    ) -> Watchlist {
+        let kept = connection.and_then(|it| self.idle.borrow_mut().remove(&it));
+        if let Some((kept, _)) = kept
+            && kept.subscriber.isolation == isolation
+            && kept.slots.len() <= 2 * partitions + SPARE_SLOTS_MAX
+        {
+            return kept;
+        }
+        let id = WatchlistId {
+            shard: shard.id(),
+            number: self.created.replace(self.created.get() + 1),
+        };
+        let bell = Bell::default();
+        Watchlist {
+            shard: Rc::downgrade(shard),
+            subscriber: Arc::new(Subscriber {
+                id,
+                isolation,
+                bell,
+            }),
+            slots: Vec::new(),
+            indexes: BTreeMap::new(),
+            selection: 0,
+            skips_checks: false,
+            pool: Rc::clone(&self.size),
+            charged: 0,
+        }
+    }
+
+    /// Keeps a watchlist for the connection's next fetch, if it fits in the pool.
+    pub(super) fn keep(&self, connection: SocketAddr, mut watchlist: Watchlist) {
+        let now = runtime::coarse_now();
+        let growth = WATCHLIST_SIZE + watchlist.slots.len() * SLOT_SIZE - watchlist.charged;
+        let fits = || self.size.get() + growth <= self.size_max;
+        let mut idle = self.idle.borrow_mut();
+        if !fits() && now >= self.next_eviction.get() {
+            self.next_eviction.set(now.after(EVICTABLE_AFTER));
+            idle.retain(|_, (_, used)| now.since(*used) < EVICTABLE_AFTER);
+        }
+        if fits() {
+            self.size.update(|size| size + growth);
+            watchlist.charged += growth;
+            idle.insert(connection, (watchlist, now));
+        }
+    }
+
+    /// Drops the watchlist of a connection that has ended or moves to another shard.
+    pub(crate) fn close(&self, connection: SocketAddr) {
+        self.idle.borrow_mut().remove(&connection);
+    }
+}
+
+/// The watchlist of one connection. Dropping it ends its subscriptions.
+pub(super) struct Watchlist {
+    shard: Weak<Shard>,
+    subscriber: Arc<Subscriber>,
+    slots: Vec<Slot>,
+    indexes: BTreeMap<TopicPartition, usize>,
+    /// The number of calls to [`Self::select`].
+    selection: u64,
+    /// Set only by [`Mutant::FetchChecksChangesLate`].
+    skips_checks: bool,
+    pool: Rc<Cell<usize>>,
+    charged: usize,
+}
+
+struct Slot {
+    partition: TopicPartition,
+    owner: ShardId,
+    subscription: Arc<Subscription>,
+    /// The latest selection that has included the partition, or `None` if it is not wanted.
+    selected: Option<u64>,
+    known: Option<Known>,
+}
+
+/// The offsets that a slot's last read has returned.
+#[derive(Clone, Copy)]
+struct Known {
+    changes: u64,
+    log_start: Offset,
+    last_stable: Offset,
+    high_watermark: Offset,
+}
+
+impl Watchlist {
+    pub(super) fn id(&self) -> WatchlistId {
+        self.subscriber.id
+    }
+
+    pub(super) fn slot_count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Makes these the only wanted partitions, and returns the index of each one's slot.
+    pub(super) fn select(
+        &mut self,
+        shard: &Shard,
+        partitions: impl Iterator<Item = TopicPartition>,
+    ) -> Vec<usize> {
+        self.selection += 1;
+        self.skips_checks = mutants::is_on(Mutant::FetchChecksChangesLate);
+        let mut next = 0;
+        let select = |partition| {
+            // Clients mostly keep or rotate the order of their partitions.
+            let is_next = (self.slots.get(next)).is_some_and(|it| it.partition == partition);
+            let index = if is_next {
+                next
+            } else {
+                self.find_or_add(shard, partition)
+            };
+            let slot = &mut self.slots[index];
+            if slot.selected.replace(self.selection).is_none() {
+                slot.subscription.slot.set_wanted(true);
+            }
+            next = index + 1;
+            index
+        };
+        let indexes = partitions.map(select).collect();
+        for slot in &mut self.slots {
+            if slot.selected.take_if(|it| *it != self.selection).is_some() {
+                slot.subscription.slot.set_wanted(false);
+                slot.known = None; // Invariant 2.
+            }
+        }
+        indexes
+    }
+
+    fn find_or_add(&mut self, shard: &Shard, partition: TopicPartition) -> usize {
+        *self.indexes.entry(partition).or_insert_with(|| {
+            self.slots.push(Slot {
+                partition,
+                owner: shard.router.owner(partition),
+                subscription: Arc::new(Subscription {
+                    subscriber: Arc::clone(&self.subscriber),
+                    slot: SharedSlot::default(),
+                }),
+                selected: None,
+                known: None,
+            });
+            self.slots.len() - 1
+        })
+    }
+
+    pub(super) fn owner(&self, index: usize) -> ShardId {
+        self.slots[index].owner
+    }
+
+    pub(super) fn subscription(&self, index: usize) -> Arc<Subscription> {
+        Arc::clone(&self.slots[index].subscription)
+    }
+
+    /// Begins a check of all wanted slots. Any later change prevents [`Self::park`].
+    pub(super) fn begin_check(&self) {
+        self.subscriber.bell.clear();
+    }
+
+    /// Asks the owners for a wake-up. Returns `false` if the slots must be checked again instead.
+    pub(super) fn park(&mut self, wants: Wants) -> bool {
+        if mutants::is_on(Mutant::FetchParksAfterChange) {
+            self.subscriber.bell.clear();
+        }
+        !std::mem::take(&mut self.skips_checks) && self.subscriber.bell.park(wants)
+    }
+
+    /// Returns the result of a read at `from` if it is known, which it is at the end of an
+    /// unchanged partition.
+    pub(super) fn unchanged(&self, index: usize, from: Offset) -> Option<PartitionData> {
+        let known = self.slots[index].known?;
+        let isolation = self.subscriber.isolation;
+        let is_known = from == isolation.end(known.high_watermark, known.last_stable)
+            && (self.is_current(index, Some(known.changes)) || self.skips_checks);
+        is_known
+            .then(|| PartitionData::empty(known.log_start, known.last_stable, known.high_watermark))
+    }
+
+    /// Returns whether a partition is unchanged since a read that has found this count.
+    pub(super) fn is_current(&self, index: usize, changes: Option<u64>) -> bool {
+        changes == Some(self.slots[index].subscription.slot.changes())
+    }
+
+    /// Records the result of a read, which is `None` if it has failed.
+    pub(super) fn record(&mut self, index: usize, data: Option<&PartitionData>) {
+        self.slots[index].known = data.and_then(|data| {
+            Some(Known {
+                changes: data.changes?,
+                log_start: data.log_start,
+                last_stable: data.last_stable,
+                high_watermark: data.high_watermark,
+            })
+        });
+    }
+}
+
+impl Drop for Watchlist {
+    fn drop(&mut self) {
+        self.pool.update(|size| size - self.charged);
+        let mut by_owner = ByOwner::new();
+        for (index, slot) in self.slots.iter().enumerate() {
+            slot.subscription.slot.set_wanted(false);
+            by_owner.push(slot.owner, index, slot.partition);
+        }
+        let Some(shard) = self.shard.upgrade().filter(|it| !it.is_stopping()) else {
+            return;
+        };
+        // A partition that never changes again would keep its subscriptions forever.
+        let id = self.id();
+        for Group { owner, parts, .. } in by_owner.into_groups() {
+            let sender = Rc::clone(&shard);
+            shard.tasks.spawn(Queue::Latency, async move {
+                let work = move |owner| unsubscribe(owner, id, parts);
+                drop(sender.run_on(owner, Queue::Latency, work).await);
+            });
+        }
+    }
+}
+
+async fn unsubscribe(owner: Rc<Shard>, id: WatchlistId, partitions: Vec<TopicPartition>) {
+    for partition in partitions {
+        if let Some(partition) = owner.partition(partition) {
+            partition.unsubscribe(id);
+        }
+        runtime::yield_if_due().await;
+    }
+}
