@@ -237,6 +237,10 @@ impl Executor {
         self.now.set(self.now().max(time));
     }
 
+    pub(crate) fn has_ready_tasks(&self) -> bool {
+        !self.lock_ready().is_empty()
+    }
+
     /// Returns whether no task is ready and no event is scheduled.
     pub(crate) fn is_idle(&self) -> bool {
         self.lock_ready().is_empty() && self.events.borrow().is_empty()

@@ -46,6 +46,12 @@ impl NodeHandle {
         self.host.running.get() > 0
     }
 
+    /// Sets a check that runs whenever the node's tasks have done all that they can do without I/O
+    /// or timers, unless one of its shards is paused. It does not affect the run.
+    pub fn on_idle(&self, check: impl Fn() + 'static) {
+        self.host.on_idle.replace(Some(Box::new(check)));
+    }
+
     /// Replaces the disk's plan. The new faults count operations from this point.
     pub fn set_disk(&self, plan: DiskPlan) {
         self.host.disk.set_plan(plan);

@@ -316,6 +316,9 @@ impl Simulation {
             Turn::Fire(Event::Run(work)) => work(),
             Turn::Poll(task) => self.poll(task),
         }
+        if !self.world.executor.has_ready_tasks() {
+            self.world.report_idle();
+        }
     }
 
     fn poll(&self, task: TaskId) {
@@ -329,6 +332,7 @@ impl Simulation {
             drop(executor.put_back(task, future));
             return;
         }
+        host.has_run.set(true);
         let _entered = Context::new(&self.world, owner).enter();
         let polled = future.as_mut().poll(&mut TaskContext::from_waker(&waker));
         match polled {

@@ -39,6 +39,10 @@ pub(crate) struct Host {
     pub(crate) paused_shard: Cell<Option<ShardId>>,
     /// Tasks that became ready while they were paused.
     pub(crate) deferred: RefCell<Vec<TaskId>>,
+    /// See [`super::NodeHandle::on_idle`].
+    pub(crate) on_idle: RefCell<Option<Box<dyn Fn()>>>,
+    /// Whether a task has been polled since the last call of `on_idle`.
+    pub(crate) has_run: Cell<bool>,
     port_next: Cell<u16>,
 }
 
@@ -60,6 +64,8 @@ impl Host {
             is_paused: Cell::new(false),
             paused_shard: Cell::new(None),
             deferred: RefCell::default(),
+            on_idle: RefCell::new(None),
+            has_run: Cell::new(false),
             port_next: Cell::new(EPHEMERAL_PORT_FIRST),
         }
     }
@@ -107,6 +113,19 @@ impl World {
 
     pub(crate) fn hosts(&self) -> Vec<Rc<Host>> {
         self.hosts.borrow().clone()
+    }
+
+    /// Calls `on_idle` of the hosts that have run and are not paused. No task may be ready.
+    pub(crate) fn report_idle(&self) {
+        for host in &*self.hosts.borrow() {
+            let is_paused = host.is_paused.get() || host.paused_shard.get().is_some();
+            if host.has_run.take()
+                && !is_paused
+                && let Some(on_idle) = &*host.on_idle.borrow()
+            {
+                on_idle();
+            }
+        }
     }
 
     /// Resolves an address to a host. Loopback and unspecified addresses resolve to `from`.

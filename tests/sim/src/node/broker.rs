@@ -2,6 +2,7 @@
 //! stops.
 
 use std::cell::RefCell;
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,13 +10,14 @@ use std::time::Duration;
 
 use broker::config::NodeConfig;
 use broker::controller::{ControllerDriver, LocalController};
-use broker::node::{Milestone, Plan, run, run_shard};
+use broker::node::{Milestone, Plan, run};
 use broker::rpc::ClusterSettings;
-use broker::shard::Shard;
+use broker::shard::{Shard, ShardMesh};
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;
 
+use super::parked;
 use super::script::Directories;
 use crate::rng::Rng;
 
@@ -71,9 +73,8 @@ impl<'a> Broker<'a> {
     ) -> Self {
         let config = Arc::new(draw_config(directories, &[], rng));
         let process = Process::new(&config, None);
-        let plan = Arc::clone(&process.plan);
-        let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
-        let node = simulation.spawn_node("broker", shards, main);
+        let node = simulation.spawn_node("broker", shards, process.main());
+        process.check_when_idle(&node);
         Self {
             simulation,
             node,
@@ -128,22 +129,9 @@ impl<'a> Broker<'a> {
     /// Starts a new process.
     pub(super) fn start(&mut self, shards: u16) {
         self.process = Process::new(&self.config, self.cluster.clone());
-        let (plan, started) = (
-            Arc::clone(&self.process.plan),
-            Rc::clone(&self.process.shards),
-        );
         self.node.set_shards(shards);
-        let controller = Rc::clone(&self.process.controller);
-        let main = move |mesh| {
-            let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
-            let local = Rc::default();
-            if started.borrow().is_empty() {
-                controller.replace(Rc::downgrade(&local));
-            }
-            started.borrow_mut().push(Rc::downgrade(&shard));
-            run(shard, local, Arc::clone(&plan))
-        };
-        self.simulation.restart(&self.node, main);
+        self.simulation.restart(&self.node, self.process.main());
+        self.process.check_when_idle(&self.node);
     }
 
     /// Returns the shards of the current process in order, or `None` unless it is running and
@@ -261,6 +249,26 @@ impl Process {
             shards: Rc::default(),
             controller: Rc::default(),
         }
+    }
+
+    /// Returns the function that runs each shard.
+    fn main(&self) -> impl Fn(ShardMesh) -> Pin<Box<dyn Future<Output = ()>>> + use<> {
+        let (plan, started) = (Arc::clone(&self.plan), Rc::clone(&self.shards));
+        let controller = Rc::clone(&self.controller);
+        move |mesh| {
+            let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+            let local = Rc::default();
+            if started.borrow().is_empty() {
+                controller.replace(Rc::downgrade(&local));
+            }
+            started.borrow_mut().push(Rc::downgrade(&shard));
+            run(shard, local, Arc::clone(&plan))
+        }
+    }
+
+    fn check_when_idle(&self, node: &NodeHandle) {
+        let shards = Rc::clone(&self.shards);
+        node.on_idle(move || parked::check(&shards.borrow()));
     }
 }
 

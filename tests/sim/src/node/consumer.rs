@@ -16,6 +16,9 @@ use crate::rng::Rng;
 /// The percentage of fetches after which the consumer seeks back.
 const SEEK_PERCENT: u64 = 4;
 
+/// The percentage of fetches that leave out a partition, as clients do while they have its records.
+const PAUSE_PERCENT: u64 = 20;
+
 /// The fetch position in one partition.
 #[derive(Clone, Copy, Debug)]
 struct Position {
@@ -31,6 +34,7 @@ pub(super) struct Consumer {
     rng: Rng,
     positions: Vec<Position>,
     wait_max_ms: i32,
+    min_bytes: i32,
     partition_max_bytes: i32,
     gave_up: bool,
 }
@@ -53,6 +57,7 @@ impl Consumer {
             topic: Rc::clone(topic),
             positions,
             wait_max_ms: rng.pick(&[5, 50, 400]),
+            min_bytes: rng.pick(&[1, 1, 1, 4_000]),
             partition_max_bytes: rng.pick(&[1, 3_000, 50_000, 1_000_000]),
             gave_up: false,
             rng,
@@ -88,6 +93,7 @@ impl Consumer {
                 self.unexpected("a fetch", response.error_code);
                 continue;
             }
+            self.check_progress(&request, &response);
             let results = response
                 .responses
                 .into_iter()
@@ -112,16 +118,17 @@ impl Consumer {
         // limit.
         let shift = self.rng.index(self.positions.len());
         self.positions.rotate_left(shift);
+        let paused = usize::from(self.positions.len() > 1 && self.rng.percent(PAUSE_PERCENT));
         let to_request = |position: &Position| fetch::Partition {
             partition: position.partition,
             fetch_offset: position.next,
             partition_max_bytes: self.partition_max_bytes,
             ..fetch::Partition::default()
         };
-        let partitions = self.positions.iter().map(to_request).collect();
+        let partitions = self.positions[paused..].iter().map(to_request).collect();
         fetch::Request {
             max_wait_ms: self.wait_max_ms,
-            min_bytes: 1,
+            min_bytes: self.min_bytes,
             max_bytes: 2_000_000,
             topics: vec![fetch::Topic {
                 topic: self.topic.name.clone(),
@@ -129,6 +136,23 @@ impl Consumer {
                 partitions,
             }],
             ..fetch::Request::default()
+        }
+    }
+
+    /// Checks that a response has records if it reports any beyond a fetch offset (KIP-74). The
+    /// watermark checker makes sure that it reports those acknowledged before the request.
+    fn check_progress(&self, request: &fetch::Request, response: &fetch::Response) {
+        let results = response.responses.iter().flat_map(|it| &it.partitions);
+        let is_empty = |it: &fetch::PartitionResponse| {
+            it.error_code == 0 && it.records.as_ref().is_none_or(bytes::Bytes::is_empty)
+        };
+        let mut pairs = request.topics[0].partitions.iter().zip(results.clone());
+        if results.clone().all(is_empty)
+            && let Some((asked, _)) = pairs.find(|(it, got)| it.fetch_offset < got.high_watermark)
+        {
+            let (log, from) = (self.topic.log(asked.partition), asked.fetch_offset);
+            self.context
+                .unexpected(format!("{log} withheld its records from {from}"));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Runs that simulate whole nodes: the real broker on one simulated machine, and clients on others.
 //!
 //! ```text
-//!   driver ── starts, crashes, stops ──► broker (broker::node::run_shard, n shards, one disk)
+//!   driver ── starts, crashes, stops ──► broker (broker::node::run, n shards, one disk)
 //!    │                                   ▲ ▲ ▲      the Kafka protocol over simulated TCP
 //!    └── starts ──► client hosts ── tenants: one topic each, from creation to deletion
 //!                                      ├── producers   several streams, pipelining, retries
@@ -34,6 +34,7 @@ mod member;
 mod offsets;
 mod operations;
 mod operator;
+mod parked;
 mod producer;
 mod script;
 mod stream;
