@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Collecting from the mesh, the disk ring, the helper threads and the timers needs no system call
-//! unless there is an event. Sockets do, so a shard that is about to sleep leaves them to its sleep.
+//! unless there is an event. Sockets do, so an idle shard leaves them to its sleep.
 //!
 //! The pump sleeps in one `epoll_pwait2` on the sockets, the disk ring and the doorbell, in the
 //! middle of glommio's turn. A wake-up then costs a few microseconds, compared with 45 us through

@@ -22,8 +22,8 @@
 //! A sender rings at once rather than at the end of its turn. Only the first ring of a sleep is a
 //! system call anyway, and a sender that hangs cannot hold a wake-up back.
 //!
-//! A full queue works the same way, with fences. The sender sets `send_blocked` and tries once more, and the
-//! receiver checks that flag after it dequeues.
+//! A full queue works the same way, with fences. The sender sets `send_blocked` and tries once
+//! more, and the receiver checks that flag after it dequeues.
 
 mod calls;
 mod doorbell;
