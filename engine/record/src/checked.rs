@@ -198,18 +198,18 @@ impl<'a> CheckedBatch<'a> {
 
     /// Returns the stamped batch in its own buffer. Uses the copy made by [`OwnedBatch::copied`] if
     /// there is one, and otherwise calls `copy` with the header and body.
-    pub fn stamped(
+    pub fn stamped<T: From<Bytes>>(
         &self,
         stamp: &Stamp,
-        copy: impl FnOnce(&[u8; BATCH_HEADER_SIZE], &[u8]) -> Bytes,
-    ) -> Bytes {
+        copy: impl FnOnce(&[u8; BATCH_HEADER_SIZE], &[u8]) -> T,
+    ) -> T {
         let header = self.stamped_header(stamp);
         let Some(mut copied) = self.copy.and_then(RefCell::take) else {
             return copy(&header, self.body());
         };
         let target = copied.first_chunk_mut().expect("a batch holds its header");
         *target = header;
-        copied.freeze()
+        copied.freeze().into()
     }
 }
 

@@ -39,7 +39,7 @@ pub fn crc_append_batch(crc: u32, bytes: &[u8]) -> u32 {
 }
 
 /// Returns the CRC of the concatenation of two byte strings, given the CRC of each.
-pub(crate) fn combine(first: u32, second: u32, second_size: usize) -> u32 {
+pub fn combine(first: u32, second: u32, second_size: usize) -> u32 {
     let powers = POWERS.iter().enumerate();
     let factors = powers.filter(|(bit, _)| (second_size >> bit) & 1 == 1);
     factors.fold(first, |crc, (_, &power)| multiply(crc, power)) ^ second

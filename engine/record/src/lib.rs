@@ -55,7 +55,7 @@ mod view;
 
 pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use checked::{CheckedBatch, OwnedBatch, Producer, StreamingCheck, check_stored};
-pub use checksum::crc_append_batch;
+pub use checksum::{combine as crc_combine, crc_append_batch};
 pub use codec::{Compression, UnknownCodec};
 pub use compression::{DECOMPRESSED_SIZE_MAX, DecompressError, ZSTD_WINDOW_SIZE_MAX, decompress};
 pub use error::{ChecksumMismatch, Damaged, Malformed, RecordFault};

@@ -145,7 +145,7 @@ fn large_batch_is_stamped_correctly_and_uses_its_early_copy() {
     let in_two_pieces = [&checked.stamped_header(&stamp)[..], checked.body()].concat();
     let mut copies = 0;
     for _ in 0..2 {
-        let stamped = checked.stamped(&stamp, |header, body| {
+        let stamped: bytes::Bytes = checked.stamped(&stamp, |header, body| {
             copies += 1;
             [&header[..], body].concat().into()
         });
