@@ -4,15 +4,14 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-backend_enum! { pub(crate) AlignedBufferBackend of AlignedBuffer }
+backend_enum! { AlignedBufferBackend of AlignedBuffer }
 
 /// A block-aligned, fully initialized buffer for one direct write.
 ///
 /// Its length is a non-zero multiple of [`BLOCK_SIZE`].
-pub struct AlignedBuffer(pub(crate) AlignedBufferBackend);
+pub struct AlignedBuffer(AlignedBufferBackend);
 
 impl AlignedBuffer {
     /// Allocates a buffer of `len` zero bytes.
@@ -41,22 +40,6 @@ impl AlignedBuffer {
         rest.expect("`fill` must not report more than the buffer's length")
             .fill(0);
         buffer
-    }
-
-    /// Copies `pieces` into one buffer, padded with zeros to a whole block.
-    ///
-    /// Panics if the pieces are empty.
-    pub fn concatenated(pieces: &[Bytes]) -> Self {
-        let size: usize = pieces.iter().map(Bytes::len).sum();
-        let padded = size.next_multiple_of(ByteCount(BLOCK_SIZE).as_usize());
-        Self::filled(padded, |mut buffer| {
-            for piece in pieces {
-                let (target, rest) = buffer.split_at_mut(piece.len());
-                target.copy_from_slice(piece);
-                buffer = rest;
-            }
-            size
-        })
     }
 }
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-use crate::buffer::{AlignedBuffer, AlignedBufferBackend, ReadBuffer, ReadBufferBackend};
+use crate::buffer::{ReadBuffer, ReadBufferBackend};
 use crate::contract::{OpenMode, Synced, is_disk_full};
+use crate::gather::WriteBuffer;
 
 backend_enum! { FileBackend of File }
 
@@ -44,16 +45,22 @@ impl File {
     /// Fails with the kernel's error (see also [`is_disk_full`]). A short write is continued, so
     /// that the kernel reports the underlying cause. If it makes no progress and reports none, the
     /// error is `WriteZero`.
-    pub async fn write_at(&self, buffer: AlignedBuffer, position: u64) -> io::Result<()> {
-        let written = self.try_write_at(buffer, position, Synced::No).await;
+    pub async fn write_at(&self, buffer: impl Into<WriteBuffer>, position: u64) -> io::Result<()> {
+        let written = self.try_write_at(buffer.into(), position, Synced::No).await;
         written.map_err(|(_, error)| error)
     }
 
     /// Like [`File::write_at`], but returns only once the data is durable.
     ///
     /// This is a single `O_DSYNC` write, so it does not make other writes durable.
-    pub async fn write_at_synced(&self, buffer: AlignedBuffer, position: u64) -> io::Result<()> {
-        let written = self.try_write_at(buffer, position, Synced::Yes).await;
+    pub async fn write_at_synced(
+        &self,
+        buffer: impl Into<WriteBuffer>,
+        position: u64,
+    ) -> io::Result<()> {
+        let written = self
+            .try_write_at(buffer.into(), position, Synced::Yes)
+            .await;
         written.map_err(|(_, error)| error)
     }
 
@@ -61,57 +68,35 @@ impl File {
     /// can be retried once space is freed.
     pub async fn try_write_at(
         &self,
-        mut buffer: AlignedBuffer,
+        mut buffer: WriteBuffer,
         position: u64,
         synced: Synced,
-    ) -> Result<(), (AlignedBuffer, io::Error)> {
+    ) -> Result<(), (WriteBuffer, io::Error)> {
         assert_aligned(position);
+        let len = buffer.size().as_usize();
         let mut done = 0;
         let mut is_stuck = false;
         loop {
-            let (returned, count) = self.write_from(buffer, done, position, synced).await;
+            let (returned, count) = on_backend!(
+                &self.0, FileBackend, file => file.write(buffer, done, position, synced).await
+            );
             buffer = returned;
             let written = match count {
                 Ok(count) => done + count,
                 Err(error) => return Err((buffer, error)),
             };
-            if written == buffer.len() {
+            if written == len {
                 return Ok(());
             }
             // Direct I/O must resume at a block boundary.
             let next = written - written % ByteCount(BLOCK_SIZE).as_usize();
             if next == done && is_stuck {
-                let message = format!("{written} of {} bytes were written", buffer.len());
+                let message = format!("{written} of {len} bytes were written");
                 let error = io::Error::new(io::ErrorKind::WriteZero, message);
                 return Err((buffer, error));
             }
             is_stuck = next == done;
             done = next;
-        }
-    }
-
-    /// Writes the buffer from the block-aligned index `from`. Returns the buffer and the number of
-    /// bytes written.
-    async fn write_from(
-        &self,
-        buffer: AlignedBuffer,
-        from: usize,
-        position: u64,
-        synced: Synced,
-    ) -> (AlignedBuffer, io::Result<usize>) {
-        match (&self.0, buffer.0) {
-            #[cfg(feature = "uring")]
-            (FileBackend::Uring(file), AlignedBufferBackend::Uring(buffer)) => {
-                let (buffer, count) = file.write(buffer, from, position, synced).await;
-                (AlignedBuffer(AlignedBufferBackend::Uring(buffer)), count)
-            }
-            #[cfg(feature = "sim")]
-            (FileBackend::Sim(file), AlignedBufferBackend::Sim(buffer)) => {
-                let (buffer, count) = file.write(buffer, from, position, synced).await;
-                (AlignedBuffer(AlignedBufferBackend::Sim(buffer)), count)
-            }
-            #[cfg(all(feature = "uring", feature = "sim"))]
-            _ => unreachable!("the buffer belongs to another backend"),
         }
     }
 

@@ -50,11 +50,14 @@ mod descriptors;
 mod dir;
 mod file;
 mod frame;
+mod gather;
 mod group;
 mod handshake;
 mod log_rate_limiter;
 mod mesh;
 mod oneshot;
+mod pages;
+mod pool;
 mod ports;
 mod process;
 mod queue;
@@ -92,11 +95,13 @@ pub use dir::{
 };
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};
+pub use gather::{Gather, WriteBuffer};
 pub use group::TaskGroup;
 pub use handshake::{Pacer, Pacing, handshake, paced_handshake, simulated_cipher};
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
+pub use pool::{PagePool, Piece};
 pub use ports::{NewCipher, Ports};
 pub use process::{
     ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, raise_limits,

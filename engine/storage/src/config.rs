@@ -5,7 +5,7 @@ use std::time::Duration;
 use record::TimestampType;
 use runtime::FILE_DESCRIPTORS;
 use types::size::block_ceil;
-use types::{ByteCount, TimestampMs};
+use types::{BLOCK_SIZE, ByteCount, TimestampMs};
 
 use crate::disk::SPARE_FILES;
 
@@ -138,6 +138,18 @@ impl Default for StoreOptions {
 /// Larger batches are written directly to their segment.
 pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
     file_size.0 / 2
+}
+
+/// Returns the size from which batches are kept in huge pages, which is 32 KiB with the default
+/// journal files. For smaller ones, a disk loses as much on the many slices as the copy would cost.
+pub(crate) fn pooled_size_min(file_size: ByteCount) -> u64 {
+    (file_size.0 / 128).max(BLOCK_SIZE)
+}
+
+/// Returns the pooled bytes from which a run is aligned in the journal, which is 48 KiB with the
+/// default files. That adds a slice to the write, and half a block of padding on average.
+pub(crate) fn aligned_size_min(file_size: ByteCount) -> u64 {
+    (pooled_size_min(file_size) * 3 / 2).max(4 * BLOCK_SIZE)
 }
 
 /// Returns the usual size of the next file: a quarter of the ring, rounded up to a power of two and

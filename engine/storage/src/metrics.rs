@@ -31,6 +31,10 @@ pub struct StoreMetrics {
     /// The longest checkpoint, in microseconds.
     pub checkpoint_us_max: u64,
     pub segment_written_bytes: u64,
+    /// Bytes of journal and segment writes that were copied for the write, padding included.
+    pub copied_bytes: u64,
+    /// The size from which a log's pending batches currently bypass the journal, in bytes.
+    pub direct_size_min: u64,
     /// Damaged segments that were repaired with batches from other replicas.
     pub repaired_segments: u64,
     /// Ranges of missing segment files that were detected.
@@ -38,7 +42,7 @@ pub struct StoreMetrics {
     pub compaction: CompactionMetrics,
     /// Bytes of batches in memory.
     pub tail_bytes: u64,
-    /// The memory of the tails and of the recent batches kept for readers.
+    /// The memory of the tails, of the recent batches kept for readers, and of unused huge pages.
     pub tail_memory_bytes: u64,
     /// The memory of cached indexes.
     pub index_cache_bytes: u64,

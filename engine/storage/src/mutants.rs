@@ -21,6 +21,8 @@ types::mutants! {
         DamagedHeadPassedOver,
         /// A direct frame is journaled before its segment is synced.
         DirectFrameBeforeSync,
+        /// The pool may reuse the memory of batches as soon as their segment write is submitted.
+        FreedBeforeWritten,
         /// A deletion returns while a concurrent deletion to the same offset is not durable yet.
         DeletionToldEarly,
         /// A log that is missing from the metadata is treated as deleted.

@@ -279,6 +279,7 @@ impl ShardStore {
             metrics.journal_size_bytes = journal.sizes().0;
             metrics.journal_live_bytes = journal.live_size();
         }
+        metrics.direct_size_min = shared.writes.direct_size_min(&shared.options);
         metrics.tail_bytes = shared.tails.size();
         metrics.tail_memory_bytes = shared.tails.memory();
         metrics.index_cache_bytes = shared.indexes.size();
@@ -315,8 +316,9 @@ impl ShardStore {
         }));
         let limited = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {
-            // Both are idle until their limit is reached.
+            // These are idle until their limit is reached, or until the pool is used.
             let files = limited.files.close_idle_on_exhaustion();
+            let files = runtime::race(files, limited.tails.trim_pool());
             let _never = runtime::race(files, limit_aborted(Rc::clone(&limited))).await;
         }));
         let watched = Rc::clone(shared);

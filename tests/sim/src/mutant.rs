@@ -93,6 +93,10 @@ const NODE_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Storage(Storage::DirectFrameBeforeSync),
     ),
     (
+        "freed-before-written",
+        Mutant::Storage(Storage::FreedBeforeWritten),
+    ),
+    (
         "deletion-told-early",
         Mutant::Storage(Storage::DeletionToldEarly),
     ),

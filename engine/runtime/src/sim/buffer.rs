@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// The alignment of direct I/O, in bytes.
-const ALIGNMENT: usize = 4096;
+pub(super) const ALIGNMENT: usize = 4096;
 
 /// The fill byte for new buffers, which exposes code that relies on them being zeroed.
 const STALE: u8 = 0xA5;

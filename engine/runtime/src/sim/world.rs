@@ -88,6 +88,8 @@ impl Host {
 pub(crate) struct World {
     pub(crate) executor: Executor,
     pub(crate) network: Network,
+    /// One seed in eight has machines without huge pages.
+    pub(crate) has_huge_pages: bool,
     hosts: RefCell<Vec<Rc<Host>>>,
 }
 
@@ -96,6 +98,7 @@ impl World {
         Self {
             executor: Executor::new(seed),
             network: Network::default(),
+            has_huge_pages: seed % 8 != 7,
             hosts: RefCell::default(),
         }
     }

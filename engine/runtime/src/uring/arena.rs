@@ -12,6 +12,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use super::sys;
+use crate::pages::FreeRanges;
 
 /// The size of the arena. The second huge page is only needed when two large writes are in flight,
 /// and costs nothing until it is touched.
@@ -20,48 +21,27 @@ const SIZE: usize = 2 * sys::HUGE_PAGE_SIZE;
 /// A first-fit allocator over one mapping.
 ///
 /// 1. Every byte belongs to exactly one free range or one block.
-/// 2. Free ranges are sorted and never adjacent.
 pub(super) struct Arena {
     memory: sys::Mapping,
-    free: RefCell<Vec<Range<usize>>>,
+    free: RefCell<FreeRanges>,
 }
 
 impl Arena {
     pub(super) fn new() -> io::Result<Self> {
+        let mut free = FreeRanges::default();
+        free.add(0..SIZE);
         Ok(Self {
             memory: sys::Mapping::with_huge_pages(SIZE)?,
-            free: RefCell::new(std::iter::once(0..SIZE).collect()),
+            free: RefCell::new(free),
         })
     }
 
     /// Allocates `len` bytes from the first free range that fits. The content is stale.
     pub(super) fn take(self: &Rc<Self>, len: usize) -> Option<Block> {
-        let mut free = self.free.borrow_mut();
-        let index = free.iter().position(|range| range.len() >= len)?;
-        let range = free.get_mut(index)?;
-        let taken = range.start..range.start + len;
-        range.start = taken.end;
-        if range.start == range.end {
-            free.remove(index);
-        }
         Some(Block {
-            range: taken,
+            range: self.free.borrow_mut().take(len)?,
             arena: Rc::clone(self),
         })
-    }
-
-    fn release(&self, mut range: Range<usize>) {
-        let mut free = self.free.borrow_mut();
-        let index = free.partition_point(|other| other.start < range.start);
-        if let Some(next) = free.get(index)
-            && next.start == range.end
-        {
-            range.end = free.remove(index).end;
-        }
-        match index.checked_sub(1).and_then(|before| free.get_mut(before)) {
-            Some(before) if before.end == range.start => before.end = range.end,
-            _ => free.insert(index, range),
-        }
     }
 }
 
@@ -91,14 +71,12 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        self.arena.release(self.range.clone());
+        self.arena.free.borrow_mut().add(self.range.clone());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     const KIB: usize = 1024;
@@ -115,34 +93,6 @@ mod tests {
         let rest = arena.take(SIZE - 68 * KIB).unwrap();
         assert!(arena.take(4 * KIB).is_none());
         drop((a, rest, b));
-        assert_eq!(
-            arena.free.borrow().as_slice(),
-            std::slice::from_ref(&(0..SIZE))
-        );
-    }
-
-    proptest! {
-        /// For any sequence of allocations and frees, blocks never overlap and free ranges
-        /// coalesce.
-        #[test]
-        fn every_byte_has_one_owner(steps in prop::collection::vec((0_usize..8, 1_usize..300), 1..80)) {
-            let arena = Rc::new(Arena::new().unwrap());
-            let mut blocks: Vec<Option<Block>> = (0..8).map(|_| None).collect();
-            for (slot, blocks_of_4k) in steps {
-                blocks[slot] = match blocks[slot].take() {
-                    Some(_) => None,
-                    None => arena.take(blocks_of_4k * 4 * KIB),
-                };
-                let mut owned: Vec<_> = blocks.iter().flatten().map(|block| block.range.clone()).collect();
-                owned.extend(arena.free.borrow().iter().cloned());
-                owned.sort_by_key(|range| range.start);
-                let ends: Vec<_> = owned.iter().map(|range| range.end).collect();
-                let starts: Vec<_> = owned.iter().map(|range| range.start).collect();
-                prop_assert_eq!(&starts[1..], &ends[..ends.len() - 1]);
-                prop_assert_eq!((starts[0], ends[ends.len() - 1]), (0, SIZE));
-            }
-            drop(blocks);
-            prop_assert_eq!(arena.free.borrow().len(), 1);
-        }
+        assert!(arena.take(SIZE).is_some());
     }
 }

@@ -18,6 +18,7 @@ use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::descriptor::Descriptor;
 use super::disk::DiskRing;
 use super::{context, sys};
+use crate::gather::WriteBuffer;
 
 /// An `O_DIRECT` descriptor. Clones share it.
 #[derive(Clone)]
@@ -61,10 +62,10 @@ impl DirectFile {
     /// written.
     pub(super) async fn write(
         &self,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
-    ) -> (AlignedBuffer, io::Result<usize>) {
+    ) -> (WriteBuffer, io::Result<usize>) {
         disk_ring().write(&self.0, buffer, from, position).await
     }
 

@@ -28,6 +28,7 @@ use types::ByteCount;
 use super::buffer::AlignedBuffer;
 use super::descriptor::Descriptor;
 use super::sys;
+use crate::gather::WriteBuffer;
 use crate::waiters::store_waker;
 
 /// The size of the submission queue.
@@ -38,9 +39,9 @@ const ENTRIES: u32 = 256;
 /// per second instead of 19,000.
 pub(super) const RING_WORKERS_MAX: [u32; 2] = [64, 64];
 
-/// The size of a partial write when the buffer's length exceeds `u32`. It is a multiple of the
-/// block size.
-const WRITE_SIZE_MAX: u32 = 1 << 31;
+/// The number of slices that one vectored write accepts, `IOV_MAX`. A buffer with more results in a
+/// short write, which the caller continues.
+const SLICES_MAX: usize = 1024;
 
 /// `IORING_ENTER_GETEVENTS`, which posts deferred completions. See io_uring_enter(2).
 const GET_EVENTS: u32 = 1;
@@ -70,7 +71,16 @@ struct Operations {
 struct Slot {
     state: State,
     _file: Arc<Descriptor>,
-    buffer: Option<AlignedBuffer>,
+    buffer: Option<Buffer>,
+}
+
+/// The memory that the kernel accesses during an operation.
+enum Buffer {
+    Read(AlignedBuffer),
+    Write {
+        buffer: WriteBuffer,
+        _slices: Vec<libc::iovec>,
+    },
 }
 
 enum State {
@@ -141,8 +151,10 @@ impl DiskRing {
         let entry = opcode::Read::new(Fd(file.as_raw_fd()), bytes.as_mut_ptr(), len)
             .offset(position)
             .build();
-        let (count, buffer) = self.run(file, Some(buffer), &entry).await;
-        Ok((buffer.expect("a read has a buffer"), count?))
+        match self.run(file, Some(Buffer::Read(buffer)), &entry).await {
+            (count, Some(Buffer::Read(buffer))) => Ok((buffer, count?)),
+            _ => unreachable!("a read returns its buffer"),
+        }
     }
 
     /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
@@ -150,18 +162,23 @@ impl DiskRing {
     pub(super) async fn write(
         self: Rc<Self>,
         file: &Arc<Descriptor>,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
-    ) -> (AlignedBuffer, io::Result<usize>) {
-        let bytes = buffer.as_slice().get(from..).unwrap_or(&[]);
-        // An oversized buffer results in a short write, which the caller continues.
-        let len = u32::try_from(bytes.len()).unwrap_or(WRITE_SIZE_MAX);
-        let entry = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), len)
+    ) -> (WriteBuffer, io::Result<usize>) {
+        let slices = slices_of(&buffer, from);
+        let count = u32::try_from(slices.len()).expect("the slices are limited");
+        let entry = opcode::Writev::new(Fd(file.as_raw_fd()), slices.as_ptr(), count)
             .offset(position + ByteCount::from(from).0)
             .build();
-        let (count, buffer) = self.run(file, Some(buffer), &entry).await;
-        (buffer.expect("a write has a buffer"), count)
+        let buffer = Buffer::Write {
+            buffer,
+            _slices: slices,
+        };
+        match self.run(file, Some(buffer), &entry).await {
+            (count, Some(Buffer::Write { buffer, .. })) => (buffer, count),
+            _ => unreachable!("a write returns its buffer"),
+        }
     }
 
     pub(super) async fn sync_data(self: Rc<Self>, file: &Arc<Descriptor>) -> io::Result<()> {
@@ -187,14 +204,14 @@ impl DiskRing {
     fn run(
         self: Rc<Self>,
         file: &Arc<Descriptor>,
-        buffer: Option<AlignedBuffer>,
+        buffer: Option<Buffer>,
         entry: &Entry,
     ) -> Operation {
         let key = self.begin(file, buffer, entry);
         Operation { ring: self, key }
     }
 
-    fn begin(&self, file: &Arc<Descriptor>, buffer: Option<AlignedBuffer>, entry: &Entry) -> usize {
+    fn begin(&self, file: &Arc<Descriptor>, buffer: Option<Buffer>, entry: &Entry) -> usize {
         let slot = Slot {
             state: State::Waiting(None),
             _file: Arc::clone(file),
@@ -289,6 +306,31 @@ impl Drop for DiskRing {
     }
 }
 
+/// Like [`DiskRing::write`], but blocks the thread.
+pub(super) fn write_now(
+    file: &Descriptor,
+    buffer: &WriteBuffer,
+    from: usize,
+    position: u64,
+) -> io::Result<usize> {
+    let slices = slices_of(buffer, from);
+    let count = libc::c_int::try_from(slices.len()).expect("the slices are limited");
+    let position = position + ByteCount::from(from).0;
+    let position = libc::off_t::try_from(position).map_err(io::Error::other)?;
+    // SAFETY: the slices point into the buffer, which outlives the call.
+    let written = unsafe { libc::pwritev(file.as_raw_fd(), slices.as_ptr(), count, position) };
+    usize::try_from(written).map_err(|_| io::Error::last_os_error())
+}
+
+/// Describes a buffer from index `from` on. Moving the buffer does not move that memory.
+fn slices_of(buffer: &WriteBuffer, from: usize) -> Vec<libc::iovec> {
+    let describe = |slice: &[u8]| libc::iovec {
+        iov_base: slice.as_ptr().cast_mut().cast(),
+        iov_len: slice.len(),
+    };
+    buffer.slices(from).take(SLICES_MAX).map(describe).collect()
+}
+
 impl Operations {
     fn finish(&mut self, user_data: u64, result: i32) {
         self.in_flight -= 1;
@@ -316,7 +358,7 @@ struct Operation {
 }
 
 impl Future for Operation {
-    type Output = (io::Result<usize>, Option<AlignedBuffer>);
+    type Output = (io::Result<usize>, Option<Buffer>);
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut operations = self.ring.operations.borrow_mut();

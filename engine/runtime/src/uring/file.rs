@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,15 +13,17 @@ use bytes::{Bytes, BytesMut};
 use types::ByteCount;
 use types::size::{block_ceil, block_floor};
 
-use super::buffer::{AlignedBuffer, ReadBuffer};
+use super::buffer::ReadBuffer;
 use super::descriptor::Descriptor;
 use super::direct::{DirectFile, disk_ring};
+use super::disk;
 use super::file_threads::Pool;
 use super::residency::ReadHistory;
 use super::{context, read_ahead, residency, sys};
 use crate::cipher::unaligned_buffer;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
+use crate::gather::WriteBuffer;
 
 /// The mode of a new file: read and write for the owner, and read for the group.
 const CREATE_PERMISSIONS: u32 = 0o640;
@@ -79,11 +81,11 @@ impl File {
     /// bytes written.
     pub(crate) async fn write(
         &self,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
         synced: Synced,
-    ) -> (AlignedBuffer, io::Result<usize>) {
+    ) -> (WriteBuffer, io::Result<usize>) {
         match synced {
             Synced::No => self.direct.write(buffer, from, position).await,
             Synced::Yes => self.write_synced(buffer, from, position).await,
@@ -95,10 +97,10 @@ impl File {
     /// (0.16 ms).
     async fn write_synced(
         &self,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
-    ) -> (AlignedBuffer, io::Result<usize>) {
+    ) -> (WriteBuffer, io::Result<usize>) {
         if let Some(synced) = self.synced.get() {
             return synced.write(buffer, from, position).await;
         }
@@ -128,10 +130,10 @@ impl File {
     /// running then pays that cost.
     async fn write_cached(
         &self,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
-    ) -> (AlignedBuffer, io::Result<usize>) {
+    ) -> (WriteBuffer, io::Result<usize>) {
         let cached = match self.open_cached().await {
             Ok(cached) => cached,
             Err(error) => return (buffer, Err(error)),
@@ -139,8 +141,7 @@ impl File {
         if disk_ring().is_offloading() {
             return disk_ring().write(cached, buffer, from, position).await;
         }
-        let (_, rest) = buffer.as_slice().split_at(from);
-        let count = cached.write_at(rest, position + ByteCount::from(from).0);
+        let count = disk::write_now(cached, &buffer, from, position);
         (buffer, count)
     }
 

@@ -10,7 +10,7 @@
 //! | `yield_now` does not poll I/O, but reading an always-ready eventfd does. | `io_polls`, `reactor` |
 //! | A reactor wake-up costs 45 us, so a shard sleeps on its own epoll instance. | `pump`, `timers` |
 //! | glommio's rings cost the same for each read and write, so the shard has its own ring. | `disk` |
-//! | Writes from glommio's memory pin it page by page, so the shard uses its own huge pages. | `arena` |
+//! | Writes from glommio's memory pin it page by page, so the shard uses its own huge pages. | `arena`, `pool` |
 //! | A commit round's writes queue behind reads in the disk, so cold reads are small and few. | `send_file`, `cold_limits` |
 //! | glommio panics without io_uring or enough locked memory, so both are probed first. | `preflight` |
 //! | A panic in the blocking pool hangs the future and breaks the pool, so it is forwarded to the caller. | `task` |
@@ -47,6 +47,7 @@ mod io_polls;
 mod load;
 mod mesh;
 mod poller;
+mod pool;
 mod preflight;
 mod pump;
 mod pump_waker;
@@ -80,6 +81,7 @@ pub(crate) use dir::{
 };
 pub(crate) use file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
+pub(crate) use pool::{Lease, Pool};
 pub(crate) use preflight::{direct_io, preflight, raise_limits};
 pub(crate) use shard::launch;
 pub(crate) use supervisor::Supervisor;

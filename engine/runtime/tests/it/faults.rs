@@ -64,7 +64,7 @@ fn a_short_write_is_continued() {
         for synced in [Synced::No, Synced::Yes] {
             file.write_at(filled(1), 0).await.unwrap();
             fail(Operation::Write, 0, DiskError::Short);
-            let written = file.try_write_at(filled(2), 0, synced).await;
+            let written = file.try_write_at(filled(2).into(), 0, synced).await;
             written.unwrap();
             assert_eq!(file.read_at(0, 4096).await.unwrap()[..], [2; 4096]);
         }
@@ -84,11 +84,11 @@ fn a_short_write_reports_the_underlying_error() {
                 });
                 let mut buffer = AlignedBuffer::zeroed(8 * 4096);
                 buffer.fill(3);
-                let written = file.try_write_at(buffer, 0, Synced::No).await;
+                let written = file.try_write_at(buffer.into(), 0, Synced::No).await;
                 let (buffer, error) = written.unwrap_err();
                 assert_eq!(is_disk_full(&error), is_full, "{error:?}");
                 // The returned buffer is unchanged and can be written again.
-                assert!(buffer.iter().all(|byte| *byte == 3));
+                assert!(buffer.slices(0).flatten().all(|byte| *byte == 3));
                 file.write_at(buffer, 0).await.unwrap();
                 assert_eq!(file.read_at(0, 32_768).await.unwrap()[..], vec![3; 32_768]);
             });

@@ -58,10 +58,10 @@ both_backends!(
         // Overwrite a block that is still dirty in the page cache, and write directly on both sides
         // of it.
         for salt in [1, 2] {
-            let written = file.try_write_at(pattern(1, salt), 2 * 4096, Synced::Cached);
+            let written = file.try_write_at(pattern(1, salt).into(), 2 * 4096, Synced::Cached);
             written.await.unwrap();
         }
-        let written = file.try_write_at(pattern(1, 3), 3 * 4096, Synced::Cached);
+        let written = file.try_write_at(pattern(1, 3).into(), 3 * 4096, Synced::Cached);
         written.await.unwrap();
         file.write_at_synced(pattern(1, 4), 4 * 4096).await.unwrap();
         file.write_at(pattern(1, 5), 4096).await.unwrap();

@@ -10,6 +10,8 @@ mod encryption;
 mod faults;
 mod files;
 mod mesh;
+#[cfg(test)]
+mod pool;
 #[cfg(feature = "sim")]
 mod simulation;
 mod sync;

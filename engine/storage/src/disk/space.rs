@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::{AlignedBuffer, File, OpenMode, Synced, Watch, is_disk_full};
+use runtime::{File, OpenMode, Synced, Watch, WriteBuffer, is_disk_full};
 use types::ByteCount;
 use types::size::block_ceil;
 
@@ -191,11 +191,11 @@ impl Space {
         &self,
         should_abort: impl Fn() -> bool,
         file: &File,
-        buffer: AlignedBuffer,
+        buffer: impl Into<WriteBuffer>,
         position: u64,
         synced: Synced,
     ) -> io::Result<()> {
-        let waiting = Cell::new(Some(buffer));
+        let waiting = Cell::new(Some(buffer.into()));
         let write = async || {
             let buffer = waiting.take().expect("a failed write returns its buffer");
             let written = file.try_write_at(buffer, position, synced).await;

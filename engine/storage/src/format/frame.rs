@@ -175,6 +175,14 @@ pub(crate) const fn frame_size(payload: usize) -> usize {
     (FRAME_HEADER_SIZE + payload).next_multiple_of(FRAME_ALIGNMENT)
 }
 
+/// Returns the zeros that follow a frame's payload.
+pub(crate) fn frame_padding(payload: usize) -> &'static [u8] {
+    let zeros: &[u8] = &[0; FRAME_ALIGNMENT];
+    zeros
+        .split_at(frame_size(payload) - FRAME_HEADER_SIZE - payload)
+        .0
+}
+
 impl RawFrame {
     fn set_extent(&mut self, extent: &Extent) {
         let producers = if extent.has_producers {
@@ -334,42 +342,38 @@ impl Frame {
         })
     }
 
-    /// Writes the frame at the start of `target` and returns the remaining bytes.
+    /// Returns the header for a payload of `size` bytes with the checksum `crc`.
     ///
-    /// Panics if `target` is shorter than [`frame_size`], or if the payload's size does not match
-    /// the entry.
+    /// Panics if the size does not match the entry.
+    pub(crate) fn header(
+        &self,
+        sequence: Sequence,
+        size: usize,
+        crc: u32,
+    ) -> [u8; FRAME_HEADER_SIZE] {
+        let mut raw = self.raw();
+        assert_eq!(size, raw.payload_size());
+        if size > 0 {
+            raw.payload_crc = crc.into();
+        }
+        // This also covers the payload checksum, and is only valid for this sequence number.
+        raw.crc = checksum(sequence.crc_seed(), &raw, &[]);
+        zerocopy::transmute!(raw)
+    }
+
+    /// Writes the frame at the start of `target` and returns the remaining bytes.
+    #[cfg(test)]
     pub(crate) fn write<'a, 'p>(
         &self,
         sequence: Sequence,
         payload: impl Iterator<Item = &'p [u8]>,
         target: &'a mut [u8],
     ) -> &'a mut [u8] {
-        let (head, mut body) = target
-            .split_at_mut_checked(FRAME_HEADER_SIZE)
-            .expect("the chunk was sized for its frames");
-        let mut raw = self.raw();
-        let (mut length, mut crc) = (0, 0);
-        for piece in payload {
-            let (dest, rest) = body
-                .split_at_mut_checked(piece.len())
-                .expect("the chunk was sized for its frames");
-            dest.copy_from_slice(piece);
-            crc = record::crc_append_batch(crc, piece);
-            length += piece.len();
-            body = rest;
-        }
-        assert_eq!(length, raw.payload_size());
-        if length > 0 {
-            raw.payload_crc = crc.into();
-        }
-        // This also covers the payload checksum, and is only valid for this sequence number.
-        raw.crc = checksum(sequence.crc_seed(), &raw, &[]);
-        head.copy_from_slice(raw.as_bytes());
-        let padding = frame_size(length) - FRAME_HEADER_SIZE - length;
-        let (padding, rest) = body
-            .split_at_mut_checked(padding)
-            .expect("the chunk was sized for its frames");
-        padding.fill(0);
+        let payload = payload.collect::<Vec<_>>().concat();
+        let header = self.header(sequence, payload.len(), crc32c::crc32c(&payload));
+        let bytes = [&header, &payload[..], frame_padding(payload.len())].concat();
+        let (frame, rest) = target.split_at_mut(bytes.len());
+        frame.copy_from_slice(&bytes);
         rest
     }
 

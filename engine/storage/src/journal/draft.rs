@@ -1,9 +1,9 @@
 //! Builds a log's frames for a round from its pending control entries and its tail.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use runtime::Sender;
+use runtime::{Piece, Sender};
 use types::Offset;
 
 use crate::config::Durability;
@@ -14,7 +14,20 @@ use crate::state::{LogCore, LogState, TailBatch};
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) frame: Frame,
-    pub(crate) payload: Vec<Bytes>,
+    pub(crate) payload: VecDeque<Piece>,
+    /// The checksum of the payload.
+    pub(crate) crc: u32,
+}
+
+impl Draft {
+    pub(super) fn payload_size(&self) -> usize {
+        self.payload.iter().map(|piece| piece.len()).sum()
+    }
+
+    /// Returns the size of the frame in its chunk.
+    pub(super) fn size(&self) -> usize {
+        frame_size(self.payload_size())
+    }
 }
 
 /// One log's share of a round, which is completed when the round is synced.
@@ -56,7 +69,7 @@ pub(crate) enum Left {
 ///
 /// Control entries precede batches, except for those that must wait until the log reaches a certain
 /// offset. Consecutive batches of the same segment and epoch share one frame. A batch is never
-/// split, so every frame ends at a valid log end.
+/// split between chunks, so every chunk ends at a valid log end.
 pub(crate) fn take(
     core: &Rc<LogCore>,
     ordinal: u64,
@@ -77,7 +90,7 @@ pub(crate) fn take(
             }
             let control = state.controls.remove(index).expect("it was just found");
             done.push(control.done);
-            (control.entry, Vec::new())
+            (control.entry, VecDeque::new())
         } else if state.offsets.staged() == state.offsets.end() {
             assert!(
                 state.controls.is_empty(),
@@ -88,7 +101,7 @@ pub(crate) fn take(
             if !budget.take(0) {
                 break Left::More;
             }
-            (entry, Vec::new())
+            (entry, VecDeque::new())
         } else if goes_direct(state, budget.direct_size_min) {
             break Left::Direct;
         } else {
@@ -99,7 +112,13 @@ pub(crate) fn take(
         };
         stage(state, &entry);
         let frame = Frame { incarnation, entry };
-        drafts.push(Draft { frame, payload });
+        let batches = payload.iter().map(|batch| &batch[..]);
+        let crc = batches.fold(0, record::crc_append_batch);
+        drafts.push(Draft {
+            frame,
+            payload,
+            crc,
+        });
     };
     if drafts.len() == before {
         return (None, left);
@@ -175,8 +194,8 @@ fn direct_entry(state: &LogState) -> Option<Entry> {
 }
 
 /// Takes as many consecutive batches from `staged` on as fit.
-fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)> {
-    let (mut payload, mut size) = (Vec::new(), 0);
+fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, VecDeque<Piece>)> {
+    let (mut payload, mut size) = (VecDeque::new(), 0);
     let fitting = state.unstaged_run().take_while(|batch| {
         let more = batch.bytes.len();
         let fits = match size {
@@ -185,7 +204,7 @@ fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)
         };
         if fits {
             size += more;
-            payload.push(batch.bytes.clone());
+            payload.push_back(batch.bytes.clone());
         }
         fits
     });
@@ -224,7 +243,7 @@ fn extent_of<'a>(
     Some(extent)
 }
 
-fn size_of_extent(size: usize) -> u32 {
+pub(super) fn size_of_extent(size: usize) -> u32 {
     u32::try_from(size).expect("neither a chunk nor a batch is that large")
 }
 

@@ -19,6 +19,7 @@
 //! 5. Directly written batches are synced in their segment before their frame is staged
 //!    (`segment::direct`).
 
+mod align;
 mod checkpoint;
 mod chunk;
 mod draft;

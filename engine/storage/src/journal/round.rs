@@ -7,16 +7,17 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{AlignedBuffer, Either, Queue, Synced, Task};
+use runtime::{AlignedBuffer, Either, Gather, Queue, Synced, Task, WriteBuffer};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
+use super::align::{Room, align};
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE};
 use super::draft::{self, Budget, Draft, Left, Staged};
 use super::ring::{ChunkPosition, Journal, Slot};
-use crate::config::journalled_size_max;
+use crate::config::{aligned_size_min, journalled_size_max};
 use crate::error::Offline;
-use crate::format::frame_size;
+use crate::format::{frame_padding, frame_size};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::{Linger, Pass, RoundPacer};
 use crate::shared::Shared;
@@ -42,7 +43,7 @@ struct Chunk {
 /// An encoded chunk, padded to whole blocks.
 struct Built {
     slot: Slot,
-    buffer: AlignedBuffer,
+    buffer: WriteBuffer,
     /// The end of the chunk in the buffer, rounded up to the chunk alignment.
     end: usize,
 }
@@ -134,13 +135,14 @@ impl Rounds {
             return Ok(());
         }
         let began = runtime::now();
-        let payload = ByteCount::from(payload_size(&chunk.drafts));
+        let payload: usize = chunk.drafts.iter().map(Draft::payload_size).sum();
+        let payload = ByteCount::from(payload);
         let defers = may_defer(&chunk.staged);
-        let built = self.build(&chunk.drafts, defers);
-        drop(chunk.drafts);
+        let built = self.build(chunk.drafts, defers);
         self.shared.count(|counters| {
             counters.rounds += 1;
-            counters.journal_written_bytes += ByteCount::from(built.buffer.len()).0;
+            counters.journal_written_bytes += built.buffer.size().0;
+            counters.copied_bytes += built.buffer.copied_size().0;
             counters.journal_payload_bytes += payload.0;
         });
         if defers {
@@ -214,50 +216,44 @@ impl Rounds {
         chunk
     }
 
-    /// Encodes the frames into one aligned buffer. A deferred chunk is preceded by the existing
-    /// content of its first block.
-    fn build(&self, drafts: &[Draft], defers: bool) -> Built {
-        let frames: usize = drafts
-            .iter()
-            .map(|draft| frame_size(draft_size(draft)))
-            .sum();
-        let length = CHUNK_HEADER_SIZE + frames;
+    /// Encodes the frames for one write. A deferred chunk is preceded by the existing content of its
+    /// first block.
+    fn build(&self, drafts: Vec<Draft>, defers: bool) -> Built {
         let (start, before) = if defers {
             (self.deferred.next_position(), &self.deferred.block[..])
         } else {
             (ChunkPosition::NextBlock, &[][..])
         };
+        let room = Room {
+            start: before.len() + CHUNK_HEADER_SIZE,
+            size: ByteCount(self.journal.remaining()).as_usize() - CHUNK_HEADER_SIZE,
+        };
+        let pooled_min = aligned_size_min(self.shared.options.journal_file_size);
+        let drafts = align(drafts, room, ByteCount(pooled_min).as_usize());
+        let length = CHUNK_HEADER_SIZE + drafts.iter().map(Draft::size).sum::<usize>();
         let slot = self.journal.allocate(ByteCount::from(length).0, start);
-        let header = slot.header(length, drafts.len());
-        let used = before.len() + length;
-        let size = ByteCount(block_ceil(ByteCount::from(used).0)).as_usize();
-        let buffer = AlignedBuffer::filled(size, |buffer| {
-            let (block, chunk) = buffer
-                .split_at_mut_checked(before.len())
-                .expect("the buffer fits the block and the chunk");
-            block.copy_from_slice(before);
-            header.write(chunk);
-            let (_, mut rest) = chunk
-                .split_at_mut_checked(CHUNK_HEADER_SIZE)
-                .expect("a chunk includes its header");
-            for draft in drafts {
-                let payload = draft.payload.iter().map(|bytes| &bytes[..]);
-                rest = draft.frame.write(slot.sequence, payload, rest);
+        let mut header = [0; CHUNK_HEADER_SIZE];
+        slot.header(length, drafts.len()).write(&mut header);
+        let header_of = |it: &Draft| it.frame.header(slot.sequence, it.payload_size(), it.crc);
+        let headers: Vec<_> = drafts.iter().map(header_of).collect();
+        let mut gather = Gather::with_capacity(2 + 3 * drafts.len());
+        gather.copy(before);
+        gather.copy(&header);
+        for (draft, header) in drafts.iter().zip(&headers) {
+            gather.copy(header);
+            for piece in &draft.payload {
+                gather.push(piece);
             }
-            used
-        });
+            gather.copy(frame_padding(draft.payload_size()));
+        }
+        let (buffer, used) = (gather.finish(), before.len() + length);
         let alignment = ByteCount(CHUNK_ALIGNMENT).as_usize();
         let end = used.next_multiple_of(alignment);
         Built { slot, buffer, end }
     }
 
     /// Writes the blocks that hold a chunk.
-    async fn write(
-        &self,
-        slot: &Slot,
-        buffer: AlignedBuffer,
-        synced: Synced,
-    ) -> Result<(), Offline> {
+    async fn write(&self, slot: &Slot, buffer: WriteBuffer, synced: Synced) -> Result<(), Offline> {
         let should_abort = || self.shared.is_closing();
         let position = block_floor(slot.position);
         let (space, file) = (&self.shared.space, &slot.file.file);
@@ -272,9 +268,8 @@ impl Rounds {
     /// Writes a chunk to the page cache and acknowledges it.
     async fn defer(&mut self, built: Built, staged: Vec<Staged>) -> Result<(), Offline> {
         let Built { slot, buffer, end } = built;
-        let last_block = ByteCount(block_floor(ByteCount::from(end).0)).as_usize();
-        let block = buffer.get(last_block..end).unwrap_or_default().to_vec();
-        let size = ByteCount::from(buffer.len()).0;
+        let block = buffer.copy_last_block(end % ByteCount(BLOCK_SIZE).as_usize());
+        let size = buffer.size().0;
         self.write(&slot, buffer, Synced::Cached).await?;
         for staged in &staged {
             staged
@@ -418,18 +413,10 @@ fn may_defer(staged: &[Staged]) -> bool {
 }
 
 /// Builds a chunk without frames, whose only purpose is to advance `live_from`.
-fn empty_chunk(slot: &Slot) -> AlignedBuffer {
+fn empty_chunk(slot: &Slot) -> WriteBuffer {
     let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
     slot.header(CHUNK_HEADER_SIZE, 0).write(&mut buffer);
-    buffer
-}
-
-fn draft_size(draft: &Draft) -> usize {
-    draft.payload.iter().map(bytes::Bytes::len).sum()
-}
-
-fn payload_size(drafts: &[Draft]) -> usize {
-    drafts.iter().map(draft_size).sum()
+    buffer.into()
 }
 
 /// The longest time for which a deferred chunk waits for its sync to start.

@@ -12,7 +12,7 @@ use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::AppendError;
 use crate::producers::{FirstSequence, SequenceCheck};
-use crate::state::{LogState, copy_batch};
+use crate::state::LogState;
 use crate::transactions::Event;
 
 impl Log {
@@ -143,7 +143,7 @@ impl Log {
             log_append_time,
         };
         let bytes = batch.stamped(&stamp, |header: &[u8; BATCH_HEADER_SIZE], body| {
-            copy_batch(header, body)
+            self.copy_batch(header, body)
         });
         let next = first.advance(batch.offset_count());
         let new = NewBatch {

@@ -16,7 +16,7 @@ use super::handle::Log;
 use crate::error::CopyError;
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
-use crate::state::{LoadState, LogState, copy_batch};
+use crate::state::{LoadState, LogState};
 use crate::transactions::{Event, end_before_gap};
 
 impl Log {
@@ -126,9 +126,9 @@ impl Log {
     ) {
         let bytes = if self.is_direct(batch.size().0) {
             // Copying such a large batch would stall the shard.
-            all.slice_ref(batch.bytes())
+            all.slice_ref(batch.bytes()).into()
         } else {
-            copy_batch(batch.bytes(), &[])
+            self.copy_batch(batch.bytes(), &[])
         };
         let mut new = NewBatch {
             bytes,
@@ -161,7 +161,7 @@ impl Log {
         new.next = new.first.advance(offset_count);
         let mut bytes = BytesMut::from(&new.bytes[..]);
         stamp(&mut bytes, new.first, new.epoch);
-        new.bytes = bytes.freeze();
+        new.bytes = bytes.freeze().into();
     }
 }
 

@@ -3,21 +3,20 @@
 //!
 //! Leaders and followers share this code, so their logs have the same structure.
 
-use bytes::Bytes;
 use record::Producer;
+use runtime::Piece;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::Log;
 use super::roll::roll_if_due;
-use crate::config::{before, journalled_size_max};
-
+use crate::config::{before, journalled_size_max, pooled_size_min};
 use crate::producers::ProducerBatch;
-use crate::state::{Appends, LogState, TailBatch};
+use crate::state::{Appends, LogState, TailBatch, copy_to_heap};
 use crate::transactions::Event;
 
 /// A batch that is ready to be stored.
 pub(super) struct NewBatch {
-    pub(super) bytes: Bytes,
+    pub(super) bytes: Piece,
     /// The base offset, at or after the log end offset.
     pub(super) first: Offset,
     /// The offset after the last record.
@@ -58,6 +57,23 @@ impl Log {
     /// Returns whether a batch of this size must be written directly to its segment.
     pub(super) fn is_direct(&self, size: u64) -> bool {
         size > journalled_size_max(self.shared.options.journal_file_size)
+    }
+
+    /// Copies the log's next batch. A large one goes to the pool if that has room, from where it is
+    /// written without another copy.
+    pub(super) fn copy_batch(&self, head: &[u8], body: &[u8]) -> Piece {
+        let size = ByteCount::from(head.len() + body.len()).0;
+        if size >= pooled_size_min(self.shared.options.journal_file_size) && !self.is_direct(size) {
+            // If the batch starts a new segment after all, its writes copy it.
+            let state = self.core.state.borrow();
+            let position = state.active.at.position;
+            let last = state.tail.last().map(|last| &last.bytes[..]);
+            let before = last.or(state.partial.as_deref()).unwrap_or_default();
+            if let Some(piece) = self.shared.tails.copy([head, body], position, before) {
+                return piece;
+            }
+        }
+        copy_to_heap(head, body)
     }
 
     /// Adds a batch at the end of the log. The caller must enqueue the log for the next round.
@@ -115,7 +131,9 @@ impl Log {
         state.offsets.append(new.first..new.next);
         let footprint = stored.footprint();
         state.tail.push(stored);
-
+        if state.direct.is_writing {
+            self.shared.writes.notify_appended();
+        }
         self.shared.tails.charge(&self.core, state, footprint);
     }
 

@@ -66,7 +66,7 @@ impl ReadResult {
             if batch.first >= limits.until || !fits {
                 return None;
             }
-            self.push(Chunk::Memory(batch.bytes.clone()), batch.next, false);
+            self.push(Chunk::Memory(batch.bytes.to_bytes()), batch.next, false);
         }
         self.end
     }

@@ -142,7 +142,8 @@ impl Log {
                 from = batch.next;
                 let searched = match query.search_inline(&batch.bytes, batch.epoch) {
                     Err(SearchError::TooLarge) => {
-                        self.search_offloaded(batch.bytes, batch.epoch, query).await
+                        self.search_offloaded(batch.bytes.to_bytes(), batch.epoch, query)
+                            .await
                     }
                     searched => searched,
                 };

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use runtime::{Queue, Semaphore, TaskGroup};
+use runtime::{Either, Piece, Queue, Semaphore, TaskGroup};
 use types::size::block_floor;
 use types::{ByteCount, Offset};
 
@@ -22,19 +22,18 @@ use super::write::{
     PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_blocks, write_out,
 };
 use crate::config::journalled_size_max;
-
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
-use crate::scheduling::Pass;
+use crate::scheduling::{Forecast, Pass};
 use crate::shared::Shared;
-use crate::state::{DirectRun, LogCore, TailBatch};
+use crate::state::{DirectRun, LogCore, TailBatch, take_front};
 
 /// The number of logs that are written to concurrently.
-const CONCURRENCY: u64 = 8;
+const CONCURRENCY: usize = 8;
 
 /// Performs the direct writes that rounds request, until the store goes offline.
 pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
-    let slots = Semaphore::new(CONCURRENCY);
+    let slots = Semaphore::new(ByteCount::from(CONCURRENCY).0);
     let writes = TaskGroup::new();
     while shared.check_online().is_ok() {
         shared.queues.direct_writes.wait().await;
@@ -62,6 +61,7 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
         let (batch, before) = core.next_to_stage();
         core.wait(|progress| progress.durable >= before).await?;
         write_out(shared, core, batch.first).await?;
+        linger(shared, core).await;
         begin_segment(shared, core, batch.segment).await?;
         // Only one write per log may be in flight, on any path.
         let permit = core.io.acquire(1).await;
@@ -70,10 +70,42 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
             // A deletion has moved the batch to a new segment.
             continue;
         }
+        let began = runtime::now();
         let written = write_run(shared, core, next_run(shared, core)).await?;
-        core.state.borrow_mut().direct.written = Some(written);
+        let state = &mut *core.state.borrow_mut();
+        let in_flight = state.tail.from(written.first).map(TailBatch::size);
+        state.direct.forecast = Forecast::after(runtime::now().since(began), in_flight);
+        state.direct.written = Some(written);
         drop(permit);
         return Ok(());
+    }
+}
+
+/// On a saturated disk, waits for the batches that producers send after the last acknowledgements.
+async fn linger(shared: &Shared, core: &LogCore) {
+    // A log that waits for its turn accumulates batches anyway, and must not keep others waiting.
+    if !shared.writes.is_lowered() || shared.writes.direct_count() > CONCURRENCY {
+        return;
+    }
+    let forecast = core.state.borrow().direct.forecast;
+    let is_met = || {
+        let state = core.state.borrow();
+        forecast.is_met(state.tail.from(state.offsets.staged()).map(TailBatch::size))
+    };
+    if is_met() {
+        return;
+    }
+    let _lingering = shared.writes.linger();
+    if !shared.writes.expects_direct_frames() {
+        // The producers may be waiting for the frames of other logs.
+        shared.queues.backlog.wake();
+    }
+    let until = runtime::now().after(forecast.wait_max());
+    while !is_met() {
+        let next = runtime::race(shared.writes.appended(), runtime::sleep_until(until));
+        if let Either::Right(()) = next.await {
+            return;
+        }
     }
 }
 
@@ -130,7 +162,7 @@ async fn write_run(
     core.state.borrow_mut().partial = Some(before.clone());
     let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
     let shared_bodies = batches.iter().map(|batch| batch.bytes.clone());
-    let mut rest: VecDeque<Bytes> = std::iter::once(before.into())
+    let mut rest: VecDeque<Piece> = std::iter::once(Bytes::from(before).into())
         .chain(shared_bodies)
         .collect();
     let (mut position, end) = (block_floor(at.position), at.position + size);
@@ -155,15 +187,4 @@ async fn write_run(
         partial,
         batches,
     })
-}
-
-/// Removes `size` bytes from the front of `sources`.
-fn take_front(sources: &mut VecDeque<Bytes>, mut size: usize) -> Vec<Bytes> {
-    let mut taken = Vec::new();
-    while let Some(source) = sources.pop_front_if(|source| source.len() <= size) {
-        size -= source.len();
-        taken.push(source);
-    }
-    taken.extend(sources.front_mut().map(|source| source.split_to(size)));
-    taken
 }

@@ -1,12 +1,13 @@
 //! Writes a log's tail to its segments and syncs them. Writes are lazy, large and aligned, and each
 //! log has one in flight at a time.
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use runtime::AlignedBuffer;
+use runtime::{Gather, Piece};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
@@ -31,9 +32,9 @@ const ALLOCATION_STEP_MAX: u64 = 8 * 1024 * 1024;
 const REOPENINGS_MAX: usize = 8;
 
 /// Consecutive batches in one segment.
-struct Piece {
+struct Run {
     at: SegmentPosition,
-    batches: Vec<Bytes>,
+    batches: VecDeque<Piece>,
     size: u64,
     next: Offset,
 }
@@ -88,14 +89,14 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     loop {
         core.check_online()?;
         complete_direct_write(shared, core);
-        let Some(piece) = take_piece(core, until) else {
+        let Some(run) = take_run(core, until) else {
             break;
         };
         let written_in = core.state.borrow().written_at.segment;
-        if piece.at.segment != written_in {
-            close_written(shared, core, piece.at.segment).await?;
+        if run.at.segment != written_in {
+            close_written(shared, core, run.at.segment).await?;
         }
-        write_piece(shared, core, piece).await?;
+        write_run(shared, core, run).await?;
     }
     if let Some(next_segment) = following_segment(core) {
         close_written(shared, core, next_segment).await?;
@@ -150,28 +151,28 @@ fn stop(shared: &Shared, core: &LogCore, what: &str, error: io::Error) -> Stop {
     }
 }
 
-fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
+fn take_run(core: &LogCore, until: Offset) -> Option<Run> {
     let state = core.state.borrow();
     let until = until.min(state.offsets.durable());
     let mut batches = state.tail.from(state.offsets.written());
     let first = batches.next().filter(|batch| batch.next <= until)?;
-    let mut piece = Piece {
+    let mut run = Run {
         at: first.at(),
-        batches: vec![first.bytes.clone()],
+        batches: VecDeque::from([first.bytes.clone()]),
         size: first.size(),
         next: first.next,
     };
     for batch in batches {
-        let size = piece.size + batch.size();
+        let size = run.size + batch.size();
         let continues = batch.segment == first.segment && !batch.is_direct;
         if !continues || batch.next > until || size > PIECE_SIZE_MAX {
             break;
         }
-        piece.batches.push(batch.bytes.clone());
-        piece.size = size;
-        piece.next = batch.next;
+        run.batches.push_back(batch.bytes.clone());
+        run.size = size;
+        run.next = batch.next;
     }
-    Some(piece)
+    Some(run)
 }
 
 /// Returns the next segment, if all batches of the current one have been written.
@@ -203,13 +204,13 @@ pub(super) async fn prepare(
     Ok((file, partial))
 }
 
-async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> Result<(), Stop> {
-    let SegmentPosition { segment, position } = piece.at;
-    let (file, partial) = prepare(shared, core, piece.at, piece.size).await?;
-    let end = position + piece.size;
-    let mut pieces = piece.batches;
-    pieces.insert(0, partial.into());
-    let measured = shared.writes.measure(Pass::OneOfTwo, piece.size);
+async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<(), Stop> {
+    let SegmentPosition { segment, position } = run.at;
+    let (file, partial) = prepare(shared, core, run.at, run.size).await?;
+    let end = position + run.size;
+    let mut pieces = run.batches;
+    pieces.push_front(Bytes::from(partial).into());
+    let measured = shared.writes.measure(Pass::OneOfTwo, run.size);
     let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
     measured.finish();
     let released = {
@@ -217,8 +218,8 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
         state.written_at.position = end;
         state.partial = Some(rest);
         state.unsynced.insert(segment);
-        state.mark_verified(piece.at, piece.size);
-        state.release_written(piece.next)
+        state.mark_verified(run.at, run.size);
+        state.release_written(run.next)
     };
     shared.release_tail(released);
     Ok(())
@@ -230,13 +231,21 @@ pub(super) async fn write_blocks(
     shared: &Shared,
     core: &LogCore,
     file: &SegmentFile,
-    pieces: &[Bytes],
+    pieces: &VecDeque<Piece>,
     position: u64,
 ) -> Result<Vec<u8>, Offline> {
-    // Writing the batches from where they are would save this copy, but their scattered pages halve
-    // the speed of some virtual disks (decision 0031).
-    let copy = || AlignedBuffer::concatenated(pieces);
-    let write = async || file.file.write_at(copy(), position).await;
+    let write = async || {
+        let mut gather = Gather::with_capacity(2 * pieces.len());
+        for piece in pieces {
+            gather.push(piece);
+        }
+        let buffer = gather.finish();
+        shared.count(|counters| counters.copied_bytes += buffer.copied_size().0);
+        if mutants::is_on(Mutant::FreedBeforeWritten) {
+            pieces.iter().for_each(Piece::free_too_early);
+        }
+        file.file.write_at(buffer, position).await
+    };
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
     let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();

@@ -3,28 +3,66 @@
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
-use types::Offset;
+use runtime::{PagePool, Piece, Watch};
+use types::{ByteCount, Offset};
 
 use super::queues::Queues;
 use crate::config::StoreOptions;
 use crate::state::{Content, LogCore, LogState, Recent, TailBatch, TailSize};
 
+/// The largest pool, which bounds the search for free blocks.
+const POOL_SIZE_MAX: u64 = 128 * 1024 * 1024;
+
+/// An empty huge page goes back to the kernel once it was not used for one whole interval.
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The accounting of all tails. Appends charge it, and write-outs release it.
-#[derive(Default)]
+///
+/// The pool's pages count as a whole against the memory of batches that are too large for the
+/// journal, of which they may take three quarters. Pages that idle logs or slow consumers keep
+/// nearly empty therefore stay within the budget.
 pub(crate) struct Tails {
     size_max: u64,
     size: Cell<TailSize>,
     /// Logs with a non-empty tail, ordered by the age of its first batch.
     oldest: RefCell<VecDeque<Rc<LogCore>>>,
     recent: RefCell<Recent>,
+    pool: PagePool,
+    has_pages: Watch<bool>,
 }
 
 impl Tails {
     pub(super) fn new(options: &StoreOptions) -> Self {
+        let size_max = options.tail_size_max.0;
         Self {
-            size_max: options.tail_size_max.0,
-            ..Self::default()
+            size_max,
+            size: Cell::default(),
+            oldest: RefCell::default(),
+            recent: RefCell::default(),
+            pool: PagePool::new(ByteCount(POOL_SIZE_MAX.min(size_max / 4 * 3))),
+            has_pages: Watch::new(false),
+        }
+    }
+
+    /// Copies a batch into the pool, like [`PagePool::copy`].
+    pub(crate) fn copy(&self, parts: [&[u8]; 2], position: u64, before: &[u8]) -> Option<Piece> {
+        let resident_max = ByteCount(self.size_max.saturating_sub(self.size.get().direct));
+        let copied = self.pool.copy(parts, position, before, resident_max);
+        if !self.has_pages.get() && self.pool.resident() > ByteCount::ZERO {
+            self.has_pages.set(true);
+        }
+        copied
+    }
+
+    /// Keeps returning unused pages to the kernel.
+    pub(crate) async fn trim_pool(&self) {
+        loop {
+            self.has_pages.wait_until(|has_pages| *has_pages).await;
+            runtime::sleep(TRIM_INTERVAL).await;
+            self.pool.trim();
+            self.has_pages.set(self.pool.resident() > ByteCount::ZERO);
         }
     }
 
@@ -60,7 +98,7 @@ impl Tails {
 
     /// Returns whether the tails have memory for another directly written batch.
     pub(crate) fn has_direct_memory(&self) -> bool {
-        self.size.get().direct < self.size_max
+        self.size.get().direct + self.pool.resident().0 < self.size_max
     }
 
     /// Returns the total size of all tails, in bytes.
@@ -68,9 +106,10 @@ impl Tails {
         self.size.get().total()
     }
 
-    /// Returns the memory of all tails and of the recent batches kept for readers.
+    /// Returns the memory of all tails, of the recent batches kept for readers, and of the unused
+    /// part of the pool.
     pub(crate) fn memory(&self) -> u64 {
-        self.size.get().memory() + self.recent.borrow().memory()
+        self.size.get().memory() + self.recent.borrow().memory() + self.pool.unused().0
     }
 
     /// Caches batches for readers after they leave the tail.

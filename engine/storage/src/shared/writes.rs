@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
+use runtime::Watch;
 use types::Monotonic;
 
 use crate::config::StoreOptions;
@@ -14,6 +15,10 @@ pub(crate) struct Writes {
     journal_since: Cell<Option<Monotonic>>,
     /// The number of direct writes that are queued or in progress.
     direct_count: Cell<usize>,
+    /// The number of those that are waiting for more batches.
+    lingering: Cell<usize>,
+    /// Changes when a log that has a direct write gets another batch.
+    appended: Watch<()>,
     /// The last time that any direct write made progress.
     direct_moved_at: Cell<Monotonic>,
 }
@@ -24,6 +29,8 @@ impl Writes {
             path: RefCell::new(WritePath::new(options.write_path_window)),
             journal_since: Cell::new(None),
             direct_count: Cell::new(0),
+            lingering: Cell::new(0),
+            appended: Watch::new(()),
             direct_moved_at: Cell::new(Monotonic::ZERO),
         }
     }
@@ -71,7 +78,31 @@ impl Writes {
     /// Returns whether a saturated disk is about to complete further direct writes. Their frames
     /// should share a round, because such a disk has few operations to spare.
     pub(crate) fn expects_direct_frames(&self) -> bool {
-        self.has_direct() && self.path.borrow().is_lowered()
+        self.direct_count.get() > self.lingering.get() && self.is_lowered()
+    }
+
+    /// Returns whether the threshold for direct writes is lowered because the disk is saturated.
+    pub(crate) fn is_lowered(&self) -> bool {
+        self.path.borrow().is_lowered()
+    }
+
+    pub(crate) fn direct_count(&self) -> usize {
+        self.direct_count.get()
+    }
+
+    /// Counts a direct write as waiting for more batches until the result is dropped.
+    pub(crate) fn linger(&self) -> Lingering<'_> {
+        self.lingering.update(|count| count + 1);
+        Lingering(&self.lingering)
+    }
+
+    pub(crate) fn notify_appended(&self) {
+        self.appended.set(());
+    }
+
+    /// Completes once a log that has a direct write gets another batch.
+    pub(crate) fn appended(&self) -> impl Future<Output = ()> {
+        self.appended.changed()
     }
 
     pub(crate) fn record_direct_progress(&self) {
@@ -83,6 +114,15 @@ impl Writes {
     pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
         self.journal_since.get().into_iter().chain(direct).min()
+    }
+}
+
+/// A direct write that is waiting for more batches.
+pub(crate) struct Lingering<'a>(&'a Cell<usize>);
+
+impl Drop for Lingering<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
     }
 }
 

@@ -22,6 +22,7 @@ use crate::index::IndexTail;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 use crate::producers::{Displaced, Producers};
+use crate::scheduling::Forecast;
 use crate::transactions::{Summaries, Transactions};
 
 /// One log, shared by all tasks of its shard.
@@ -105,6 +106,7 @@ pub(crate) struct Direct {
     pub(crate) written: Option<DirectRun>,
     /// Whether a batch was rejected for lack of memory.
     pub(crate) needs_memory: bool,
+    pub(crate) forecast: Forecast,
 }
 
 /// A control entry that is waiting for its round.

@@ -17,4 +17,6 @@ pub(crate) use offsets::Offsets;
 pub use offsets::{Observer, Positions, Progress, Watermark};
 pub(crate) use ranges::Ranges;
 pub(crate) use snapshot::Snapshot;
-pub(crate) use tail::{Content, Recent, SegmentPosition, TailBatch, TailSize, copy_batch};
+pub(crate) use tail::{
+    Content, Recent, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front,
+};

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use runtime::Piece;
 use types::{Incarnation, LeaderEpoch, Offset, TimestampMs};
 
 use crate::index::Indexed;
@@ -14,8 +15,19 @@ const BATCH_OVERHEAD: u64 = 160;
 ///
 /// Batches do not share an allocation, because a small batch held by an idle log or a slow consumer
 /// would pin all of it.
-pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
-    [head, body].concat().into()
+pub(crate) fn copy_to_heap(head: &[u8], body: &[u8]) -> Piece {
+    Bytes::from([head, body].concat()).into()
+}
+
+/// Removes `size` bytes from the front of `sources`.
+pub(crate) fn take_front(sources: &mut VecDeque<Piece>, mut size: usize) -> VecDeque<Piece> {
+    let mut taken = VecDeque::new();
+    while let Some(source) = sources.pop_front_if(|source| source.len() <= size) {
+        size -= source.len();
+        taken.push_back(source);
+    }
+    taken.extend(sources.front_mut().map(|source| source.split_to(size)));
+    taken
 }
 
 /// A byte position in one of a log's segments.
@@ -37,7 +49,7 @@ impl SegmentPosition {
 #[derive(Clone, Debug)]
 pub(crate) struct TailBatch {
     /// The batch in its stored form.
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: Piece,
     /// The base offset of the batch's segment.
     pub(crate) segment: Offset,
     /// The position in the segment, in bytes.
@@ -157,6 +169,10 @@ impl Tail {
     /// Returns the first offset, or `None` if the tail is empty.
     pub(crate) fn start(&self) -> Option<Offset> {
         self.batches.front().map(|batch| batch.first)
+    }
+
+    pub(crate) fn last(&self) -> Option<&TailBatch> {
+        self.batches.back()
     }
 
     pub(crate) fn push(&mut self, batch: TailBatch) {
@@ -294,7 +310,7 @@ mod tests {
     /// Returns a batch that follows the others in their segment.
     fn batch(tail: &Tail, first: i64, next: i64) -> TailBatch {
         TailBatch {
-            bytes: Bytes::from_static(b"0123456789"),
+            bytes: Bytes::from_static(b"0123456789").into(),
             segment: Offset::ZERO,
             position: tail.size(),
             first: Offset::new(first).unwrap(),
@@ -352,8 +368,10 @@ mod tests {
 
     #[test]
     fn a_small_batch_keeps_only_its_own_memory() {
-        let (small, _neighbour) = (copy_batch(b"he", b"ad"), copy_batch(b"x", b""));
-        let own = small.try_into_mut().expect("nothing shares it");
+        let (small, _neighbour) = (copy_to_heap(b"he", b"ad"), copy_to_heap(b"x", b""));
+        let shared = small.to_bytes();
+        drop(small);
+        let own = shared.try_into_mut().expect("nothing shares it");
         assert_eq!((&own[..], own.capacity()), (&b"head"[..], 4));
     }
 

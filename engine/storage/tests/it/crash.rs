@@ -390,6 +390,11 @@ mod mutants {
     }
 
     #[test]
+    fn memory_that_is_reused_during_its_write_is_caught() {
+        assert!(is_caught(Mutant::FreedBeforeWritten));
+    }
+
+    #[test]
     fn a_padded_redo_is_caught() {
         assert!(is_caught(Mutant::PaddedRedo));
     }

@@ -52,6 +52,8 @@ mod metadata_crash;
 #[cfg(test)]
 mod missing;
 #[cfg(test)]
+mod pooled;
+#[cfg(test)]
 #[cfg(feature = "sim")]
 mod power;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The choice between the journal and direct writes, on disks with the limits of a cloud volume.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::sim::DiskPlan;
@@ -73,4 +73,43 @@ fn a_disk_that_is_limited_by_operations_keeps_using_the_journal() {
         ..DiskPlan::default()
     };
     check_journalled(disk, (95, 100));
+}
+
+#[test]
+fn the_batches_that_a_producer_has_in_flight_share_one_direct_write() {
+    on_node(|set_disk| async move {
+        let options = StoreOptions {
+            write_path_window: Some(Duration::from_millis(250)),
+            ..StoreOptions::default()
+        };
+        let node = Node::open_with(Path::new("/disk"), options, 1, config()).await;
+        let node = node.unwrap();
+        assert_eq!(node.store.metrics().direct_size_min, 512 * 1024);
+        set_disk(DiskPlan {
+            bandwidth: Some(ByteCount::mib(8)),
+            ..DiskPlan::default()
+        });
+        let (log, bytes) = (node.log(0), batch(1, 65_000, 0));
+        let load_until = async |end| {
+            let send = async |slot: u64| {
+                while node.store.metrics().direct_size_min != 32 * 1024 || log.positions().end < end
+                {
+                    // The requests cross the network one after another.
+                    runtime::sleep(Duration::from_micros(200 * slot)).await;
+                    append_durably(&log, &bytes).await;
+                }
+            };
+            let load = runtime::join_all((1..=5).map(send).collect());
+            runtime::timeout(Duration::from_secs(20), load)
+                .await
+                .unwrap();
+        };
+        load_until(offset(0)).await;
+        let (before, start) = (node.store.metrics(), log.positions().end);
+        load_until(start.advance(200)).await;
+        let after = node.store.metrics();
+        assert_eq!(after.journal_payload_bytes, before.journal_payload_bytes);
+        let rounds = after.rounds - before.rounds;
+        assert!(rounds <= 45, "{rounds} rounds for 200 batches");
+    });
 }

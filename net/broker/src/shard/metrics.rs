@@ -36,6 +36,9 @@ families! {
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
+    /// Size from which a partition's pending batches bypass the journal. It is lower while that
+    /// stores more on a saturated disk.
+    DIRECT_WRITE_THRESHOLD = "riverrun_direct_write_threshold_bytes", Gauge, ["shard", "directory"], "";
     /// Corrupt segments that were repaired with records from other replicas.
     SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
         "increases: check the disk";
@@ -132,6 +135,7 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&JOURNAL_USED, |it| it.journal_live_bytes),
     (&JOURNAL_STALLS, |it| it.journal_stalls),
     (&SEGMENT_BYTES, |it| it.segment_written_bytes),
+    (&DIRECT_WRITE_THRESHOLD, |it| it.direct_size_min),
     (&SEGMENTS_REPAIRED, |it| it.repaired_segments),
     (&SEGMENTS_MISSING, |it| it.missing_segments),
     (&CHECKPOINTS, |it| it.checkpoints),

@@ -16,11 +16,14 @@ use super::inode::Handle;
 use super::volume::Failure;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
+use crate::gather::WriteBuffer;
 use crate::oneshot::oneshot;
-use crate::sim::buffer::{AlignedBuffer, ReadBuffer};
+use crate::pool::Blocks;
+use crate::sim::buffer::ReadBuffer;
 use crate::sim::context::Context;
 use crate::sim::executor::Event;
 use crate::sim::faults::Operation;
+use crate::sim::pool::Lease;
 use crate::sim::world::World;
 
 /// An operation that has been submitted to a disk.
@@ -149,14 +152,15 @@ impl File {
 
     pub(crate) async fn write(
         &self,
-        buffer: AlignedBuffer,
+        buffer: WriteBuffer,
         from: usize,
         position: u64,
         synced: Synced,
-    ) -> (AlignedBuffer, io::Result<usize>) {
-        let bytes = buffer.as_slice()[from..].to_vec();
+    ) -> (WriteBuffer, io::Result<usize>) {
+        let bytes = buffer.slices(from).collect::<Vec<_>>().concat();
         let position = position + ByteCount::from(from).0;
-        (buffer, self.write_some(bytes, position, synced).await)
+        let written = self.write_some(bytes, buffer.shared_blocks(), position, synced);
+        (buffer, written.await)
     }
 
     /// Writes bytes of any length at the start of the file, like a buffered write.
@@ -165,7 +169,10 @@ impl File {
         while done < bytes.len() {
             let position = ByteCount::from(done).0;
             let rest = bytes[done..].to_vec();
-            match self.write_some(rest, position, Synced::No).await? {
+            match self
+                .write_some(rest, Vec::new(), position, Synced::No)
+                .await?
+            {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 count => done += count,
             }
@@ -174,9 +181,13 @@ impl File {
     }
 
     /// Writes as many bytes as free space and the fault plan allow, and returns the count.
+    ///
+    /// A real disk may read the `shared` blocks at any time until the write completes, so this
+    /// panics if one of them changes.
     async fn write_some(
         &self,
         mut bytes: Vec<u8>,
+        shared: Vec<Blocks>,
         position: u64,
         synced: Synced,
     ) -> io::Result<usize> {
@@ -202,6 +213,11 @@ impl File {
         let all = bytes.len();
         let key = handle.inode.lock().content.begin_write(position, bytes);
         let work = move |world: &World, _: &Disk, failure: Option<Failure>| {
+            let mut leases = shared.iter().filter_map(Blocks::simulated);
+            assert!(
+                !leases.any(Lease::is_overwritten),
+                "a buffer changed before its write completed"
+            );
             let mut state = handle.inode.lock();
             let content = &mut state.content;
             let count = match failure {
