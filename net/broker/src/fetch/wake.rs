@@ -47,7 +47,7 @@ fn wake(shard: &Rc<Shard>, partition: TopicPartition, wakeup: Wakeup) {
                 watchlist,
                 delivery,
             };
-            drop(owner.mesh.call(id.shard, ready).await);
+            owner.mesh.notify(id.shard, ready).await;
         };
         let mut read = pin!(read_new(&owner, part));
         match race(&mut read, std::future::ready(())).await {
