@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use types::ErrorCode;
 use wire::messages::{delete_records, delete_topics, fetch};
 
-use crate::admin::get;
+use crate::admin::{get, sample};
 use crate::support::requests::{create_topic, produce_request};
 use crate::support::{Broker, Caller, Scratch};
 
@@ -127,6 +127,28 @@ fn a_record_costs_a_waiting_consumer_about_one_request_between_shards() {
     // Three quarters of the records are on another shard, for the producer and for the consumer.
     let per_record = (requests() - before) / 160.0;
     assert!(per_record <= 2.0, "{per_record}");
+}
+
+#[test]
+fn batches_of_any_size_count_once_as_sent_to_a_waiting_consumer() {
+    let (_scratch, broker, mut producer) = start("watch-sent");
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    let (mut request, mut received) = (fetch_all(FOREVER_MS), 0);
+    for (partition, size) in (0..PARTITIONS).zip([100, 100, 40_000].into_iter().cycle()) {
+        consumer.send(&request, VERSION);
+        let mut batch = produce_request(TOPIC, &vec![7; size]);
+        batch.topic_data[0].partition_data[0].index = partition;
+        producer.call(&batch, 9);
+        let response = consumer.receive::<fetch::Request>(VERSION);
+        assert_eq!(consume(&mut request, &response), [partition]);
+        let records = results(&response).filter_map(|it| it.records.as_ref());
+        received += records.map(bytes::Bytes::len).sum::<usize>();
+        // A delivery that was read with an earlier limit is discarded.
+        request.max_bytes = 500_000 + partition / 2;
+    }
+    let (_, page) = get(broker.admin(), "/metrics");
+    let sent = sample(&page, "riverrun_topic_sent_bytes_total{topic=\"watched\"}");
+    assert_eq!(sent.to_string(), received.to_string());
 }
 
 #[test]

@@ -168,10 +168,6 @@ impl ReadPlan {
         let heads = ByteCount::from(self.parts.len() * PARTITION_HEAD_SIZE).0;
         let mut first_batch = ByteCount::ZERO;
         let mut may_use_files = !mutants::is_on(Mutant::FetchWaitsForMemory);
-        // Delivered batches are not charged yet, so they must not be held during a wait for memory.
-        delivery = delivery.filter(|it| {
-            response_budget.has_space_for_records(ByteCount(heads + it.data.memory().0))
-        });
         loop {
             let uses_files = first_batch > ByteCount::ZERO
                 && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
@@ -221,13 +217,14 @@ impl ReadPlan {
                 watched,
             } = (*part)?;
             // The delivery may be meant for an earlier fetch.
-            let delivered = delivery.take_if(|it| {
+            let own = delivery.take_if(|it| {
                 (it.part.partition, it.part.from, it.part.size_max) == (partition, from, size_max)
                     && watchlist.is_current(watched, it.data.changes)
             });
-            if let Some(delivered) = delivered {
-                watchlist.record(watched, Some(&delivered.data));
-                return Ok(delivered.data);
+            if let Some(own) = own {
+                own.delivered.add(own.data.size.0);
+                watchlist.record(watched, Some(&own.data));
+                return Ok(own.data);
             }
             if let Some(data) = watchlist.unchanged(watched, from) {
                 return Ok(data);

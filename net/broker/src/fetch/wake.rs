@@ -9,9 +9,9 @@ use types::{ByteCount, TopicPartition};
 use crate::partition::{Partition, Wakeup};
 use crate::shard::{Delivery, ReadPart, Shard, ShardRequest};
 
-/// The size limit of the batches in a wake-up, except for the first. They are in memory already,
-/// and the fetch either reserves memory for them at once or drops them.
-const DELIVERY_SIZE_MAX: ByteCount = ByteCount::mib(1);
+/// The most memory that a wake-up may hold. No pool is charged for it, and it stays in the queue
+/// if the other shard hangs, so it must fit in what a connection may use without a reservation.
+const DELIVERY_MEMORY_MAX: ByteCount = ByteCount::kib(16);
 
 /// Subscribes the watchlist of a read that is about to start. Returns its count of changes.
 pub(super) fn subscribe(shard: &Rc<Shard>, partition: &Partition, part: &ReadPart) -> Option<u64> {
@@ -62,7 +62,7 @@ fn wake(shard: &Rc<Shard>, partition: TopicPartition, wakeup: Wakeup) {
     });
 }
 
-/// Reads new batches if they are in memory. Errors are left for the fetch's own read to find.
+/// Reads new batches if they are small and in memory. Errors are left to the fetch's own read.
 async fn read_new(shard: &Rc<Shard>, part: Option<ReadPart>) -> Option<Box<Delivery>> {
     let part = part?;
     let partition = shard.partition(part.partition)?;
@@ -70,10 +70,16 @@ async fn read_new(shard: &Rc<Shard>, part: Option<ReadPart>) -> Option<Box<Deliv
         return None;
     }
     let changes = subscribe(shard, &partition, &part);
-    let size_max = part.size_max.min(DELIVERY_SIZE_MAX);
     // A memory limit of zero would ask for file ranges.
-    let read = partition.read((part.from, part.isolation()), size_max, ByteCount(1));
+    let read = partition.peek((part.from, part.isolation()), part.size_max, ByteCount(1));
     let mut data = read.await.ok()?;
     data.changes = changes;
-    Some(Box::new(Delivery { part, data }))
+    let is_small = data.memory() <= DELIVERY_MEMORY_MAX;
+    is_small.then(|| {
+        Box::new(Delivery {
+            part,
+            data,
+            delivered: partition.delivered(),
+        })
+    })
 }

@@ -9,7 +9,8 @@
 //!    them.
 //! 2. A slot that is not wanted has no offsets, so it is read and subscribed again before its use.
 //! 3. The watchlists between two fetches stay within their pool. A fetch reserves work memory for
-//!    the slots that it adds.
+//!    as many slots as it has partitions beyond the list's size, so those that it adds without a
+//!    reservation are no more than the pool is charged for.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -296,5 +297,120 @@ async fn unsubscribe(owner: Rc<Shard>, id: WatchlistId, partitions: Vec<TopicPar
             partition.unsubscribe(id);
         }
         runtime::yield_if_due().await;
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use controller::Image;
+    use controller::image::{Configs, Topic};
+    use runtime::sim::Simulation;
+    use storage::LogId;
+    use types::{Incarnation, PartitionIndex, TimestampMs, TopicId};
+
+    use super::*;
+    use crate::config::{NodeConfig, TopicConfig};
+    use crate::partition::Partition;
+    use crate::shard::{Directories, Directory, OpenParams, ShardRequest, spawn_job};
+
+    const ID: TopicPartition = TopicPartition {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex::ZERO,
+    };
+
+    fn on_shard<F: Future<Output = ()> + 'static>(test: fn(Rc<Shard>) -> F) {
+        let simulation = Simulation::new(1);
+        let main = move |mesh| test(Rc::new(Shard::new(mesh, Arc::new(NodeConfig::default()))));
+        simulation.join(&simulation.spawn_node("node", 1, main));
+    }
+
+    fn address(port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], port))
+    }
+
+    /// Takes a connection's watchlist, and selects the partition in it.
+    fn take(watchlists: &Watchlists, shard: &Rc<Shard>, port: u16) -> Watchlist {
+        let connection = Some(address(port));
+        let mut watchlist = watchlists.take(shard, connection, Isolation::ReadUncommitted, 1);
+        watchlist.select(shard, std::iter::once(ID));
+        watchlist
+    }
+
+    /// Adds the partition to the shard. A log in an offline directory needs no disk.
+    async fn add_partition(shard: &Shard) {
+        let directory = Directory {
+            path: "/missing".into(),
+            has_lost_power: false,
+            found: Err("there is no disk".to_owned()),
+        };
+        let params = OpenParams {
+            directories: Directories {
+                list: vec![directory],
+                is_complete: true,
+            },
+            image: Image::empty(),
+            cluster_id: String::new(),
+            directory_id: [0; 16],
+            cluster: None,
+        };
+        let image = Box::pin(shard.open(params)).await.unwrap();
+        let topic = Topic {
+            id: ID.topic,
+            name: "t".parse().unwrap(),
+            created_at: TimestampMs(0),
+            partitions: Vec::new(),
+            configs: Configs::new(),
+        };
+        let config = Rc::new(TopicConfig::effective(&shard.config, &image, &topic));
+        let id = LogId {
+            partition: ID,
+            incarnation: Incarnation(1),
+        };
+        let log = shard.stores().unwrap().create_log(id, config.log());
+        let partition = Partition::new(log, config, shard.blocking_work.clone());
+        shard.table.insert(Rc::new(partition));
+    }
+
+    #[test]
+    fn a_full_pool_keeps_no_watchlist_until_another_is_evictable() {
+        on_shard(|shard| async move {
+            let size = ByteCount::from(WATCHLIST_SIZE + SLOT_SIZE);
+            let watchlists = Watchlists::new(size);
+            let fetch = |port| {
+                let watchlist = take(&watchlists, &shard, port);
+                let id = watchlist.id();
+                watchlists.keep(address(port), watchlist);
+                assert_eq!(watchlists.size(), size);
+                id
+            };
+            let first = fetch(1);
+            assert_ne!(fetch(2), fetch(2));
+            assert_eq!(fetch(1), first);
+            runtime::sleep(EVICTABLE_AFTER).await;
+            assert_eq!(fetch(2), fetch(2));
+            assert_ne!(fetch(1), first);
+        });
+    }
+
+    #[test]
+    fn a_dropped_watchlist_leaves_no_subscription_at_the_owner() {
+        on_shard(|shard| async move {
+            add_partition(&shard).await;
+            let partition = shard.partition(ID).unwrap();
+            let watchlist = take(&Watchlists::new(ByteCount::ZERO), &shard, 1);
+            let subscription = watchlist.subscription(0);
+            let subscribe = || partition.subscribe(&subscription, ByteCount(1), || Box::new(drop));
+            assert_eq!(subscribe(), Some(0));
+            drop(watchlist);
+            assert_eq!(Arc::strong_count(&subscription), 2);
+            let Some((_, ShardRequest::Run(job), responder)) = shard.mesh.incoming().await else {
+                panic!("the watchlist has sent no job");
+            };
+            spawn_job(&shard, &(), job, responder);
+            shard.tasks.join_all().await;
+            assert_eq!(subscribe(), None);
+            assert_eq!(Arc::strong_count(&subscription), 1);
+        });
     }
 }

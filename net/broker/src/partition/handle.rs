@@ -21,6 +21,7 @@ use types::{
 };
 
 use super::role::{Isolation, Role, Stall};
+use super::signals::SharedCount;
 use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
 use crate::config::TopicConfig;
@@ -56,6 +57,8 @@ pub struct Partition {
     on_log_change: RefCell<Option<Box<dyn Fn()>>>,
     config: RefCell<Rc<TopicConfig>>,
     traffic: Cell<Traffic>,
+    /// The rest of the fetched bytes, which fetches on other shards count.
+    delivered: SharedCount,
     /// The confirmed transactions, and the leader epoch for which they are confirmed.
     pub(super) confirmations: RefCell<(LeaderEpoch, Confirmations)>,
     /// Called when this leader appends a marker.
@@ -243,6 +246,7 @@ impl Partition {
             on_log_change: RefCell::new(None),
             config: RefCell::new(config),
             traffic: Cell::default(),
+            delivered: SharedCount::default(),
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
             on_marker: RefCell::new(None),
             watchers: OnceCell::new(),
@@ -250,7 +254,14 @@ impl Partition {
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        self.traffic.get()
+        let mut traffic = self.traffic.get();
+        traffic.sent.0 += self.delivered.get();
+        traffic
+    }
+
+    /// Returns the count of the bytes that were fetched through [`Self::peek`].
+    pub(crate) fn delivered(&self) -> SharedCount {
+        self.delivered.clone()
     }
 
     pub(super) fn count(&self, received: ByteCount, sent: ByteCount) {

@@ -108,6 +108,18 @@ impl Partition {
     /// result. At most `memory_max` bytes from disk are kept in memory.
     pub(crate) async fn read(
         &self,
+        from: (Offset, Isolation),
+        size_max: ByteCount,
+        memory_max: ByteCount,
+    ) -> Result<PartitionData, PartitionError> {
+        let data = self.peek(from, size_max, memory_max).await?;
+        self.count(ByteCount::ZERO, data.size);
+        Ok(data)
+    }
+
+    /// Like [`Self::read`], but the batches do not count as fetched.
+    pub(crate) async fn peek(
+        &self,
         (from, isolation): (Offset, Isolation),
         size_max: ByteCount,
         memory_max: ByteCount,
@@ -137,7 +149,6 @@ impl Partition {
                     Vec::new(),
                 )
             };
-        self.count(ByteCount::ZERO, read.size);
         Ok(PartitionData {
             chunks: read.chunks,
             aborted,

@@ -14,6 +14,7 @@
 //!
 //! Nothing else is published through these atomics, because records and offsets travel in messages.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
@@ -86,6 +87,20 @@ impl SharedSlot {
 
     pub(crate) fn is_wanted(&self) -> bool {
         self.is_wanted.load(Relaxed)
+    }
+}
+
+/// A counter for metrics, which any shard may increase.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedCount(Arc<AtomicU64>);
+
+impl SharedCount {
+    pub(crate) fn add(&self, amount: u64) {
+        self.0.fetch_add(amount, Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Relaxed)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Tests of role changes while a partition is in use.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -12,12 +14,14 @@ use runtime::BlockingWork;
 use runtime::testing::on_uring;
 use storage::{DataDir, FirstSequence, LogId, OpenLog, Replayed, ShardStore, StoreOptions};
 use types::{
-    Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicId,
-    TopicPartition,
+    ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs,
+    TopicId, TopicPartition,
 };
 
 use super::handle::{Acks, AppendRejection, Partition, PartitionError, PartitionOp};
 use super::role::Role;
+use super::signals::{Bell, SharedSlot, Wants};
+use super::watchers::{Subscriber, Subscription, WatchlistId};
 use crate::config::{NodeConfig, TopicConfig};
 
 const NOW: TimestampMs = TimestampMs(1_000);
@@ -218,6 +222,39 @@ fn the_latest_offset_is_unavailable_until_the_replica_leads() {
                 .await
                 .is_ok()
         );
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_change_of_the_role_or_of_contact_wakes_a_parked_fetch() {
+    on_uring("wakes", |path| async move {
+        let (_directory, store, partition) = open(path).await;
+        let (shard, number) = (ShardId(0), 0);
+        let subscription = Arc::new(Subscription {
+            subscriber: Arc::new(Subscriber {
+                id: WatchlistId { shard, number },
+                isolation: super::Isolation::ReadUncommitted,
+                bell: Bell::default(),
+            }),
+            slot: SharedSlot::default(),
+        });
+        subscription.slot.set_wanted(true);
+        let wakeups = Rc::new(Cell::new(0));
+        let changes: [fn(&Partition); 3] = [
+            |it| it.set_role(Role::Leader(LeaderEpoch::ZERO)),
+            |it| it.set_cut_off(true),
+            |it| it.set_role(Role::Follower),
+        ];
+        for change in changes {
+            let count = Rc::clone(&wakeups);
+            let wake = move |_| count.update(|count| count + 1);
+            partition.subscribe(&subscription, ByteCount(1), || Box::new(wake));
+            subscription.subscriber.bell.clear();
+            assert!(subscription.subscriber.bell.park(Wants::Wakeup));
+            change(&partition);
+            assert_eq!(wakeups.take(), 1);
+        }
         store.close().await.unwrap();
     });
 }

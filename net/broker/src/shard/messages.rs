@@ -19,7 +19,8 @@ use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, T
 
 use crate::metrics::ShardReport;
 use crate::partition::{
-    Acks, AppendRejection, AppendedBatch, Isolation, PartitionData, PartitionError, Subscription,
+    Acks, AppendRejection, AppendedBatch, Isolation, PartitionData, PartitionError, SharedCount,
+    Subscription,
 };
 
 /// One shard's end of the mesh.
@@ -141,6 +142,8 @@ impl ReadPart {
 pub struct Delivery {
     pub(crate) part: ReadPart,
     pub(crate) data: PartitionData,
+    /// The partition's count of delivered bytes, which a fetch increases if it uses the data.
+    pub(crate) delivered: SharedCount,
 }
 
 /// Usage to charge to a quota entity.
