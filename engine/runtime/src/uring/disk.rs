@@ -55,6 +55,9 @@ pub(super) struct DiskRing {
     operations: RefCell<Operations>,
     /// The flags of every entry.
     flags: Cell<Flags>,
+    /// The number of submissions to skip, as if the kernel had refused them.
+    #[cfg(test)]
+    pub(super) refusals: Cell<u32>,
 }
 
 /// The operations in flight.
@@ -108,6 +111,8 @@ impl DiskRing {
             eventfd,
             operations: RefCell::default(),
             flags: Cell::new(Flags::empty()),
+            #[cfg(test)]
+            refusals: Cell::new(0),
         })
     }
 
@@ -233,6 +238,10 @@ impl DiskRing {
 
     /// Submits as many entries as the kernel accepts. The rest are retried by the next `collect`.
     fn submit(&self) {
+        #[cfg(test)]
+        if self.refusals.replace(self.refusals.get().saturating_sub(1)) > 0 {
+            return;
+        }
         let unsubmitted = &mut self.operations.borrow_mut().unsubmitted;
         let mut ring = self.ring.borrow_mut();
         while let Some(entry) = unsubmitted.pop_front() {
@@ -257,16 +266,18 @@ impl DiskRing {
         }
     }
 
+    /// Returns whether the kernel has yet to accept entries. No event tells when it can.
+    pub(super) fn is_behind(&self) -> bool {
+        !self.operations.borrow().unsubmitted.is_empty()
+            || !self.ring.borrow_mut().submission().is_empty()
+    }
+
     /// Reaps completions, wakes their tasks, and returns the number of completions.
     pub(super) fn collect(&self) -> usize {
-        let (in_flight, is_behind) = {
-            let operations = self.operations.borrow();
-            (operations.in_flight, !operations.unsubmitted.is_empty())
-        };
-        if in_flight == 0 {
+        if self.operations.borrow().in_flight == 0 {
             return 0;
         }
-        if is_behind || !self.ring.borrow_mut().submission().is_empty() {
+        if self.is_behind() {
             self.submit();
         }
         let mut ring = self.ring.borrow_mut();

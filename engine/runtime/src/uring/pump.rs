@@ -47,6 +47,9 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// The timeout of a sleep when there is no timer.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
 
+/// The interval at which disk operations are submitted again after the kernel has refused them.
+const RESUBMIT_INTERVAL: Duration = Duration::from_millis(1);
+
 /// Spawns the shard's pump, and a barrier task in every other queue for detecting idleness. They
 /// run until the returned tasks are dropped.
 pub(super) fn start(
@@ -169,7 +172,9 @@ impl Pump {
         let Some(_asleep) = self.mesh.doorbell().fall_asleep() else {
             return Sockets::Due;
         };
-        let wait = self.timers.earliest().map(|at| at.since(clock::now()));
+        let timer = self.timers.earliest().map(|at| at.since(clock::now()));
+        let retry = self.disk.is_behind().then_some(RESUBMIT_INTERVAL);
+        let wait = timer.into_iter().chain(retry).min();
         if !self.reactor.is_needed() {
             let events = self.poller.sleep(wait.unwrap_or(SLEEP_MAX));
             self.turn.restart();

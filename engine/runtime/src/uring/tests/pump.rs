@@ -167,6 +167,20 @@ fn a_dropped_write_still_completes() {
 }
 
 #[test]
+fn a_refused_submission_is_retried_without_another_event() {
+    on_shard("resubmitted", |dir| async move {
+        let file = write_pattern(&dir.join("file"), 4096).await;
+        // With only the watchdog's wake-ups, these would take minutes.
+        context::with(|context| context.disk.refusals.set(200));
+        let synced = crate::timeout(Duration::from_secs(30), file.sync_data()).await;
+        synced
+            .expect("the shard slept with an unsubmitted sync")
+            .unwrap();
+        assert_eq!(context::with(|context| context.disk.refusals.get()), 0);
+    });
+}
+
+#[test]
 fn a_failed_write_returns_the_kernel_error() {
     on_shard("refused", |dir| async move {
         let path = dir.join("file");
