@@ -323,7 +323,12 @@ impl FrameReader {
             }
             SPARE.set(Some(spare));
         }
-        self.buffer.reserve(wanted);
+        // `reserve` would reallocate an unshared block, which also copies the consumed frames.
+        if !self.buffer.try_reclaim(wanted) {
+            let mut block = BytesMut::with_capacity(buffered + wanted);
+            block.extend_from_slice(&self.buffer);
+            self.buffer = block;
+        }
     }
 
     /// Adjusts the read size after a read between frames returned `count` bytes into `spare` bytes
