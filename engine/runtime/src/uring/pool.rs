@@ -84,15 +84,29 @@ impl Memory {
     }
 
     /// Returns a page to the kernel. It must be within the mapping and unused.
+    ///
+    /// The page is mapped anew, because older kernels keep the page table of small pages after
+    /// `MADV_DONTNEED`, and a fault under such a table never gets a huge page.
     unsafe fn discard(&self, page: Range<usize>) {
         // SAFETY: the page is within the mapping.
-        let first = unsafe { self.at(page.start) };
+        let first = unsafe { self.at(page.start) }.as_ptr().cast();
+        let protection = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_FIXED;
         // SAFETY: nothing refers to the page, which reads as zeros afterwards.
-        let result =
-            unsafe { libc::madvise(first.as_ptr().cast(), page.len(), libc::MADV_DONTNEED) };
-        if result != 0 {
+        let mapped = unsafe { libc::mmap(first, page.len(), protection, flags, -1, 0) };
+        let advice = if mapped == libc::MAP_FAILED {
+            libc::MADV_DONTNEED
+        } else {
+            libc::MADV_HUGEPAGE
+        };
+        // SAFETY: as above.
+        if unsafe { libc::madvise(first, page.len(), advice) } != 0 {
             let error = io::Error::last_os_error();
-            tracing::debug!(%error, "a huge page stays resident");
+            // A failed call normally leaves the old mapping, and the pool cannot work without one.
+            let is_unmapped =
+                mapped == libc::MAP_FAILED && error.raw_os_error() == Some(libc::ENOMEM);
+            assert!(!is_unmapped, "the kernel has unmapped part of a pool");
+            tracing::debug!(%error, "a page of the pool could not be reset");
         }
     }
 }

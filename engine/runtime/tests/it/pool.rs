@@ -89,9 +89,12 @@ both_backends!(
         pool.trim();
         pool.trim();
         assert!(kept.iter().all(|it| *it == bytes));
+        let had_pages = !kept.is_empty();
         drop(kept);
         assert_eq!(pool.unused(), pool.resident());
         pool.trim();
         assert_eq!(pool.resident(), ByteCount::ZERO);
+        // A returned page can become a huge page again.
+        assert_eq!(copy().is_some_and(|it| *it == *bytes), had_pages);
     }
 );
