@@ -44,8 +44,6 @@ pub(super) struct ColdLimits {
 pub(super) struct DirectoryLimits {
     pub(super) in_flight: Semaphore,
     pub(super) buffered_reads: Semaphore,
-    /// One permit, because reading ahead occupies one of the directory's two helper threads.
-    pub(super) read_ahead: Semaphore,
 }
 
 /// The process's write counter, and the time at which this shard first saw that value.
@@ -102,7 +100,6 @@ impl ColdLimits {
         let limits = DirectoryLimits {
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             buffered_reads: Semaphore::new(BUFFERED_READS_MAX),
-            read_ahead: Semaphore::new(1),
         };
         directories.push((directory.map(Path::to_owned), limits.clone()));
         limits

@@ -17,7 +17,7 @@ use super::buffer::ReadBuffer;
 use super::descriptor::Descriptor;
 use super::direct::{DirectFile, disk_ring};
 use super::disk;
-use super::file_threads::Pool;
+use super::file_threads::{LongJob, Pool};
 use super::residency::ReadHistory;
 use super::{context, read_ahead, residency, sys};
 use crate::cipher::unaligned_buffer;
@@ -243,22 +243,30 @@ impl Drop for FillGuard {
 }
 
 impl FillGuard {
-    /// Reads at least a range into the page cache on a helper thread.
+    /// Reads [`read_ahead::EXTENT_SIZE`] bytes into the page cache on a helper thread, if that is
+    /// possible now. Returns whether it did.
+    pub(super) async fn try_read_ahead(self: &Arc<Self>, position: u64) -> bool {
+        let pool = self.0.file().pool();
+        let is_allowed = self.0.0.may_read_ahead.load(Ordering::Acquire)
+            && context::with(|context| context.cold.is_quiet());
+        let Some(job) = is_allowed.then(|| LongJob::try_begin(pool)).flatten() else {
+            return false;
+        };
+        let guard = Arc::clone(self);
+        let read = move || {
+            let _job = job;
+            guard.read_ahead(position)
+        };
+        // An error may lie beyond the wanted range. If it does not, the next read reports it.
+        let read = context::on_pool(pool, read).await;
+        read.inspect_err(|error| tracing::debug!(%error, "cannot read ahead"))
+            .is_ok()
+    }
+
+    /// Reads a range into the page cache on a helper thread.
     pub(super) async fn fill(self: &Arc<Self>, position: u64, length: u64) -> io::Result<()> {
         let pool = self.0.file().pool();
         let limits = context::with(|context| context.cold.of(pool.directory()));
-        if self.0.0.may_read_ahead.load(Ordering::Acquire)
-            && length <= read_ahead::EXTENT_SIZE
-            && context::with(|context| context.cold.is_quiet())
-            && let Some(_permit) = limits.read_ahead.try_acquire(1)
-        {
-            let guard = Arc::clone(self);
-            match context::on_pool(pool, move || guard.read_ahead(position)).await {
-                Ok(()) => return Ok(()),
-                // If the error is within the range, the reads below report it.
-                Err(error) => tracing::debug!(%error, "filling the page cache without read-ahead"),
-            }
-        }
         let end = position + length;
         let mut next = position;
         while next < end {
@@ -393,6 +401,11 @@ impl FileReader {
         sys::disable_readahead(self.file().as_fd())?;
         let len = ByteCount(length).as_usize();
         FILL_BUFFER.with_borrow_mut(|buffer| residency::read(self.file(), position, len, buffer))
+    }
+
+    /// Returns a number that identifies the descriptor while it is open.
+    pub(super) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 
     /// Returns whether both readers share a descriptor.

@@ -34,6 +34,24 @@ pub(super) struct Pool {
     directory: Option<PathBuf>,
     state: Mutex<PoolState>,
     has_job: Condvar,
+    has_long_job: AtomicBool,
+}
+
+/// The right to occupy one thread of a pool for a long time, which leaves the other one free.
+pub(super) struct LongJob(Arc<Pool>);
+
+impl LongJob {
+    /// Returns `None` if a shard already has this right.
+    pub(super) fn try_begin(pool: &Arc<Pool>) -> Option<Self> {
+        let is_taken = pool.has_long_job.swap(true, Ordering::Acquire);
+        (!is_taken).then(|| Self(Arc::clone(pool)))
+    }
+}
+
+impl Drop for LongJob {
+    fn drop(&mut self) {
+        self.0.has_long_job.store(false, Ordering::Release);
+    }
 }
 
 #[derive(Default)]
@@ -196,6 +214,7 @@ impl Pool {
             directory,
             state: Mutex::default(),
             has_job: Condvar::new(),
+            has_long_job: AtomicBool::new(false),
         })
     }
 

@@ -34,6 +34,43 @@ const WINDOW_SIZE_MAX: u64 = 1024 * 1024;
 /// The size of one read. The kernel may enlarge a smaller window to this size.
 const READ_SIZE: u64 = 128 * 1024;
 
+/// The number of bytes that a connection must read in order before each extent.
+pub(super) const RUN_SIZE_MIN: u64 = EXTENT_SIZE / 2;
+
+/// The largest step within a run, which is the largest piece of a response.
+const STEP_SIZE_MAX: u64 = 1024 * 1024;
+
+/// The bytes of one file that a connection has read in order, with no other file in between.
+///
+/// A response waits for a whole extent, which may be evicted before it is used. Requiring a run
+/// keeps both costs proportional to what the client reads, however many partitions it has.
+#[derive(Default)]
+pub(super) struct Run {
+    file: usize,
+    start: u64,
+    position: u64,
+}
+
+impl Run {
+    /// Records that the connection is about to read at a position.
+    pub(super) fn reach(&mut self, file: usize, position: u64) {
+        let step = position.checked_sub(self.position);
+        if file != self.file || step.is_none_or(|step| step > STEP_SIZE_MAX) {
+            self.start = position;
+        }
+        (self.file, self.position) = (file, position);
+    }
+
+    /// Returns whether the run is long enough for an extent, and then starts a new one.
+    pub(super) fn take(&mut self) -> bool {
+        let is_long = self.position - self.start >= RUN_SIZE_MIN;
+        if is_long {
+            self.start = self.position;
+        }
+        is_long
+    }
+}
+
 /// Caches [`EXTENT_SIZE`] bytes from `start`, and blocks meanwhile. `reached` gets the positions
 /// below which the pages may be sent.
 ///
@@ -70,4 +107,28 @@ pub(super) fn window_size(file: &fs::File) -> Option<u64> {
     })?;
     let size = setting.trim().parse::<u64>().ok()?.checked_mul(1024)?;
     (size <= WINDOW_SIZE_MAX).then_some(size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Counts the extents that are read if each read, given as a file and a MiB, misses the cache.
+    fn extents(reads: impl Iterator<Item = (usize, u64)>) -> usize {
+        let mut run = Run::default();
+        let earns_extent = |&(file, mib): &(usize, u64)| {
+            run.reach(file, mib << 20);
+            run.take()
+        };
+        reads.filter(earns_extent).count()
+    }
+
+    #[test]
+    fn each_extent_needs_its_own_run_of_one_file() {
+        assert_eq!(extents((0..8).map(|mib| (1, mib))), 0);
+        assert_eq!(extents((0..=32).map(|mib| (1, mib))), 4);
+        assert_eq!(extents((0..99).flat_map(|mib| [(1, mib), (2, mib)])), 0);
+        assert_eq!(extents((0..99).map(|step| (1, 9 * step))), 0);
+        assert_eq!(extents((0..99).rev().map(|mib| (1, mib))), 0);
+    }
 }

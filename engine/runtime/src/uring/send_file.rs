@@ -23,6 +23,7 @@ use super::buffer::ReadBuffer;
 use super::cold_limits::IN_FLIGHT_MAX;
 use super::direct::DirectFile;
 use super::file::FileReader;
+use super::read_ahead::Run;
 use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{Task, spawn, yield_if_due};
 use super::{context, residency, sys};
@@ -48,6 +49,7 @@ pub(super) struct FileSender {
     nonblocking: bool,
     is_corked: bool,
     is_congested: bool,
+    run: Run,
     cold: Option<ColdFile>,
 }
 
@@ -94,10 +96,13 @@ impl FileSender {
             WARM_PIECE_MAX
         };
         let piece = range.length.min(piece_max);
-        if !range.reader.is_cached(range.position, piece) {
+        self.run.reach(range.reader.id(), range.position);
+        let is_cached = || range.reader.is_cached(range.position, piece);
+        if !is_cached() {
             // What is already sent must not wait for the disk.
             self.set_cork(stream, false)?;
-            if !fill(&range).await? {
+            // The start of a fill may be evicted before its end is read.
+            if !(fill(&range, &mut self.run).await? && is_cached()) {
                 return self.send_cold(stream, range, queue).await;
             }
         }
@@ -146,12 +151,13 @@ impl FileSender {
         let range = front(queue).expect("a file range is at the front");
         let piece = range.length.min(size_max);
         let size = ByteCount(piece).as_usize();
+        self.run.reach(range.reader.id(), range.position);
         if range.reader.is_cached(range.position, piece) {
             return range.reader.read_now(range.position, size);
         }
         // Count only this piece as read, since each piece of the range comes by here.
         let is_hot = range.reader.record_read(range.position, piece);
-        if !(is_hot && fill_hot(&range).await?)
+        if !(is_hot && fill_hot(&range, &mut self.run).await?)
             && let Some(direct) = self.open_cold(&range.reader)?
         {
             let wanted = range.position..range.position + piece;
@@ -245,21 +251,23 @@ fn front(queue: &SendQueue) -> Option<FileRange> {
 }
 
 /// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
-async fn fill(range: &FileRange) -> io::Result<bool> {
+async fn fill(range: &FileRange, run: &mut Run) -> io::Result<bool> {
     let is_hot = range.reader.record_read(range.position, range.length);
-    Ok(is_hot && fill_hot(range).await?)
+    Ok(is_hot && fill_hot(range, run).await?)
 }
 
 /// Reads the start of a hot range into the page cache if that is possible. Returns whether it did.
-async fn fill_hot(range: &FileRange) -> io::Result<bool> {
+async fn fill_hot(range: &FileRange, run: &mut Run) -> io::Result<bool> {
     if !residency::is_known() {
         return Ok(false);
     }
     let Some(filling) = range.reader.begin_filling(range.position) else {
         return Ok(false);
     };
-    let length = range.length.min(FILL_MAX);
-    filling.fill(range.position, length).await?;
+    if !(run.take() && filling.try_read_ahead(range.position).await) {
+        let length = range.length.min(FILL_MAX);
+        filling.fill(range.position, length).await?;
+    }
     Ok(true)
 }
 

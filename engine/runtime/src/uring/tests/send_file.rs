@@ -6,6 +6,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use super::super::file_threads::LongJob;
 use super::super::{context, read_ahead, residency, send_file, sys, tcp};
 use super::support::{Pair, any_port, on_shard, pair, pattern};
 use crate::chunk::SendQueue;
@@ -180,9 +181,10 @@ fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
         assume_quiet(true);
         let (start, length) = (5 * 4096, 1024 * 1024);
         let filling = uring(&reader).begin_filling(start).unwrap();
+        let window = read_ahead::window_size(uring(&reader).file());
+        assert_eq!(filling.try_read_ahead(start).await, window.is_some());
         filling.fill(start, length).await.unwrap();
         drop(filling);
-        let window = read_ahead::window_size(uring(&reader).file());
         let cached = window.map_or(length, |_| read_ahead::EXTENT_SIZE);
         assert_cached(uring(&reader).file(), start, cached);
         let Pair {
@@ -212,6 +214,7 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
         let step = 1024 * 1024;
         let fills_exactly = async |position| {
             let filling = uring(&reader).begin_filling(position).unwrap();
+            assert!(!filling.try_read_ahead(position).await);
             filling.fill(position, step).await.unwrap();
             assert_eq!(pages_from(&reader, position), step / 4096);
         };
@@ -223,8 +226,45 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
         assume_quiet(false);
         fills_exactly(step).await;
         assume_quiet(true);
-        file.set_len(8 * step).await.unwrap();
+        let other = LongJob::try_begin(uring(&reader).file().pool()).unwrap();
         fills_exactly(2 * step).await;
+        drop(other);
+        file.set_len(8 * step).await.unwrap();
+        fills_exactly(3 * step).await;
+    });
+}
+
+#[test]
+fn a_hot_range_is_only_read_ahead_after_a_run() {
+    on_shard("read_ahead_run", |dir| async move {
+        let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
+        let reader = file.reader();
+        reader.allow_read_ahead();
+        assume_quiet(true);
+        for _ in 0..3 {
+            uring(&reader).record_read(0, 2 * read_ahead::EXTENT_SIZE);
+        }
+        let Pair {
+            mut client,
+            mut server,
+        } = pair().await;
+        let (run, step) = (read_ahead::RUN_SIZE_MIN, 1024 * 1024);
+        let window = read_ahead::window_size(uring(&reader).file());
+        let extent = window.map_or(step, |_| read_ahead::EXTENT_SIZE);
+        for (position, length, cached) in [(0, run, run), (run, step, extent)] {
+            server.1.queue(Chunk::File {
+                reader: file.reader(),
+                position,
+                length,
+            });
+            let sending = crate::spawn(crate::Queue::Latency, async move {
+                server.1.flush().await.unwrap();
+                server
+            });
+            receive(&mut client.0, usize::try_from(length).unwrap()).await;
+            server = sending.await;
+            assert_eq!(pages_from(&reader, position), cached / 4096);
+        }
     });
 }
 
@@ -245,10 +285,10 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
         let filling = uring(&reader).begin_filling(0).unwrap();
         let mut new = AlignedBuffer::zeroed(size - kept);
         new.copy_from_slice(&pattern(end, size - kept));
-        let fill = crate::spawn(
-            crate::Queue::Latency,
-            async move { filling.fill(0, 4096).await },
-        );
+        let fill = crate::spawn(crate::Queue::Latency, async move {
+            filling.try_read_ahead(0).await;
+            filling.fill(0, 4096).await
+        });
         while pages_from(&reader, 0) == 0 {
             crate::sleep(Duration::from_micros(100)).await;
         }
