@@ -1,6 +1,6 @@
 //! Decompression bombs: small batches that expand to a huge size.
 
-use std::io::Write as _;
+use std::io::{Read, Write as _};
 
 use super::librdkafka::Producer;
 use super::raw::{Raw, request};
@@ -49,6 +49,7 @@ fn gzip() -> Vec<u8> {
     body.extend([0x03, 0x00]);
     body.extend(all.sum().to_le_bytes());
     body.extend(all.amount().to_le_bytes());
+    assert_expands(flate2::read::GzDecoder::new(&body[..]));
     body
 }
 
@@ -70,7 +71,15 @@ fn zstd() -> Vec<u8> {
         // A header of three bytes, and the byte to repeat.
         body.extend((RUN << 3 | 1 << 1 | u32::from(left == 0)).to_le_bytes());
     }
+    assert_expands(zstd::Decoder::new(&body[..]).unwrap());
     body
+}
+
+/// The broker would also reject a malformed bomb, which would prove nothing.
+fn assert_expands(mut decoder: impl Read) {
+    let mut start = vec![1; 3 * BLOCK];
+    decoder.read_exact(&mut start).unwrap();
+    assert!(start == vec![0; 3 * BLOCK]);
 }
 
 /// Returns a raw block whose leading varint declares a length of 4 GiB.
