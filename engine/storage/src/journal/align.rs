@@ -23,7 +23,9 @@ use super::draft::{Draft, size_of_extent};
 use crate::format::{Entry, Extent, Frame, frame_size};
 use crate::state::take_front;
 
-/// The log of a padding frame. No release allocates it, or takes it for an unknown log.
+/// The log of a padding frame. No release allocates it, or takes it for an unknown log, because the
+/// ranges of unused incarnations exclude their end. The controller's placeholder of the same value
+/// is replaced before it is stored.
 const NO_LOG: Incarnation = Incarnation(u64::MAX);
 
 /// The most that aligning one run adds to a chunk: a header, rounding, and the longest padding.
@@ -128,7 +130,7 @@ mod tests {
     use types::{LeaderEpoch, Offset};
 
     use super::*;
-    use crate::format::LogEnd;
+    use crate::format::{LogEnd, Run, Secret, Sequence, frame_padding};
     use crate::recovery::KnownLogs;
 
     /// Returns the frame of a run at `position` whose batches have these sizes.
@@ -176,6 +178,42 @@ mod tests {
     fn replay_skips_padding_whatever_the_metadata_has_allocated() {
         let known = KnownLogs::new([], vec![Incarnation(0)..Incarnation(u64::MAX)]);
         assert_eq!(known.find(NO_LOG), None);
+    }
+
+    /// Releases that write no such frames replay these, so their encoding must not change.
+    #[test]
+    fn the_golden_aligned_run_is_read() {
+        let sequence = Sequence {
+            run: Run {
+                generation: 1,
+                secret: Some(Secret(*b"never told anyon")),
+            },
+            counter: 5,
+        };
+        let draft = || vec![run(7, 4_001, &[4_200])];
+        let (start, size) = (3_600, 16_384);
+        let mut written = Vec::new();
+        for draft in align_where(draft(), Room { start, size }, |_| true) {
+            let size = draft.payload_size();
+            written.extend(draft.frame.header(sequence, size, draft.crc));
+            written.extend([&bytes_of(&draft), frame_padding(size)].concat());
+        }
+        let golden_bytes = crate::golden::golden("journal_aligned_run_v2.bin", &written);
+        let (mut rest, mut read) = (&golden_bytes[..], Vec::new());
+        while !rest.is_empty() {
+            let (frame, payload, after) = Frame::read(sequence, rest).unwrap();
+            let payload = VecDeque::from([Bytes::copy_from_slice(payload).into()]);
+            let crc = 0;
+            read.push(Draft {
+                frame,
+                payload,
+                crc,
+            });
+            rest = after;
+        }
+        let logs: Vec<u64> = read.iter().map(|it| it.frame.incarnation.0).collect();
+        assert_eq!(logs, [7, u64::MAX, 7]);
+        assert_eq!(replayed(&read, 7), replayed(&draft(), 7));
     }
 
     #[test]
