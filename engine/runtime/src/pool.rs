@@ -102,23 +102,11 @@ impl PagePool {
 
 /// The whole blocks of a pool that contain a piece. They never change while a clone exists.
 #[derive(Clone)]
-pub(crate) struct Blocks(Arc<LeaseBackend>);
+pub(crate) struct Blocks(pub(crate) Arc<LeaseBackend>);
 
 impl AsRef<[u8]> for Blocks {
     fn as_ref(&self) -> &[u8] {
         on_backend!(&*self.0, LeaseBackend, lease => lease.as_slice())
-    }
-}
-
-#[cfg(feature = "sim")]
-impl Blocks {
-    /// Returns the simulator's view of the blocks.
-    pub(crate) fn simulated(&self) -> Option<&crate::sim::Lease> {
-        match &*self.0 {
-            #[cfg(feature = "uring")]
-            LeaseBackend::Uring(_) => None,
-            LeaseBackend::Sim(lease) => Some(lease),
-        }
     }
 }
 

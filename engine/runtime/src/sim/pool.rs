@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::buffer::{ALIGNMENT, AlignedBuffer, take_buffer};
 use super::context::Context;
 use crate::pages::{Claim, Pages};
+use crate::pool::{Blocks, LeaseBackend};
 
 /// Huge pages are small here, so that the small limits of tests leave room for several.
 const PAGE_SIZE: usize = 32 * 1024;
@@ -89,5 +90,16 @@ impl Lease {
 
     pub(crate) fn free_too_early(&self) {
         *self.claim.lock().expect("no thread panics with the lock") = None;
+    }
+}
+
+impl Blocks {
+    /// Returns the simulator's view of the blocks.
+    pub(crate) fn simulated(&self) -> Option<&Lease> {
+        match &*self.0 {
+            #[cfg(feature = "uring")]
+            LeaseBackend::Uring(_) => None,
+            LeaseBackend::Sim(lease) => Some(lease),
+        }
     }
 }
