@@ -17,7 +17,8 @@ use crate::api::partition_id;
 
 const NO_EPOCH: i32 = -1;
 
-/// The longest that a new high watermark waits for a frame with the records of any partition.
+/// A new high watermark waits for a frame with the records of any partition, until this long after
+/// its own records were sent. The wait thus overlaps the commit, for a follower's consumers.
 const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(5);
 
 /// A follower's fetch, with the partition and the incarnation of the log that sent it.
@@ -152,10 +153,11 @@ impl Mailbox {
         self.timer.send_by(Monotonic::ZERO);
     }
 
-    /// Adds a partition's high watermark to the next frame.
-    pub(super) fn push_high_watermark(&self, id: TopicPartition, now: Monotonic) {
+    /// Adds a partition's high watermark to the next frame. `sent_at` is the time of the
+    /// partition's last response.
+    pub(super) fn push_high_watermark(&self, id: TopicPartition, sent_at: Monotonic) {
         self.committed.borrow_mut().insert(id);
-        self.timer.send_by(now.after(HIGH_WATERMARK_DELAY));
+        self.timer.send_by(sent_at.after(HIGH_WATERMARK_DELAY));
     }
 
     /// Waits until a frame is due, and takes the partitions whose high watermarks it must carry.
@@ -169,5 +171,26 @@ impl Mailbox {
 
     pub(super) fn pop(&self) -> Option<Ready> {
         self.ready.borrow_mut().pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn high_watermarks_are_due_a_delay_after_the_oldest_of_their_responses() {
+        let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
+        let mailbox = Mailbox::new();
+        for (partition, sent_ms, due_ms) in [(0, 20, 25), (1, 22, 25), (2, 10, 15)] {
+            let id = TopicPartition {
+                topic: TopicId([1; 16]),
+                partition: PartitionIndex::new(partition).unwrap(),
+            };
+            mailbox.push_high_watermark(id, at(sent_ms));
+            assert_eq!(mailbox.timer.deadline(), Some(at(due_ms)));
+        }
     }
 }

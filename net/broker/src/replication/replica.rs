@@ -82,6 +82,8 @@ struct Parked {
 /// The offsets that were last sent to a follower.
 struct SentMarks {
     marks: LeaderMarks,
+    /// The time of the last response.
+    at: Monotonic,
     /// The connection that carried them. They may have been lost with it.
     mailbox: Weak<Mailbox>,
 }
@@ -436,7 +438,7 @@ impl ReplicaDriver {
                 self.partition.set_low_watermark(leader.low_watermark());
                 self.log()
                     .keep_tombstones_from(leader.tombstones_needed_from(now));
-                self.wake_parked(leader, now);
+                self.wake_parked(leader);
                 leader.deadline(now)
             }
             Machine::Follower(_) if self.is_busy.get() => None,

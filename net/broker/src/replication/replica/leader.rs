@@ -7,7 +7,7 @@ use replica::{
 };
 use runtime::{Chunk, Queue};
 use storage::{FirstBatch, ReadError, ReadLimits};
-use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, TopicPartition};
+use types::{ByteCount, LeaderEpoch, NodeId, TopicPartition};
 use wire::cluster::replication::{
     HIGH_WATERMARKS_VERSION, PartitionFetchResponse, PartitionHighWatermark,
 };
@@ -20,7 +20,7 @@ use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_messag
 
 impl ReplicaDriver {
     /// Queues the parked fetches that can be completed, and a new high watermark for the others.
-    pub(super) fn wake_parked(&self, leader: &Leader, now: Monotonic) {
+    pub(super) fn wake_parked(&self, leader: &Leader) {
         let marks = leader.marks();
         let end = self.log().positions().end;
         let sent_marks = self.sent_marks.borrow();
@@ -40,10 +40,10 @@ impl ReplicaDriver {
                 || sent.map(with_high_watermark) != Some(marks)
             {
                 parked.wake(self.id());
-            } else if sent.is_some_and(|sent| sent.marks != marks)
+            } else if let Some(sent) = sent.filter(|sent| sent.marks != marks)
                 && !is_on(Mutant::HighWatermarkNotSent)
             {
-                parked.mailbox.push_high_watermark(self.id(), now);
+                parked.mailbox.push_high_watermark(self.id(), sent.at);
             }
         }
     }
@@ -223,6 +223,7 @@ impl ReplicaDriver {
         };
         let sent = SentMarks {
             marks: leader,
+            at: runtime::now(),
             mailbox: Rc::downgrade(&mailbox),
         };
         self.sent_marks.borrow_mut().insert(node, sent);
