@@ -90,7 +90,7 @@ impl ReplicationSink for ShardSink {
                 (peer::Purpose::Transactions, Ok(connected)) => {
                     crate::transactions::serve_peer(Rc::clone(&it.transactions), connected).await;
                 }
-                (_, Ok(connected)) => Rc::clone(&it.replicas).serve(connected).await,
+                (_, Ok(connected)) => Box::pin(Rc::clone(&it.replicas).serve(connected)).await,
                 (_, Err(_)) => {}
             }
         };
