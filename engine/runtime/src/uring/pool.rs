@@ -85,7 +85,7 @@ impl Memory {
 
     /// Returns a page to the kernel. It must be within the mapping and unused.
     ///
-    /// The page is mapped anew, because older kernels keep the page table of small pages after
+    /// The page is remapped, because older kernels keep the page table of small pages after
     /// `MADV_DONTNEED`, and a fault under such a table never gets a huge page.
     unsafe fn discard(&self, page: Range<usize>) {
         // SAFETY: the page is within the mapping.

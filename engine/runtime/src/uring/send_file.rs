@@ -99,7 +99,7 @@ impl FileSender {
         self.run.reach(range.reader.id(), range.position);
         let is_cached = || range.reader.is_cached(range.position, piece);
         if !is_cached() {
-            // What is already sent must not wait for the disk.
+            // Bytes that are already in the socket must not wait for the disk.
             self.set_cork(stream, false)?;
             // The start of a fill may be evicted before its end is read.
             if !(fill(&range, &mut self.run).await? && is_cached()) {

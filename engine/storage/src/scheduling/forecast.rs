@@ -12,7 +12,7 @@ const WAIT_MAX: Duration = Duration::from_millis(5);
 /// A write of this size is worth its sync.
 const ENOUGH_SIZE: u64 = 512 * 1024;
 
-/// What a log's last direct write suggests for the next one.
+/// An estimate of a log's next direct write, based on its last one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Forecast {
     batches: usize,

@@ -23,7 +23,7 @@ const RUNG: u8 = 1;
 const WANTS_WAKEUP: u8 = 2;
 const WANTS_BATCHES: u8 = 3;
 
-/// What a parked fetch expects from the owner that wakes it.
+/// The kind of wake-up that a parked fetch requests from a partition's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wants {
     Wakeup,

@@ -11,7 +11,7 @@ use types::limits::SHARDS_MAX;
 use crate::uring::load::Load;
 use crate::uring::sys;
 
-/// What a peer has for a shard.
+/// The reason why a peer wakes a shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum News {
     Requests,
