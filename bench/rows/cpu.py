@@ -1,6 +1,7 @@
 """The rows that measure CPU time and request rates."""
 
 import socket
+import struct
 import subprocess
 import time
 from contextlib import ExitStack
@@ -170,19 +171,25 @@ def each_placement(address):
 
     A node gives a new connection to the shard that has accepted the fewest, so idle connections steer it.
     """
-    host, port = address.rsplit(":", 1)
-    idle = [socket.create_connection((host, int(port))) for _ in range(12)]
-    time.sleep(0.2)
+    idle = [accepted_connection(address) for _ in range(12)]
     for connection in idle[::2]:
         connection.close()
     yield
-    other = [socket.create_connection((host, int(port))) for _ in range(6)]
-    time.sleep(0.2)
+    other = [accepted_connection(address) for _ in range(6)]
     for connection in idle[1::2]:
         connection.close()
     yield
     for connection in other:
         connection.close()
+
+
+def accepted_connection(address):
+    """Returns a connection once a shard has responded to its ApiVersions request."""
+    host, port = address.rsplit(":", 1)
+    connection = socket.create_connection((host, int(port)))
+    connection.sendall(struct.pack(">ihhih", 10, 18, 0, 0, -1))
+    connection.recv(4096)
+    return connection
 
 
 @cache
