@@ -150,12 +150,7 @@ impl RoundPacer {
             .as_nanos();
         let longest = longest + longest * (busy - BUSY_FROM) / (BUSY_TO - BUSY_FROM);
         let nanos = u64::try_from(wanted.min(longest)).expect("the limit is milliseconds");
-        let shortest = if self.cap.is_assumed(now) {
-            INTERVAL_MAX
-        } else {
-            Duration::ZERO
-        };
-        Duration::from_nanos(nanos).max(shortest)
+        Duration::from_nanos(nanos).max(self.cap.interval(now))
     }
 }
 
@@ -174,23 +169,31 @@ const STALL_PERIOD_MAX: Duration = Duration::from_micros(750);
 /// half, so at least three are needed.
 const STALLED_MAX: Duration = Duration::from_millis(40);
 
-/// Stalls are forgiven at one part in this many of the time that passes.
-const STALL_SHARE: u32 = 32;
+/// Stalls are forgiven at one part in this many of the time that passes. The host of a virtual
+/// machine often takes a few percent.
+const STALL_SHARE: u32 = 10;
 
 /// The time for which a cap is assumed. It grows while each return to the full rate stalls again.
 const HOLD_MIN: Duration = Duration::from_secs(4);
 const HOLD_MAX: Duration = Duration::from_secs(64);
 const HOLD_GROWTH: u32 = 4;
 
+/// For this long after a hold, a single stall confirms the cap.
+const TRIAL_TIME: Duration = Duration::from_secs(1);
+
 /// Recognizes a disk with a cap on its operations. Such a disk is fast until its allowance for a
-/// slice of time is used up, and then stalls for the rest of the slice.
+/// slice of time is used up, and then stalls for the rest of the slice. The rounds are then held a
+/// third below the rate that they reached between the stalls.
 #[derive(Clone, Debug)]
 struct RateCap {
     /// The time in stalls that has not been forgiven.
     stalled: Duration,
-    /// The end of the last round or, if that is later, of the time for which a cap is assumed.
-    /// Nothing is learned before then, so a single stall afterwards confirms the cap.
-    observes_from: Monotonic,
+    last_ended: Monotonic,
+    /// The end of the first of these stalls, and the number of rounds since.
+    first_stall: (Monotonic, u32),
+    /// The interval that the disk sustains, or zero if no cap is suspected.
+    interval: Duration,
+    held_until: Monotonic,
     next_hold: Duration,
 }
 
@@ -198,34 +201,56 @@ impl RateCap {
     fn new() -> Self {
         Self {
             stalled: Duration::ZERO,
-            observes_from: Monotonic::ZERO,
+            last_ended: Monotonic::ZERO,
+            first_stall: (Monotonic::ZERO, 0),
+            interval: Duration::ZERO,
+            held_until: Monotonic::ZERO,
             next_hold: HOLD_MIN,
         }
     }
 
-    fn is_assumed(&self, now: Monotonic) -> bool {
-        now < self.observes_from
+    /// Returns the shortest interval between tokens.
+    fn interval(&self, now: Monotonic) -> Duration {
+        if now < self.held_until {
+            self.interval
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Records a round. `period` is the average time between the recent ones.
     fn record(&mut self, began: Monotonic, ended: Monotonic, period: Duration) {
-        if self.is_assumed(ended) {
-            return;
-        }
-        let passed = ended.since(std::mem::replace(&mut self.observes_from, ended));
+        let passed = ended.since(std::mem::replace(&mut self.last_ended, ended));
         self.stalled = self.stalled.saturating_sub(passed / STALL_SHARE);
-        if self.stalled.is_zero() {
-            self.next_hold = HOLD_MIN;
+        self.first_stall.1 = self.first_stall.1.saturating_add(1);
+        if ended.since(self.held_until) > TRIAL_TIME {
+            (self.interval, self.next_hold) = (Duration::ZERO, HOLD_MIN);
         }
-        let took = ended.since(began);
-        if took < STALL_MIN || period >= STALL_PERIOD_MAX {
+        let (took, is_held) = (ended.since(began), ended < self.held_until);
+        if took < STALL_MIN || (period >= STALL_PERIOD_MAX && !is_held) {
             return;
         }
-        self.stalled = (self.stalled + took.min(STALLED_MAX / 2)).min(STALLED_MAX);
-        if self.stalled == STALLED_MAX {
-            self.observes_from = ended.after(self.next_hold);
-            self.next_hold = (self.next_hold * HOLD_GROWTH).min(HOLD_MAX);
+        if !is_held && !self.interval.is_zero() {
+            return self.hold(ended);
         }
+        if self.stalled.is_zero() {
+            self.first_stall = (ended, 0);
+        }
+        self.stalled += took.min(STALLED_MAX / 2);
+        if self.stalled >= STALLED_MAX {
+            let (since, rounds) = self.first_stall;
+            let reached = ended.since(since) / rounds.max(1);
+            self.interval = (reached.max(self.interval) * 3 / 2).min(INTERVAL_MAX);
+            self.stalled = Duration::ZERO;
+            if !is_held {
+                self.hold(ended);
+            }
+        }
+    }
+
+    fn hold(&mut self, now: Monotonic) {
+        self.held_until = now.after(self.next_hold);
+        self.next_hold = (self.next_hold * HOLD_GROWTH).min(HOLD_MAX);
     }
 }
 
@@ -464,6 +489,8 @@ mod tests {
             // Three stalls reveal the cap, and one confirms it after 4 s and after 16 s more.
             assert!((5..=8).contains(&stalls), "{stalls} stalls at {cap}");
             assert!(outcome.quantile(98) < INTERVAL_MAX * 2, "{cap}");
+            let share = outcome.rounds * 100 / (30 * cap);
+            assert!((70..90).contains(&share), "{share}% of {cap}");
         }
     }
 
@@ -489,7 +516,7 @@ mod tests {
 
     #[test]
     fn occasional_stalls_are_not_taken_for_a_cap() {
-        for (every_us, stall_ms) in [(500_000, 10), (1_000_000, 200)] {
+        for (every_us, stall_ms) in [(150_000, 10), (500_000, 10), (1_000_000, 200)] {
             let mut next = at(every_us);
             let disk = |began: Monotonic| {
                 if began < next {
