@@ -21,7 +21,7 @@
 //! | `Lease` | `Send + Sync`, `as_slice(&self)`, `as_mut_slice(&mut self)`. The content is stale. |
 //! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
 //! | `File` | Like [`crate::File`], with the backend's own read buffer and reader types. The only write method is `async fn write(&self, WriteBuffer, from: usize, position: u64, Synced) -> (WriteBuffer, io::Result<usize>)`, which may be short. It keeps the buffer's memory until the write completes, even if it is cancelled. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
-//! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>`, `fn allow_read_ahead(&self)` |
+//! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>`, `fn allow_read_ahead(&self, end: u64)` |
 //! | `isolate_directory`, `offload_disk_operations`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
 //! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |
 //! | `Listener` | `fn bind(SocketAddr) -> io::Result<Self>`, `local_addr(&self) -> SocketAddr`, `async accept(&self) -> io::Result<Accepted>` |

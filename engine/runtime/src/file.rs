@@ -195,10 +195,10 @@ impl FileReader {
         on_backend!(&self.0, FileReaderBackend, reader => reader.read_at(position, len).await)
     }
 
-    /// Promises that the file is not written again before a [`File::set_len`]. Until then, more
-    /// than the requested ranges may be read into the page cache.
-    pub fn allow_read_ahead(&self) {
-        on_backend!(&self.0, FileReaderBackend, reader => reader.allow_read_ahead());
+    /// Promises that nothing below `end` is written again before a [`File::set_len`]. Until then,
+    /// more than the requested ranges of that part may be read into the page cache.
+    pub fn allow_read_ahead(&self, end: u64) {
+        on_backend!(&self.0, FileReaderBackend, reader => reader.allow_read_ahead(end));
     }
 }
 

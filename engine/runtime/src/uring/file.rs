@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
@@ -226,8 +226,8 @@ struct Readable {
     filling_at: AtomicU64,
     /// The end of the range that is being read into the page cache.
     filling_until: AtomicU64,
-    /// Whether the file will not be written before its length is set.
-    may_read_ahead: AtomicBool,
+    /// The position below which the file will not be written before its length is set.
+    read_ahead_end: AtomicU64,
     /// Held by the helper thread that reads ahead. No shard ever locks it.
     reading_ahead: Mutex<()>,
 }
@@ -247,8 +247,8 @@ impl FillGuard {
     /// possible now. Returns whether it did.
     pub(super) async fn try_read_ahead(self: &Arc<Self>, position: u64) -> bool {
         let pool = self.0.file().pool();
-        let is_allowed = self.0.0.may_read_ahead.load(Ordering::Acquire)
-            && context::with(|context| context.cold.is_quiet());
+        let is_allowed =
+            self.0.may_read_ahead(position) && context::with(|context| context.cold.is_quiet());
         let Some(job) = is_allowed.then(|| LongJob::try_begin(pool)).flatten() else {
             return false;
         };
@@ -285,7 +285,7 @@ impl FillGuard {
     fn read_ahead(&self, position: u64) -> io::Result<()> {
         let readable = &*self.0.0;
         let _running = readable.reading_ahead.lock();
-        if !readable.may_read_ahead.load(Ordering::Acquire) {
+        if !self.0.may_read_ahead(position) {
             return Err(io::ErrorKind::Unsupported.into());
         }
         self.cover(position, read_ahead::EXTENT_SIZE);
@@ -323,7 +323,7 @@ impl FileReader {
             history: ReadHistory::new(),
             filling_at: AtomicU64::new(NOT_FILLING),
             filling_until: AtomicU64::new(0),
-            may_read_ahead: AtomicBool::new(false),
+            read_ahead_end: AtomicU64::new(0),
             reading_ahead: Mutex::new(()),
         })))
     }
@@ -348,13 +348,17 @@ impl FileReader {
         Ok(buffer.freeze())
     }
 
-    pub(crate) fn allow_read_ahead(&self) {
-        self.0.may_read_ahead.store(true, Ordering::Release);
+    pub(crate) fn allow_read_ahead(&self, end: u64) {
+        self.0.read_ahead_end.fetch_max(end, Ordering::Release);
+    }
+
+    fn may_read_ahead(&self, position: u64) -> bool {
+        position + read_ahead::EXTENT_SIZE <= self.0.read_ahead_end.load(Ordering::Acquire)
     }
 
     /// Waits until no read-ahead is running, and lets none start.
     async fn forbid_read_ahead(&self) {
-        if self.0.may_read_ahead.swap(false, Ordering::AcqRel) {
+        if self.0.read_ahead_end.swap(0, Ordering::AcqRel) > 0 {
             let reader = self.clone();
             let wait = move || drop(reader.0.reading_ahead.lock());
             context::on_pool(self.file().pool(), wait).await;

@@ -23,7 +23,7 @@ use super::buffer::ReadBuffer;
 use super::cold_limits::IN_FLIGHT_MAX;
 use super::direct::DirectFile;
 use super::file::FileReader;
-use super::read_ahead::Run;
+use super::read_ahead::{self, Run};
 use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{Task, spawn, yield_if_due};
 use super::{context, residency, sys};
@@ -157,7 +157,7 @@ impl FileSender {
         }
         // Count only this piece as read, since each piece of the range comes by here.
         let is_hot = range.reader.record_read(range.position, piece);
-        if !(is_hot && fill_hot(&range, &mut self.run).await?)
+        if !(is_hot && fill_hot(&range, piece, &mut self.run).await?)
             && let Some(direct) = self.open_cold(&range.reader)?
         {
             let wanted = range.position..range.position + piece;
@@ -253,21 +253,26 @@ fn front(queue: &SendQueue) -> Option<FileRange> {
 /// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
 async fn fill(range: &FileRange, run: &mut Run) -> io::Result<bool> {
     let is_hot = range.reader.record_read(range.position, range.length);
-    Ok(is_hot && fill_hot(range, run).await?)
+    Ok(is_hot && fill_hot(range, range.length, run).await?)
 }
 
 /// Reads the start of a hot range into the page cache if that is possible. Returns whether it did.
-async fn fill_hot(range: &FileRange, run: &mut Run) -> io::Result<bool> {
+/// The first `counted` bytes have been recorded as read.
+async fn fill_hot(range: &FileRange, counted: u64, run: &mut Run) -> io::Result<bool> {
     if !residency::is_known() {
         return Ok(false);
     }
     let Some(filling) = range.reader.begin_filling(range.position) else {
         return Ok(false);
     };
+    let mut length = read_ahead::EXTENT_SIZE;
     if !(run.take() && filling.try_read_ahead(range.position).await) {
-        let length = range.length.min(FILL_MAX);
+        length = range.length.min(FILL_MAX);
         filling.fill(range.position, length).await?;
     }
+    // Only misses are counted, so the region in which a fill ends would otherwise never get hot.
+    let rest = length.saturating_sub(counted);
+    range.reader.record_read(range.position + counted, rest);
     Ok(true)
 }
 

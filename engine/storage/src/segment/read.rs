@@ -10,6 +10,7 @@
 
 use record::{BATCH_HEADER_SIZE, Batches};
 use runtime::{Chunk, FileReader};
+use types::size::block_floor;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
@@ -208,9 +209,12 @@ async fn read_segment(
 /// Returns a reader for sending the segment to a client, if another file may stay open.
 fn lend(shared: &Shared, core: &LogCore, open: &OpenSegment<'_>) -> Option<FileReader> {
     let reader = shared.files.lend(&open.file)?;
-    // Only a truncation reopens a closed segment, and it sets the file's length first.
-    if core.state.borrow().closed.contains_key(&open.index.segment) {
-        reader.allow_read_ahead();
+    // Only a truncation lets whole blocks be written again, and it sets the file's length first.
+    let state = core.state.borrow();
+    if state.closed.contains_key(&open.index.segment) {
+        reader.allow_read_ahead(u64::MAX);
+    } else if state.written_at.segment == open.index.segment {
+        reader.allow_read_ahead(block_floor(state.written_at.position));
     }
     Some(reader)
 }

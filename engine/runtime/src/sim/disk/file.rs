@@ -192,6 +192,10 @@ impl File {
         synced: Synced,
     ) -> io::Result<usize> {
         self.check_writable()?;
+        assert!(
+            position >= self.handle.read_ahead_end.load(Ordering::Relaxed),
+            "a file is written while it may be read ahead"
+        );
         let mut submitted = self.submit(Operation::Write)?;
         if synced == Synced::Yes {
             let sync = self.submit(Operation::Sync)?;
@@ -285,7 +289,7 @@ impl File {
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         self.check_writable()?;
-        self.handle.may_read_ahead.store(false, Ordering::Relaxed);
+        self.handle.read_ahead_end.store(0, Ordering::Relaxed);
         let handle = Arc::clone(&self.handle);
         self.resize(move |_| {
             handle.inode.lock().content.set_len(len);
@@ -340,11 +344,6 @@ impl File {
     }
 
     fn submit(&self, operation: Operation) -> io::Result<Submitted> {
-        let may_read_ahead = self.handle.may_read_ahead.load(Ordering::Relaxed);
-        assert!(
-            !(operation == Operation::Write && may_read_ahead),
-            "a file is written while it may be read ahead"
-        );
         let submitted = Submitted::new(operation, &self.handle.path);
         if submitted.generation == self.generation {
             Ok(submitted)
@@ -368,8 +367,8 @@ pub(crate) struct FileReader {
 }
 
 impl FileReader {
-    pub(crate) fn allow_read_ahead(&self) {
-        self.handle.may_read_ahead.store(true, Ordering::Relaxed);
+    pub(crate) fn allow_read_ahead(&self, end: u64) {
+        self.handle.read_ahead_end.fetch_max(end, Ordering::Relaxed);
     }
 
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {

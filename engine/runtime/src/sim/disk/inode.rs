@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use types::ByteCount;
@@ -150,7 +150,7 @@ impl Inode {
         Arc::new(Handle {
             inode: self.clone(),
             path,
-            may_read_ahead: AtomicBool::new(false),
+            read_ahead_end: AtomicU64::new(0),
         })
     }
 
@@ -182,8 +182,8 @@ pub(crate) struct Handle {
     pub(crate) inode: Inode,
     /// The path used to open the file, for matching faults.
     pub(crate) path: PathBuf,
-    /// While this is set, a write panics.
-    pub(crate) may_read_ahead: AtomicBool,
+    /// A write below this position panics.
+    pub(crate) read_ahead_end: AtomicU64,
 }
 
 impl Drop for Handle {

@@ -177,9 +177,9 @@ fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
     on_shard("read_ahead", |dir| async move {
         let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
-        reader.allow_read_ahead();
         assume_quiet(true);
         let (start, length) = (5 * 4096, 1024 * 1024);
+        reader.allow_read_ahead(start + read_ahead::EXTENT_SIZE);
         let filling = uring(&reader).begin_filling(start).unwrap();
         let window = read_ahead::window_size(uring(&reader).file());
         assert_eq!(filling.try_read_ahead(start).await, window.is_some());
@@ -222,7 +222,9 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
         warm(&reader, 0, 4096).await;
         assert_eq!(pages_from(&reader, 0), 1);
         fills_exactly(0).await;
-        reader.allow_read_ahead();
+        reader.allow_read_ahead(read_ahead::EXTENT_SIZE - 4096);
+        fills_exactly(0).await;
+        reader.allow_read_ahead(u64::MAX);
         assume_quiet(false);
         fills_exactly(step).await;
         assume_quiet(true);
@@ -239,7 +241,7 @@ fn a_hot_range_is_only_read_ahead_after_a_run() {
     on_shard("read_ahead_run", |dir| async move {
         let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
-        reader.allow_read_ahead();
+        reader.allow_read_ahead(u64::MAX);
         assume_quiet(true);
         for _ in 0..3 {
             uring(&reader).record_read(0, 2 * read_ahead::EXTENT_SIZE);
@@ -279,7 +281,7 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
         old[..kept].copy_from_slice(&pattern(0, kept));
         file.write_at(old, 0).await.unwrap();
         let reader = file.reader();
-        reader.allow_read_ahead();
+        reader.allow_read_ahead(u64::MAX);
         assume_quiet(true);
         let (length, end) = (u64::try_from(size).unwrap(), u64::try_from(kept).unwrap());
         let filling = uring(&reader).begin_filling(0).unwrap();
@@ -297,6 +299,31 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
         fill.await.unwrap();
         assert!(!is_resident(&reader, end, 4096));
         sends_the_range(&reader, 0, length).await;
+    });
+}
+
+#[test]
+fn the_third_pass_in_pieces_caches_every_byte() {
+    on_shard("hot_pieces", |dir| async move {
+        let (size, response, piece) = (4 * 1024 * 1024, 1000 * 1024, 128 * 1024);
+        let file = sparse_file(&dir.join("file"), size).await;
+        let reader = file.reader();
+        let mut sender = send_file::FileSender::default();
+        for _ in 0..3 {
+            for position in (0..size).step_by(usize::try_from(response).unwrap()) {
+                let mut queue = SendQueue::default();
+                queue.push(Chunk::File {
+                    reader: file.reader(),
+                    position,
+                    length: response.min(size - position),
+                });
+                while !queue.is_empty() {
+                    let bytes = sender.read(&queue, piece).await.unwrap();
+                    queue.advance(u64::try_from(bytes.len()).unwrap());
+                }
+            }
+        }
+        assert_cached(uring(&reader).file(), 0, size);
     });
 }
 
