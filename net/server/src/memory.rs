@@ -169,7 +169,7 @@ impl Budget {
     pub(crate) fn records_left(&self) -> ByteCount {
         let ledger = self.ledger(Account::FetchResponses);
         let left = (ledger.held_max / 4 * 3).saturating_sub(ledger.held.get());
-        ByteCount(left.min(self.total_max.saturating_sub(self.counted.get())))
+        ByteCount(left.min(self.total_left()))
     }
 
     /// Returns whether responses hold more than their guaranteed quarter.
@@ -201,6 +201,10 @@ impl Budget {
 
     fn ledger(&self, account: Account) -> &Ledger {
         &self.ledgers[account as usize]
+    }
+
+    fn total_left(&self) -> u64 {
+        self.total_max.saturating_sub(self.counted.get())
     }
 
     fn responses_held(&self) -> u64 {
@@ -363,10 +367,13 @@ impl Charge {
         self.account
     }
 
-    /// Returns whether more than a quarter of the charge's account is in use.
+    /// Returns whether the charge's account holds more than a quarter of what it can get. That is
+    /// far less than its limit if slow clients hold most of the total.
     pub(crate) fn is_scarce(&self) -> bool {
         let ledger = self.budget.ledger(self.account);
-        self.account != Account::TinyFrames && ledger.held.get() > ledger.held_max / 4
+        let held = ledger.held.get();
+        let attainable = ledger.held_max.min(held + self.budget.total_left());
+        self.account != Account::TinyFrames && held > attainable / 4
     }
 
     /// Adds to the charge of a response or a tiny frame without waiting, even past the limit,
@@ -577,6 +584,25 @@ mod tests {
             }));
         }
         assert_eq!(budget.held(), ByteCount::mib(28));
+    }
+
+    #[test]
+    fn frames_are_scarce_at_a_quarter_of_what_other_accounts_leave() {
+        let budget = Budget::new(ByteCount::mib(1));
+        let frame = charge(&budget, 128 * KIB);
+        assert!(!frame.is_scarce());
+        assert!(charge(&budget, 1).is_scarce());
+        drop(frame);
+        let _slow = [
+            (Account::FetchResponses, 384),
+            (Account::SlowFrames, 256),
+            (Account::ParkedFrames, 96),
+        ]
+        .map(|(account, kib)| budget.try_charge(account, ByteCount::kib(kib)).unwrap());
+        // These and the reserved shares leave 160 KiB.
+        let frame = charge(&budget, 40 * KIB);
+        assert!(!frame.is_scarce());
+        assert!(charge(&budget, 1).is_scarce());
     }
 
     #[test]
