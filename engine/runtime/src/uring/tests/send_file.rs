@@ -155,6 +155,39 @@ fn a_hot_range_is_read_into_the_page_cache() {
 }
 
 #[test]
+fn a_piece_that_is_evicted_during_its_fill_is_not_read_by_the_shard() {
+    on_shard("evicted_fill", |dir| async move {
+        let (file, length) = (cold_file(&dir.join("file")).await, 1024 * 1024);
+        let reader = file.reader();
+        for _ in 0..3 {
+            uring(&reader).record_read(0, length);
+        }
+        let permits = context::with(|context| context.cold.of(None).in_flight);
+        let all = permits.try_acquire(permits.capacity()).unwrap();
+        let sending = crate::spawn(crate::Queue::Latency, {
+            let reader = reader.clone();
+            async move { sends_the_range(&reader, 0, length).await }
+        });
+        while !uring(&reader).is_filling(0, 1) {
+            crate::sleep(Duration::from_micros(100)).await;
+        }
+        // Permits are granted in order, so this stops the fill after its first read.
+        drop(all);
+        let all = permits.acquire(permits.capacity()).await;
+        assert_cached(uring(&reader).file(), 0, 4096);
+        // A direct write evicts the pages that it covers.
+        let mut start = AlignedBuffer::zeroed(128 * 1024);
+        start.copy_from_slice(&pattern(0, 128 * 1024));
+        file.write_at(start, 0).await.unwrap();
+        assert!(!is_resident(&reader, 0, 4096));
+        drop(all);
+        sending.await;
+        assert_cached(uring(&reader).file(), length - 4096, 4096);
+        assert!(!is_resident(&reader, 0, 4096), "sendfile read the disk");
+    });
+}
+
+#[test]
 fn only_the_range_being_filled_counts_as_not_resident() {
     on_shard("filling", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
