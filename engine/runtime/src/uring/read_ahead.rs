@@ -74,7 +74,8 @@ impl Run {
 /// Caches [`EXTENT_SIZE`] bytes from `start`, and blocks meanwhile. `reached` gets the positions
 /// below which the pages may be sent.
 ///
-/// Fails with `Unsupported` if the device's window is unknown or too large.
+/// Fails with `Unsupported` if the device's window is unknown or too large, and with `OutOfMemory`
+/// if the barrier is evicted.
 pub(super) fn cache_extent(file: &Descriptor, start: u64, reached: impl Fn(u64)) -> io::Result<()> {
     let window = window_size(file).ok_or(io::ErrorKind::Unsupported)?;
     let end = start + EXTENT_SIZE;
@@ -87,7 +88,12 @@ pub(super) fn cache_extent(file: &Descriptor, start: u64, reached: impl Fn(u64))
     for position in (barrier..end).step_by(step) {
         residency::read(file, position, step, &mut buffer)?;
     }
+    let barrier_size = end.min(file.metadata()?.len()).saturating_sub(barrier);
     for position in (start..barrier).step_by(step) {
+        // The barrier has the oldest pages of the extent.
+        if barrier_size > 0 && !residency::is_resident(file, barrier, barrier_size) {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
         reached(position);
         residency::read(&ahead, position, step, &mut buffer)?;
     }

@@ -240,6 +240,26 @@ fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
 }
 
 #[test]
+fn read_ahead_ends_when_its_barrier_is_evicted() {
+    on_shard("evicted_barrier", |dir| async move {
+        let (path, end) = (dir.join("file"), read_ahead::EXTENT_SIZE);
+        let file = sparse_file(&path, 2 * end).await;
+        let reader = file.reader();
+        let descriptor = uring(&reader).file();
+        let evict = |position| {
+            if position == 0 {
+                // Shortening a file drops the cached pages beyond its end.
+                let file = std::fs::File::options().write(true).open(&path).unwrap();
+                file.set_len(end / 2).unwrap();
+                file.set_len(2 * end).unwrap();
+            }
+        };
+        read_ahead::cache_extent(descriptor, 0, evict).unwrap_err();
+        assert_eq!(pages_from(&reader, end / 2), 0);
+    });
+}
+
+#[test]
 fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
     on_shard("no_read_ahead", |dir| async move {
         let file = sparse_file(&dir.join("file"), read_ahead::EXTENT_SIZE).await;
