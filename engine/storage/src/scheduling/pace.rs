@@ -178,7 +178,7 @@ const HOLD_MIN: Duration = Duration::from_secs(4);
 const HOLD_MAX: Duration = Duration::from_secs(64);
 const HOLD_GROWTH: u32 = 4;
 
-/// For this long after a hold, a single stall confirms the cap.
+/// For this long after a hold, a single stall confirms the cap, unless it would be forgiven.
 const TRIAL_TIME: Duration = Duration::from_secs(1);
 
 /// Recognizes a disk with a cap on its operations. Such a disk is fast until its allowance for a
@@ -230,7 +230,8 @@ impl RateCap {
         if took < STALL_MIN || (period >= STALL_PERIOD_MAX && !is_held) {
             return;
         }
-        if !is_held && !self.interval.is_zero() {
+        let is_trial = !is_held && !self.interval.is_zero();
+        if is_trial && took * STALL_SHARE >= ended.since(self.held_until) {
             return self.hold(ended);
         }
         if self.stalled.is_zero() {
@@ -529,6 +530,24 @@ mod tests {
             let delayed = outcome.delayed.len() as u64;
             assert!(delayed < outcome.rounds / 100, "{delayed}");
         }
+    }
+
+    #[test]
+    fn occasional_stalls_do_not_prolong_a_hold() {
+        let (mut limited, mut next) = (capped(1_500), at(1_000_000));
+        let disk = |began: Monotonic| {
+            if began < at(1_000_000) {
+                limited(began)
+            } else if began < next {
+                began.after(SYNC)
+            } else {
+                next = next.after(Duration::from_millis(500));
+                began.after(Duration::from_millis(10))
+            }
+        };
+        let outcome = open_loop(&arrivals(5_000, 0..10), disk);
+        let late = outcome.delayed.iter().filter(|&&it| it > at(6_000_000));
+        assert!(outcome.delayed.len() > 2_000 && late.count() < 200);
     }
 
     #[test]
