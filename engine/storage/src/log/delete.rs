@@ -250,6 +250,7 @@ impl Log {
         // This is published, because the last stable offset is at least the log start offset.
         self.core
             .update(|state| state.offsets.advance_durable_start(first));
+        self.shared.notify_unblocked();
         let is_unwritten = self.core.state.borrow().written_at.segment < segment;
         // Delete the closed segments first, because a write that holds the `io` permit may be
         // waiting for their space.

@@ -15,6 +15,9 @@ use crate::state::TailBatch;
 /// The longest that a read waits for the tail to reach its segment.
 const WRITE_OUT_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The longest that a read waits for the deletion of its records to become durable.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The limits of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimits {
@@ -220,6 +223,21 @@ impl Log {
 
     fn truncations(&self) -> u32 {
         self.core.state.borrow().truncations
+    }
+
+    /// Waits briefly for a running deletion to become durable, and then fails if `from` is out of
+    /// range. The wait is limited, because the deletion's caller may have given up.
+    pub async fn check_range_after_deletion(&self, from: Offset) -> Result<(), ReadError> {
+        let deadline = runtime::now().after(DELETION_WAIT_MAX);
+        loop {
+            let changed = self.shared.unblocked();
+            self.core.check_online()?;
+            self.check_range(from)?;
+            if !self.is_deleted(from) || runtime::now() >= deadline {
+                return Ok(());
+            }
+            runtime::race(changed, runtime::sleep_until(deadline)).await;
+        }
     }
 
     fn check_range(&self, from: Offset) -> Result<(), ReadError> {

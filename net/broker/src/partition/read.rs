@@ -149,6 +149,11 @@ impl Partition {
                     Vec::new(),
                 )
             };
+        if read.chunks.is_empty() && self.log().is_deleted(from) {
+            // The records can no longer be read, but may be reported as deleted only once that is
+            // durable.
+            Box::pin(self.log().check_range_after_deletion(from)).await?;
+        }
         Ok(PartitionData {
             chunks: read.chunks,
             aborted,
