@@ -195,8 +195,8 @@ impl FileReader {
         on_backend!(&self.0, FileReaderBackend, reader => reader.read_at(position, len).await)
     }
 
-    /// Promises that nothing below `end` is written again before a [`File::set_len`] below `end`.
-    /// Until then, more than the requested ranges of that part may be cached.
+    /// Promises that nothing below `end` is written again before a [`File::set_len`]. Until then,
+    /// more than the requested ranges of that part may be read into the page cache.
     pub fn allow_read_ahead(&self, end: u64) {
         on_backend!(&self.0, FileReaderBackend, reader => reader.allow_read_ahead(end));
     }

@@ -170,7 +170,7 @@ impl File {
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
-        self.reader.forbid_read_ahead(len).await;
+        self.reader.forbid_read_ahead().await;
         self.direct.set_len(len).await
     }
 
@@ -356,10 +356,9 @@ impl FileReader {
         position + read_ahead::EXTENT_SIZE <= self.0.read_ahead_end.load(Ordering::Acquire)
     }
 
-    /// Waits until no read-ahead is running and lets none start, unless all stay below `len`.
-    async fn forbid_read_ahead(&self, len: u64) {
-        if self.0.read_ahead_end.load(Ordering::Acquire) > len {
-            self.0.read_ahead_end.store(0, Ordering::Release);
+    /// Waits until no read-ahead is running, and lets none start.
+    async fn forbid_read_ahead(&self) {
+        if self.0.read_ahead_end.swap(0, Ordering::AcqRel) > 0 {
             let reader = self.clone();
             let wait = move || drop(reader.0.reading_ahead.lock());
             context::on_pool(self.file().pool(), wait).await;

@@ -289,9 +289,7 @@ impl File {
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         self.check_writable()?;
-        if self.handle.read_ahead_end.load(Ordering::Relaxed) > len {
-            self.handle.read_ahead_end.store(0, Ordering::Relaxed);
-        }
+        self.handle.read_ahead_end.store(0, Ordering::Relaxed);
         let handle = Arc::clone(&self.handle);
         self.resize(move |_| {
             handle.inode.lock().content.set_len(len);
