@@ -183,7 +183,7 @@ const TRIAL_TIME: Duration = Duration::from_secs(1);
 
 /// Recognizes a disk with a cap on its operations. Such a disk is fast until its allowance for a
 /// slice of time is used up, and then stalls for the rest of the slice. The rounds are then held a
-/// third below the rate that they reached between the stalls.
+/// third below their average rate since the first stall.
 #[derive(Clone, Debug)]
 struct RateCap {
     /// The time in stalls that has not been forgiven.
