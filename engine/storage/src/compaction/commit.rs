@@ -92,6 +92,15 @@ impl Compacted {
         restores && !mutants::is_on(Mutant::RepairKeepsAborted)
     }
 
+    /// Returns whether this repairs damage that the transaction state may reflect. A snapshot of
+    /// that state would bring the damage back after a crash.
+    fn resolves_doubts(&self, state: &LogState) -> bool {
+        let mut doubts = state.transactions.doubts().iter();
+        matches!(self.cause, Cause::Repair { .. })
+            && (state.summaries.damaged_until.is_some()
+                || doubts.any(|doubt| doubt.segment == self.first()))
+    }
+
     /// Returns whether the segments are unchanged since they were read.
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
@@ -129,7 +138,7 @@ impl Compacted {
             let remove = async || Mark::remove(&directory).await;
             shared.retry_while_full(core, "repair", remove).await?;
         }
-        if self.restores_transactions() {
+        if self.restores_transactions() || self.resolves_doubts(&core.state.borrow()) {
             forget_transactions(shared, core, self.first()..self.next()).await?;
         }
         let path = directory.join(compacted_name(self.first(), self.number));

@@ -88,6 +88,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         install(shared, core, &end, result);
         core.publish();
         shared.logs.recount_producers(core);
+        health::report_doubts(shared, core);
         health::report_holes(shared, core);
         // Write the new index entries, so that the next load does not repeat the scan.
         shared.queues.enqueue_write_out(core);
@@ -141,7 +142,7 @@ async fn read_state(
         epochs: Epochs::default(),
         producers: Producers::default(),
         transactions: end.has_transactions.then(Transactions::default),
-        prefix: CompactedPrefix::new(end.tombstones_removed),
+        prefix: CompactedPrefix::new(end.tombstones_removed, end.start),
         end: *end,
         index: entries
             .last()
@@ -161,6 +162,7 @@ async fn read_state(
         let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
         from = resume_point(&snapshot, &result.closed, end, is_missing);
         (result.known, result.next) = (snapshot.next, snapshot.next);
+        result.prefix.resume_at(snapshot.next);
         result.epochs = snapshot.epochs;
         result.producers = snapshot.producers;
         if let Some(transactions) = &mut result.transactions {
@@ -412,7 +414,7 @@ impl LoadResult {
             self.producers.record_gap(found.next);
         }
         self.epochs.record(found.epoch, found.first);
-        if let Some(transactions) = &self.transactions {
+        if let Some(transactions) = &mut self.transactions {
             let (offsets, newest) = (found.first..found.next, found.max_timestamp);
             self.prefix
                 .record(transactions, found.event, offsets, newest);

@@ -141,9 +141,9 @@ async fn rebuild(
     Ok(last)
 }
 
-/// Durably removes the files that will be wrong once a repair has added transactional batches in
-/// `range`: the snapshots, and the summaries of later segments, which may have the markers. No such
-/// file is written until the log has been scanned again.
+/// Durably removes the files that will be wrong once a repair has changed what is known about the
+/// transactions in `range`: the snapshots, and the summaries of later segments, which may have the
+/// markers. No such file is written until the log has been scanned again.
 ///
 /// The caller must hold the segments lock exclusively.
 pub(crate) async fn forget_transactions(
@@ -182,8 +182,9 @@ pub(crate) async fn scan_transactions(
     (mut next, until): (Offset, Option<Offset>),
     aborted_from: Offset,
 ) -> Result<(Transactions, CompactedPrefix), ReadError> {
+    let start = core.state.borrow().offsets.durable_start();
     let mut scan = Scan {
-        prefix: CompactedPrefix::new(core.state.borrow().staged_end.tombstones_removed),
+        prefix: CompactedPrefix::new(core.state.borrow().staged_end.tombstones_removed, start),
         transactions: Transactions::default(),
         until,
         aborted_from,
@@ -228,9 +229,9 @@ impl Scan {
         if !self.wants(offset) {
             return;
         }
-        self.prefix.record(&self.transactions, event, offsets, seen);
+        let transactions = &mut self.transactions;
+        self.prefix.record(transactions, event, offsets, seen);
         if let Some(event) = event {
-            let transactions = &mut self.transactions;
             transactions.record(event, offset, seen, self.high_watermark);
             transactions.forget_aborted_below(self.aborted_from);
         }

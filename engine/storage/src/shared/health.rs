@@ -155,6 +155,20 @@ pub(crate) fn report_holes(shared: &Shared, core: &LogCore) {
     }
 }
 
+/// Like [`report_holes`], for damage that only a snapshot's transaction state remembers. Compaction
+/// stops there until it is repaired.
+pub(crate) fn report_doubts(shared: &Shared, core: &LogCore) {
+    let doubt = {
+        let state = core.state.borrow();
+        let is_replicated = state.offsets.replicated_watermark().is_some();
+        let mut doubts = state.transactions.doubts().iter().copied();
+        doubts.find(|it| is_replicated && it.until > state.offsets.start())
+    };
+    if let Some(doubt) = doubt {
+        record_read_error(shared, core, &doubt.error());
+    }
+}
+
 fn set(shared: &Shared, core: &LogCore, kind: FaultKind, text: String, lifetime: FaultLifetime) {
     let text = text.into();
     let report = LogFault { kind, text };

@@ -7,6 +7,8 @@
 //!
 //! The log's `tombstones_removed` alone does not prove such a removal, because an unclean election
 //! can leave it above records that are written later. There must also be a gap in the offsets.
+//!
+//! A repair also loses the damaged markers below the log start offset, which no replica has.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,6 +23,8 @@ use crate::producers::Producers;
 #[derive(Debug)]
 pub(crate) struct CompactedPrefix {
     tombstones_removed: Offset,
+    /// The durable log start offset.
+    start: Offset,
     /// The end of the last batch that was scanned.
     next: Offset,
     /// The start of the last gap below `tombstones_removed`.
@@ -31,19 +35,25 @@ pub(crate) struct CompactedPrefix {
 }
 
 impl CompactedPrefix {
-    pub(crate) fn new(tombstones_removed: Offset) -> Self {
+    pub(crate) fn new(tombstones_removed: Offset, start: Offset) -> Self {
         Self {
             tombstones_removed,
+            start,
             next: Offset::ZERO,
             end: Offset::ZERO,
             open: BTreeMap::new(),
         }
     }
 
+    /// Call this if the scan continues a snapshot that ends at `next`.
+    pub(crate) fn resume_at(&mut self, next: Offset) {
+        self.next = next;
+    }
+
     /// Records any batch, before `transactions` does.
     pub(crate) fn record(
         &mut self,
-        transactions: &Transactions,
+        transactions: &mut Transactions,
         event: Option<Event>,
         offsets: Range<Offset>,
         max_timestamp: TimestampMs,
@@ -54,8 +64,13 @@ impl CompactedPrefix {
         );
         // A repair fills a gap at the end of a segment with an empty batch.
         let is_filler = event.is_none() && max_timestamp == TimestampMs::NONE;
-        if (previous < first || is_filler) && previous < self.tombstones_removed {
+        let is_gap = previous < first || is_filler;
+        if is_gap && previous < self.tombstones_removed {
             self.end = previous;
+        }
+        if is_gap && previous < self.start {
+            // The gap may have had any marker, and no consumer can read the batches before it.
+            transactions.forget_open();
         }
         match event {
             Some(Event::Marker(marker)) => {

@@ -193,10 +193,14 @@ impl Transactions {
             segment: hole.segment,
             position: hole.position,
         });
+        self.forget_open();
+        self.undoable_from = self.undoable_from.max(hole.next);
+    }
+
+    pub(super) fn forget_open(&mut self) {
         while let Some(&(_, producer)) = self.by_first.first() {
             self.remove_open(producer);
         }
-        self.undoable_from = self.undoable_from.max(hole.next);
     }
 
     /// Returns the first offset of the oldest open transaction, or `end` if there is none.

@@ -557,6 +557,83 @@ both_backends!(
     }
 );
 
+/// Gives both replicas a committed transaction whose marker is at offset 1, and two more. Damages
+/// that marker in log 0, and removes the snapshots so that the next load finds the damage.
+async fn with_damaged_marker(dir: &Path, start: i64) -> Node {
+    let node = open(dir, config()).await;
+    for log in [node.log(0), node.log(1)] {
+        for (id, key, result) in [(1, "a", Commit), (2, "b", Abort), (2, "c", Commit)] {
+            write(&log, id, key).await;
+            end(&log, id, 0, result).await;
+        }
+    }
+    let position = 61 + read_all(&node.log(0)).await[0].body.len();
+    for log in [node.log(0), node.log(1)] {
+        log.delete_prefix(offset(start)).await.unwrap();
+    }
+    node.close().await;
+    remove_files(dir, |name| name.contains("snapshot")).await;
+    flip(&only_segment(dir, 0), ByteCount::from(position + 68).0).await;
+    let node = open(dir, config()).await;
+    node.log(0).load_transactions().await.unwrap();
+    node
+}
+
+async fn repair_first_segment(node: &Node) {
+    let other = node.log(1);
+    let find = async |from, until| found_in(&other, from, until).await;
+    node.log(0).repair(offset(0), find).await.unwrap();
+}
+
+both_backends!(
+    a_marker_that_is_lost_below_the_log_start_leaves_no_transaction_open,
+    |dir| async move {
+        let node = with_damaged_marker(&dir, 2).await;
+        repair_first_segment(&node).await;
+        assert_eq!(node.log(0).positions().last_stable, offset(6));
+        assert_eq!(keys(&node.log(0), 2).await, ["c"]);
+        node.close().await;
+        remove_files(&dir, |name| name.contains("snapshot")).await;
+        let node = open(&dir, config()).await;
+        assert_eq!(keys(&node.log(0), 2).await, ["c"]);
+        assert_eq!(node.log(0).positions().last_stable, offset(6));
+        node.close().await;
+    }
+);
+
+/// Like [`with_damaged_marker`], but restarts once more, so that a snapshot remembers the damage.
+async fn with_damage_in_snapshot(dir: &Path) -> Node {
+    let node = with_damaged_marker(dir, 0).await;
+    end(&node.log(0), 3, 0, Commit).await;
+    node.close().await;
+    open(dir, config()).await
+}
+
+both_backends!(
+    a_crash_after_a_repair_does_not_bring_the_damage_back,
+    |dir| async move {
+        let node = with_damage_in_snapshot(&dir).await;
+        node.log(0).load_transactions().await.unwrap();
+        repair_first_segment(&node).await;
+        node.kill();
+        let node = open(&dir, config()).await;
+        assert_eq!(keys(&node.log(0), 0).await, ["a", "c"]);
+        node.close().await;
+    }
+);
+
+both_backends!(
+    a_replica_reports_the_damage_that_its_snapshot_remembers,
+    |dir| async move {
+        let node = with_damage_in_snapshot(&dir).await;
+        let log = node.log(0);
+        log.set_watermark(Watermark::Replicated);
+        log.load_transactions().await.unwrap();
+        assert_eq!(log.damaged_segments(), [offset(0)]);
+        node.close().await;
+    }
+);
+
 both_backends!(
     only_logs_with_transactions_get_aborted_files,
     |dir| async move {
