@@ -4,7 +4,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use types::{BLOCK_SIZE, ByteCount};
+use types::ByteCount;
 
 use crate::contract::Signal;
 
@@ -18,13 +18,12 @@ pub fn boot_id() -> Option<NonZeroU64> {
 
 /// Returns the process's resident memory, or `None` if it is unavailable.
 ///
-/// This reads the second field of `/proc/self/statm`, which is in pages (see proc(5)). It does no
-/// disk I/O.
+/// This reads `/proc/self/status` (see proc(5)). It does no disk I/O.
 pub fn resident_memory() -> Option<ByteCount> {
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
-    // The page size equals the block size on every supported machine.
-    Some(ByteCount(pages * BLOCK_SIZE))
+    let text = std::fs::read_to_string("/proc/self/status").ok()?;
+    let field = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kib = field.split_whitespace().next()?.parse().ok()?;
+    Some(ByteCount::kib(kib))
 }
 
 /// Returns the lowest cgroup memory limit of the process, capped at the machine's memory, or `None`

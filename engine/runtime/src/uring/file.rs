@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use types::ByteCount;
-use types::size::{block_ceil, block_floor};
 
 use super::buffer::ReadBuffer;
 use super::descriptor::Descriptor;
 use super::direct::{DirectFile, disk_ring};
 use super::disk;
 use super::file_threads::{LongJob, Pool};
+use super::filling::Filling;
 use super::residency::ReadHistory;
 use super::{context, read_ahead, residency, sys};
 use crate::cipher::unaligned_buffer;
@@ -30,9 +30,6 @@ const CREATE_PERMISSIONS: u32 = 0o640;
 
 /// The number of bytes read into the page cache at a time.
 const FILL_SIZE: u64 = 128 * 1024;
-
-/// The value of `filling_at` when no fill is running. No file is this large.
-const NOT_FILLING: u64 = u64::MAX;
 
 thread_local! {
     /// A scratch buffer for reads whose only purpose is to populate the page cache.
@@ -222,10 +219,7 @@ pub(crate) struct FileReader(Arc<Readable>);
 struct Readable {
     file: Descriptor,
     history: ReadHistory,
-    /// The position that is being read into the page cache, or [`NOT_FILLING`].
-    filling_at: AtomicU64,
-    /// The end of the range that is being read into the page cache.
-    filling_until: AtomicU64,
+    filling: Filling,
     /// The position below which the file will not be written before its length is set.
     read_ahead_end: AtomicU64,
     /// Held by the helper thread that reads ahead. No shard ever locks it.
@@ -238,7 +232,7 @@ pub(super) struct FillGuard(FileReader);
 
 impl Drop for FillGuard {
     fn drop(&mut self) {
-        self.0.0.filling_at.store(NOT_FILLING, Ordering::Release);
+        self.0.0.filling.end();
     }
 }
 
@@ -271,7 +265,7 @@ impl FillGuard {
         let mut next = position;
         while next < end {
             let size = FILL_SIZE.min(end - next);
-            self.cover(next, size);
+            self.0.0.filling.cover(next, size);
             // These reads share the in-flight limit with direct reads.
             let permit = limits.in_flight.acquire(1).await;
             let guard = Arc::clone(self);
@@ -288,19 +282,10 @@ impl FillGuard {
         if !self.0.may_read_ahead(position) {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.cover(position, read_ahead::EXTENT_SIZE);
+        readable.filling.cover(position, read_ahead::EXTENT_SIZE);
         read_ahead::cache_extent(&readable.file, position, |reached| {
-            readable.filling_at.store(reached, Ordering::Release);
+            readable.filling.advance(reached);
         })
-    }
-
-    /// Keeps the shards from sending a range from the page cache.
-    fn cover(&self, position: u64, length: u64) {
-        let readable = &*self.0.0;
-        readable
-            .filling_until
-            .store(position + length, Ordering::Release);
-        readable.filling_at.store(position, Ordering::Release);
     }
 }
 
@@ -321,8 +306,7 @@ impl FileReader {
         Ok(Self(Arc::new(Readable {
             file: Descriptor::new(file, pool, false),
             history: ReadHistory::new(),
-            filling_at: AtomicU64::new(NOT_FILLING),
-            filling_until: AtomicU64::new(0),
+            filling: Filling::new(),
             read_ahead_end: AtomicU64::new(0),
             reading_ahead: Mutex::new(()),
         })))
@@ -383,21 +367,13 @@ impl FileReader {
     /// Returns whether a range may have pages that are in the page cache but still being read from
     /// disk.
     pub(super) fn is_filling(&self, position: u64, length: u64) -> bool {
-        let at = self.0.filling_at.load(Ordering::Acquire);
-        let until = self.0.filling_until.load(Ordering::Acquire);
-        // The kernel reads whole pages.
-        at != NOT_FILLING && block_floor(at) < position + length && position < block_ceil(until)
+        self.0.filling.overlaps(position, length, sys::page_size())
     }
 
     /// Starts a page cache fill at `position`. Returns `None` if another fill is running.
     pub(super) fn begin_filling(&self, position: u64) -> Option<Arc<FillGuard>> {
-        let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
-        let current = &self.0.filling_at;
-        let begun = current.compare_exchange(NOT_FILLING, position, acquire, relaxed);
-        begun.ok()?;
-        let guard = FillGuard(self.clone());
-        guard.cover(position, FILL_SIZE);
-        Some(Arc::new(guard))
+        let has_begun = self.0.filling.try_begin(position, FILL_SIZE);
+        has_begun.then(|| Arc::new(FillGuard(self.clone())))
     }
 
     fn fill_now(&self, position: u64, length: u64) -> io::Result<()> {

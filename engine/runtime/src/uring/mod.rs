@@ -43,6 +43,7 @@ mod direct;
 mod disk;
 mod file;
 mod file_threads;
+mod filling;
 mod io_polls;
 mod load;
 mod mesh;

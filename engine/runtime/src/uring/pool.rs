@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use super::sys::{HUGE_PAGE_SIZE, Mapping};
+use super::sys::{self, HUGE_PAGE_SIZE, Mapping};
 use crate::pages::{Claim, Pages};
 
 pub(crate) struct Pool {
@@ -65,6 +65,10 @@ impl Memory {
     /// The kernel falls back to small pages silently, but then touching the first byte does not make
     /// the middle resident.
     unsafe fn populate(&self, page: Range<usize>) -> bool {
+        if !sys::wants_huge_pages() {
+            // The arena has the same pages as the pool, so a copy would gain nothing.
+            return true;
+        }
         // SAFETY: the page is within the mapping.
         let first = unsafe { self.at(page.start) };
         // SAFETY: as above.
@@ -97,7 +101,7 @@ impl Memory {
         let advice = if mapped == libc::MAP_FAILED {
             libc::MADV_DONTNEED
         } else {
-            libc::MADV_HUGEPAGE
+            sys::huge_page_advice()
         };
         // SAFETY: as above.
         if unsafe { libc::madvise(first, page.len(), advice) } != 0 {

@@ -11,8 +11,6 @@ use types::ByteCount;
 
 use super::sys;
 
-const PAGE_SIZE: u64 = 4096;
-
 /// Set once `cachestat` has been rejected, which happens before Linux 6.5 and under seccomp filters
 /// that do not allow it.
 static LACKS_CACHESTAT: AtomicBool = AtomicBool::new(false);
@@ -58,11 +56,15 @@ pub(super) fn is_known() -> bool {
 
 /// Returns the number of pages that a range overlaps.
 fn pages(position: u64, length: u64) -> u64 {
+    pages_of_size(sys::page_size(), position, length)
+}
+
+fn pages_of_size(page_size: u64, position: u64, length: u64) -> u64 {
     if length == 0 {
         return 0;
     }
-    let first = position / PAGE_SIZE;
-    let last = (position + (length - 1)) / PAGE_SIZE;
+    let first = position / page_size;
+    let last = (position + (length - 1)) / page_size;
     last - first + 1
 }
 
@@ -160,12 +162,15 @@ mod tests {
 
     #[test]
     fn partial_pages_are_counted() {
-        assert_eq!(pages(0, 0), 0);
-        assert_eq!(pages(0, 1), 1);
-        assert_eq!(pages(0, 4096), 1);
-        assert_eq!(pages(4095, 2), 2);
-        assert_eq!(pages(4096, 8192), 2);
-        assert_eq!(pages(100, 8192), 3);
+        for size in [4 * KIB, 16 * KIB, 64 * KIB] {
+            let pages = |position, length| pages_of_size(size, position, length);
+            assert_eq!(pages(0, 0), 0);
+            assert_eq!(pages(0, 1), 1);
+            assert_eq!(pages(0, size), 1);
+            assert_eq!(pages(size - 1, 2), 2);
+            assert_eq!(pages(size, 2 * size), 2);
+            assert_eq!(pages(100, 2 * size), 3);
+        }
     }
 
     const KIB: u64 = 1024;

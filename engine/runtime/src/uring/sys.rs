@@ -200,7 +200,7 @@ pub(super) fn kernel_release() -> io::Result<String> {
     let release: Vec<u8> = name
         .release
         .iter()
-        .map(|&byte| byte.cast_unsigned())
+        .flat_map(|letter| letter.to_ne_bytes())
         .take_while(|&byte| byte != 0)
         .collect();
     Ok(String::from_utf8_lossy(&release).into_owned())
@@ -357,12 +357,10 @@ pub(super) fn is_in_core(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::
     if length == 0 {
         return Ok(true);
     }
-    // SAFETY: no pointers are passed.
-    let page_size = check(unsafe { libc::sysconf(libc::_SC_PAGESIZE) })?;
-    let skipped = position % ByteCount::from(page_size).0;
+    let skipped = position % page_size();
     let start = libc::off_t::try_from(position - skipped).map_err(io::Error::other)?;
     let size = usize::try_from(length.saturating_add(skipped)).map_err(io::Error::other)?;
-    let mut pages = vec![0_u8; size.div_ceil(page_size)];
+    let mut pages = vec![0_u8; size.div_ceil(ByteCount(page_size()).as_usize())];
     let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
     // SAFETY: this creates a new, inaccessible mapping at an address that the kernel chooses.
     let mapped =
@@ -666,9 +664,31 @@ pub(super) fn blocks_written() -> io::Result<i64> {
     Ok(unsafe { usage.assume_init() }.ru_oublock)
 }
 
-/// The size of a transparent huge page. See the kernel's
+/// Returns the kernel's page size: 4 KiB on x86, and 4, 16 or 64 KiB on ARM.
+pub(super) fn page_size() -> u64 {
+    // SAFETY: no pointers are passed.
+    let size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    u64::try_from(size).expect("the kernel passes the page size to every process")
+}
+
+/// The size of a transparent huge page on a kernel with 4 KiB pages. See the kernel's
 /// Documentation/admin-guide/mm/transhuge.rst.
 pub(super) const HUGE_PAGE_SIZE: usize = 2 * 1024 * 1024;
+
+/// Returns whether mappings ask for huge pages. With pages of 16 or 64 KiB, a huge page has 32 or
+/// 512 MiB, which is far more than the memory budget charges for it.
+pub(super) fn wants_huge_pages() -> bool {
+    page_size() == 4096
+}
+
+/// Returns the `madvise` advice for the memory of a [`Mapping`].
+pub(super) fn huge_page_advice() -> libc::c_int {
+    if wants_huge_pages() {
+        libc::MADV_HUGEPAGE
+    } else {
+        libc::MADV_NOHUGEPAGE
+    }
+}
 
 /// A private, zero-initialized mapping that is aligned to a huge page.
 pub(super) struct Mapping {
@@ -695,7 +715,7 @@ impl Mapping {
         // `len`.
         let start = unsafe { mapped.byte_add(skip) };
         // SAFETY: the range lies within this mapping, which is not in use yet.
-        let advised = unsafe { libc::madvise(start.as_ptr(), len, libc::MADV_HUGEPAGE) };
+        let advised = unsafe { libc::madvise(start.as_ptr(), len, huge_page_advice()) };
         if advised != 0 {
             let error = io::Error::last_os_error();
             tracing::debug!(%error, "huge pages are not available");
