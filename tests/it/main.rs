@@ -26,6 +26,7 @@ mod group_failures;
 mod groups;
 mod hostile;
 mod kafka_setups;
+mod kubernetes;
 mod lag;
 mod large_batches;
 mod limits;

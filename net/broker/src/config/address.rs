@@ -35,6 +35,9 @@ pub enum InvalidAddress {
     /// The protocol is not `PLAINTEXT`.
     #[error("{protocol} is not supported; use host:port")]
     Protocol { protocol: String },
+    /// The host has a variable, such as Kubernetes leaves in place if it is not defined.
+    #[error("the host has a variable that nothing has replaced")]
+    Variable,
     /// A wildcard address cannot be advertised.
     #[error(
         "clients cannot connect to this address; use the name or address at which they reach this \
@@ -62,6 +65,7 @@ impl Address {
         let port: u16 = port.parse().map_err(|_| InvalidAddress::Malformed)?;
         let host = match host {
             "" => return Err(InvalidAddress::MissingHost { port }),
+            host if host.contains('$') => return Err(InvalidAddress::Variable),
             host => bare(host).ok_or(InvalidAddress::Malformed)?,
         };
         match purpose {

@@ -2,11 +2,11 @@
 //! registers its broker.
 
 use std::collections::BTreeSet;
+use std::iter;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, iter};
 
 use controller::image::{Broker, Endpoint, LEVEL_DEDICATED_CONTROLLERS, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
@@ -17,6 +17,7 @@ use types::quorum::{LogContent, Membership};
 use types::{Incarnation, LeaderEpoch, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
 
+use super::own_name::OwnName;
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
 use super::services::{Services, set_once};
@@ -307,26 +308,18 @@ fn start_quorum(
 }
 
 /// Listens for other nodes on the first address of the configured name that belongs to this
-/// machine.
+/// machine, and waits until there is one.
 async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
-    let listen = &settings.listen;
-    let mut failure = StartError::Unresolved {
-        address: listen.to_string(),
-    };
-    let resolver = Resolver::default();
-    let found = resolver.resolve(listen.host(), listen.port()).await;
-    for address in found.unwrap_or_default() {
-        let source = match runtime::bind_retrying(address).await {
-            Ok(listener) => return Ok(listener),
-            Err(source) => source,
-        };
-        let is_taken = source.kind() == io::ErrorKind::AddrInUse;
-        failure = StartError::ListenForNodes { address, source };
-        if is_taken {
-            break;
+    let (listen, resolver) = (&settings.listen, Resolver::default());
+    let mut name = OwnName::new("cluster.listen", listen);
+    let address = loop {
+        match name.choose(resolver.resolve(listen.host(), listen.port()).await) {
+            Some(address) => break address,
+            None => runtime::sleep(OwnName::RETRY_INTERVAL).await,
         }
-    }
-    Err(failure)
+    };
+    let bound = runtime::bind_retrying(address).await;
+    bound.map_err(|source| StartError::ListenForNodes { address, source })
 }
 
 /// Returns the endpoint of the admin port. A wildcard address is replaced with `host`.

@@ -7,6 +7,7 @@ mod dispatch;
 mod endpoints;
 mod join;
 mod mesh;
+mod own_name;
 mod peer_handler;
 mod plan;
 mod quorum_recovery;
@@ -18,6 +19,7 @@ mod worker;
 
 pub use crate::api::audit::CHANGE_FIELD as AUDIT_CHANGE_FIELD;
 pub use descriptors::DescriptorBudget;
+pub use own_name::OwnName;
 pub use plan::{Milestone, Plan, StartError};
 pub use quorum_recovery::recover_quorum;
 pub use run::{run, run_shard};

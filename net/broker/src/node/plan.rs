@@ -86,8 +86,6 @@ pub enum StartError {
     /// The SASL settings of a listener cannot be used.
     #[error("{0}")]
     Security(String),
-    #[error("cannot resolve {address}")]
-    Unresolved { address: String },
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     /// A standalone node's own controller failed to register the broker.

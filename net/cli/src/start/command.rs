@@ -5,7 +5,7 @@
 //! that many microseconds (sd_watchdog_enabled(3)).
 
 use std::io::{self, Write as _};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use broker::config::{Address, NodeConfig};
+use broker::config::NodeConfig;
 use broker::node::{DescriptorBudget, Milestone, Plan, StartError, run_shard};
 use broker::rpc::ClusterSettings;
 use runtime::{LaunchOptions, Pinning};
@@ -23,7 +23,7 @@ use runtime::{LaunchOptions, Pinning};
 use super::args::{Dev, Serve};
 use super::dev_security::{DevSecurity, LISTENER};
 use super::logging::{LogWriter, Logging};
-use super::{dev_cluster, mounts};
+use super::{addresses, dev_cluster, mounts};
 use crate::config::{Loaded, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
 use crate::output::counted;
@@ -159,10 +159,8 @@ fn run_node(
     if !config.is_broker() {
         config.listen.clear();
     }
-    let listen = config.listen.iter().map(|it| resolve(&it.address));
-    let listen = listen.collect::<Result<Vec<_>, _>>()?;
-    let admin = config.admin_listen.as_ref().map(resolve).transpose()?;
     let cluster = ClusterSettings::read(&config)?.map(Arc::new);
+    let (listen, admin) = addresses::resolve_all(&config)?;
     if config.data_mount_required {
         mounts::check(&config.data_dirs)?;
     }
@@ -278,25 +276,6 @@ struct CreateDirFailed {
     path: PathBuf,
     #[source]
     source: io::Error,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("cannot resolve {address}")]
-struct ResolveFailed {
-    address: String,
-    #[source]
-    source: Option<io::Error>,
-}
-
-fn resolve(address: &Address) -> Result<SocketAddr, ResolveFailed> {
-    let unresolved = |source| ResolveFailed {
-        address: address.to_string(),
-        source,
-    };
-    let mut found = (address.host(), address.port())
-        .to_socket_addrs()
-        .map_err(|error| unresolved(Some(error)))?;
-    found.next().ok_or_else(|| unresolved(None))
 }
 
 /// A preflight check failed.

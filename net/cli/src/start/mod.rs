@@ -1,5 +1,6 @@
 //! `riverrun dev` and `riverrun serve`.
 
+mod addresses;
 mod args;
 mod command;
 mod dev_cluster;
