@@ -40,7 +40,7 @@ pub(crate) struct Bundle {
     /// The configuration file of the node on this machine
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The systemd unit whose log to include
+    /// The unit whose log to include, if systemd runs the node
     #[arg(long, value_name = "NAME", default_value = "riverrun")]
     pub(crate) unit: String,
     #[command(flatten)]
@@ -194,7 +194,12 @@ fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
         archive.add_result(&format!("machine/process-{file}.txt"), result)?;
     }
     let log = ["--unit", &command.unit, "--no-pager", "--lines", LOG_LINES];
-    archive.add_result("machine/log.txt", output("journalctl", &log))?;
+    let log = output("journalctl", &log).map_err(|error| {
+        let hint = "without systemd, add the node's standard error yourself, as `docker logs` or \
+                    `kubectl logs` prints it";
+        format!("{error}; {hint}").into()
+    });
+    archive.add_result("machine/log.txt", log)?;
     let mut doctor = vec![
         "doctor".to_owned(),
         "--output".to_owned(),

@@ -162,7 +162,7 @@ fn check_discard(path: &Path) -> Option<Check> {
     let point = mounted_with_discard(path)?;
     let detail = format!(
         "{} is mounted with discard, which can delay syncs while segments are deleted; mount it \
-         with nodiscard and enable fstrim.timer",
+         with nodiscard and run fstrim weekly",
         point.display()
     );
     Some(Check::new(DISCARD, Outcome::ok(detail)))

@@ -39,6 +39,9 @@ fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {
     let is_exposed = |path: &&Path| fs::metadata(path).is_ok_and(|it| it.mode() & OTHERS_READ != 0);
     paths.into_iter().filter(is_exposed).map(|path| {
         let path = path.display();
-        format!("other users can read the secrets in {path}; to prevent that: chmod o-r {path}")
+        format!(
+            "other users can read the secrets in {path}; to prevent that: chmod o-r {path} \
+             (Kubernetes: defaultMode 0440)"
+        )
     })
 }

@@ -60,7 +60,8 @@ impl LimitTooLow {
 }
 
 const FIX: &str = "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536, docker: \
-                   --ulimit nofile=65536), or use fewer cores";
+                   --ulimit nofile=65536, Kubernetes: the limit of the container runtime), or use \
+                   fewer cores";
 
 impl DescriptorBudget {
     /// Divides `limit` descriptors for a node with `shards` shards.
