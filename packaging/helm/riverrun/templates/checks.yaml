@@ -1,0 +1,23 @@
+{{- $replicas := int .Values.replicas }}
+{{- if and (ne $replicas 1) (lt $replicas (int .Values.voters)) }}
+{{- fail (printf "replicas must be 1, or at least the number of voters, which is %d" (int .Values.voters)) }}
+{{- end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "riverrun.name" .) }}
+{{- if and (eq $replicas 1) (gt (int (dig "spec" "replicas" 0 $installed)) 1) }}
+{{- fail "replicas: a cluster cannot shrink to one node, which would lack a majority of the voters" }}
+{{- end }}
+{{- if and (not .Values.tls.secretName) (or .Values.tls.keystore (ne .Values.tls.clientAuth "none")) }}
+{{- fail "tls.keystore and tls.clientAuth need tls.secretName" }}
+{{- end }}
+{{- if and .Values.acls.enabled (not .Values.acls.superUsers) }}
+{{- fail "acls.enabled needs acls.superUsers, or nobody could add the first ACL" }}
+{{- end }}
+{{- if and .Values.external.enabled (lt (len .Values.external.nodes) $replicas) }}
+{{- fail "external.nodes needs an advertised address for each node" }}
+{{- end }}
+{{- if and .Values.external.sourceRanges (ne .Values.external.type "LoadBalancer") }}
+{{- fail "external.sourceRanges needs the type LoadBalancer" }}
+{{- end }}
+{{- if and .Values.metrics.serviceMonitor.enabled (include "riverrun.hasLogins" .) (not .Values.metrics.public) }}
+{{- fail "metrics.serviceMonitor needs metrics.public, because the admin port accepts no remote logins without TLS" }}
+{{- end }}

@@ -1,0 +1,107 @@
+# docs/kubernetes.md explains these values.
+
+image:
+  # Build the image from packaging/container/Containerfile, and push it to a registry that the cluster can reach.
+  repository: riverrun
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes: one, or three or more. Drain a node before you remove it.
+replicas: 3
+# The number of nodes, from node 0 on, that elect the controller: 3 or 5. A single node is its own only voter.
+voters: 3
+
+# A node has one shard per core of the CPU limit, and its memory budget follows the memory limit. The requests default
+# to the limits.
+resources:
+  limits:
+    cpu: 2
+    memory: 2Gi
+
+# Kubernetes does not allow changing these values of an installed release.
+storage:
+  size: 20Gi
+  # The default is the cluster's default class.
+  className: ""
+
+# A seccomp profile that allows io_uring, as a path below the kubelet's seccomp directory. Copy
+# packaging/container/seccomp.json there on every machine. If empty, pods use the runtime's default profile.
+seccompProfile: ""
+
+# More keys of docs/config.md, such as `log.retention.ms: 3d`. They override the keys that the chart sets.
+config: {}
+# More environment variables, in Kubernetes' format. `config` can refer to one as ${env:NAME}.
+extraEnv: []
+
+# A Secret whose key `secret` holds the cluster secret. If empty, `helm install` generates one. Set it if you render the
+# chart with `helm template`, as Argo CD does.
+clusterSecretName: ""
+
+tls:
+  # A Secret with tls.crt and tls.key, which turns TLS on for all clients.
+  secretName: ""
+  # A key of that Secret that has both the private key and the certificates in PEM, to use instead. Only such a file is
+  # reloaded without a restart.
+  keystore: ""
+  # Whether clients need a certificate that ca.crt in that Secret trusts: none, requested or required.
+  clientAuth: none
+
+sasl:
+  # A Secret whose key `users` has the first SCRAM users as name:password lines, which turns SASL on for all clients.
+  secretName: ""
+  mechanisms: [SCRAM-SHA-512]
+
+acls:
+  enabled: false
+  # The principals that ACLs do not restrict, such as User:admin.
+  superUsers: []
+
+# Access from outside Kubernetes, through one Service per node.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The client networks that a load balancer admits. If empty, it admits all.
+  sourceRanges: []
+  # One entry per node, from node 0 on:
+  #   - advertised: kafka-0.example.com:9094   # $(HOST_IP) stands for the address of the pod's machine
+  #     nodePort: 30094                        # required with NodePort
+  #     annotations: {}                        # for the node's Service
+  nodes: []
+
+metrics:
+  # Whether metrics need no login, even with SASL, client certificates or ACLs. They name topics and groups.
+  public: false
+  serviceMonitor:
+    # Needs the Prometheus Operator.
+    enabled: false
+    interval: 15s
+    labels: {}
+
+# Whether nodes must be on different machines and spread evenly across zones: preferred or required.
+spread:
+  machines: preferred
+  zones: preferred
+
+update:
+  # How long a ready node puts off its stop while another node is not ready.
+  waitSeconds: 600
+  # How long a restarted node must be ready before the next one stops, so that clients find its new address.
+  minReadySeconds: 30
+
+clusterDomain: cluster.local
+# Use "[::]" if pods have IPv6 addresses.
+bindAddress: 0.0.0.0
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# On OpenShift, which assigns these IDs, set all three to null.
+podSecurityContext:
+  runAsUser: 9092
+  runAsGroup: 9092
+  fsGroup: 9092
