@@ -25,6 +25,7 @@ mod faults;
 mod group_failures;
 mod groups;
 mod hostile;
+mod io_backends;
 mod kafka_setups;
 mod kubernetes;
 mod lag;

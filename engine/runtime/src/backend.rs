@@ -7,7 +7,7 @@ use std::cell::Cell;
 /// Identifies a backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The real kernel, through io_uring.
+    /// The real kernel, through io_uring or threads.
     #[cfg(feature = "uring")]
     Uring,
     /// The deterministic simulator.

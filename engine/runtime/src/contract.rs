@@ -31,7 +31,7 @@
 //! | `WriteHalf` | `async fn send(&mut self, &mut SendQueue) -> io::Result<()>` drains the queue. It is cancel-safe, because it advances the queue as soon as the kernel accepts bytes. `async fn read_front(&mut self, &SendQueue, size_max: u64) -> io::Result<Bytes>` reads the start of the file range at the front of the queue, for encryption. `async fn finish(self) -> io::Result<()>` shuts down writing and drops the half. |
 //! | both halves | They share the socket. Dropping the last one closes the connection if `finish` was called, and resets it otherwise. |
 //! | `Mesh<Q, R>`, `Reply<R>`, `Responder<R>` | Like the public types. |
-//! | `boot_id`, `next_signal`, `stalls`, `denied`, `find_denied` | Like the public functions. |
+//! | `boot_id`, `io_backend`, `next_signal`, `stalls`, `denied`, `find_denied` | Like the public functions. |
 //! | `shortages` | `fn() -> Rc<Shortages>` returns this shard's descriptor shortage state. Every open goes through `descriptors::retry_on_shortage`. |
 //! | `launch`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
 
@@ -95,11 +95,39 @@ pub struct LaunchOptions {
     /// The core of each shard, indexed by shard ID. One shard is started per entry.
     pub cpus: Vec<usize>,
     pub pinning: Pinning,
-    /// The memory for direct I/O that each shard registers with the kernel.
+    /// With `None`, the shards use io_uring if the kernel permits it. Otherwise they use threads,
+    /// and the reason is logged.
+    pub io_backend: Option<IoBackend>,
+    /// The memory for direct I/O that each shard registers with io_uring.
     pub io_memory: ByteCount,
     /// The TCP congestion control algorithm for accepted connections, or `None` for the system
     /// default.
     pub tcp_congestion: Option<String>,
+}
+
+/// The way in which shards run their tasks and disk operations on Linux. The guarantees and the
+/// files are the same with both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IoBackend {
+    /// glommio and io_uring.
+    Uring,
+    /// A plain executor and blocking system calls on threads. It makes no call to io_uring.
+    Threads,
+}
+
+impl IoBackend {
+    /// Returns the name that settings and metrics use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Uring => "uring",
+            Self::Threads => "threads",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        let mut all = [Self::Uring, Self::Threads].into_iter();
+        all.find(|it| it.name() == name)
+    }
 }
 
 /// Whether shards are pinned to their cores.
@@ -120,6 +148,7 @@ impl Default for LaunchOptions {
         Self {
             cpus: vec![0],
             pinning: Pinning::Unpinned,
+            io_backend: None,
             io_memory: ByteCount::mib(10),
             tcp_congestion: None,
         }
@@ -163,6 +192,8 @@ pub enum Outcome {
         /// The observed value, short enough for a table cell.
         detail: String,
     },
+    /// The node can run, but something deserves attention.
+    Warning { detail: String },
     /// The requirement is not met, so the node cannot start.
     Failed {
         /// A description of the problem.
@@ -186,6 +217,11 @@ impl Outcome {
         Self::Ok { detail }
     }
 
+    pub fn warning(detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self::Warning { detail }
+    }
+
     pub fn failed(what: impl Into<String>, fix: impl Into<String>) -> Self {
         let (what, fix) = (what.into(), fix.into());
         Self::Failed { what, fix }
@@ -197,8 +233,9 @@ impl Check {
         Self { name, outcome }
     }
 
+    /// Returns whether the check has passed, possibly with a warning.
     pub fn is_ok(&self) -> bool {
-        matches!(self.outcome, Outcome::Ok { .. })
+        matches!(self.outcome, Outcome::Ok { .. } | Outcome::Warning { .. })
     }
 }
 

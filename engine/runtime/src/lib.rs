@@ -15,6 +15,8 @@
 //!   +---------+----------------+
 //! ```
 //!
+//! Where the kernel refuses io_uring, the `uring` backend runs on threads instead ([`IoBackend`]).
+//!
 //! The current backend is thread-local. The launcher sets it on each shard's thread, and the
 //! simulator sets it while it polls a task. This keeps `runtime::spawn`, `runtime::now` and
 //! `File::open` plain functions, with no backend type parameter.
@@ -83,9 +85,9 @@ pub use cipher::{Cipher, Records};
 pub use clock::{busy_time, coarse_now, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
-    Check, Denied, DirEntry, DiskSpace, EntryKind, LaunchError, LaunchOptions, LockError, OpenMode,
-    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls, Synced, Transferred,
-    is_disk_full,
+    Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,
+    LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls,
+    Synced, Transferred, is_disk_full,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
@@ -110,7 +112,9 @@ pub use process::{
 pub use queue::{Closed, LocalQueue, TryPushError};
 pub use resolver::Resolver;
 pub use semaphore::{Permit, Semaphore};
-pub use shard::{allowed_cpus, check_data_dir, launch, preflight, register_memory_barrier, stalls};
+pub use shard::{
+    allowed_cpus, check_data_dir, io_backend, launch, preflight, register_memory_barrier, stalls,
+};
 pub use supervisor::{Supervisor, supervise};
 pub use task::{Task, offload, sleep, sleep_until, spawn, yield_if_due};
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 #[cfg(not(feature = "uring"))]
 use crate::contract::Outcome;
-use crate::contract::{Check, LaunchError, LaunchOptions, Stalls};
+use crate::contract::{Check, IoBackend, LaunchError, LaunchOptions, Stalls};
 use crate::mesh::Mesh;
 
 /// Returns the cores that this process may use: its affinity mask, limited to the cgroup CPU quota
@@ -53,16 +53,16 @@ where
     }
 }
 
-/// Raises the process's resource limits, then checks the kernel version, io_uring, locked memory
-/// and CPUs. Never panics, and can be called outside a shard.
-pub fn preflight() -> Vec<Check> {
+/// Raises the process's resource limits, then checks io_uring and the CPUs for the given
+/// [`LaunchOptions::io_backend`]. Never panics, and can be called outside a shard.
+pub fn preflight(io_backend: Option<IoBackend>) -> Vec<Check> {
     #[cfg(feature = "uring")]
-    return crate::uring::preflight();
+    return crate::uring::preflight(io_backend);
     #[cfg(not(feature = "uring"))]
-    vec![Check {
-        name: "io_uring",
-        outcome: without_uring("start a shard"),
-    }]
+    {
+        let _ = io_backend;
+        vec![Check::new("io_uring", without_uring("start a shard"))]
+    }
 }
 
 /// Checks that direct I/O and fdatasync work in an existing data directory. Never panics, and can
@@ -81,6 +81,11 @@ fn without_uring(action: &str) -> Outcome {
         what: format!("this build cannot {action}"),
         fix: String::from("build with the feature `uring`"),
     }
+}
+
+/// Returns the backend on which the current shard runs, or `None` in the simulator.
+pub fn io_backend() -> Option<IoBackend> {
+    dispatch!(io_backend())
 }
 
 /// Returns the current shard's stall statistics, which are always zero in the simulator.

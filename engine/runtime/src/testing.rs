@@ -4,6 +4,8 @@
 use std::future::Future;
 use std::path::PathBuf;
 
+use crate::contract::{IoBackend, LaunchOptions};
+
 /// Declares a test that runs on every backend that is enabled in the calling crate.
 ///
 /// The body is a non-capturing closure that takes the path of an empty directory and returns a
@@ -75,7 +77,17 @@ where
     }
 }
 
-/// Runs a test body on one io_uring shard.
+/// Returns the options for one shard on the backend that `RIVERRUN_IO_BACKEND` names, as it does for
+/// a node. The default is io_uring without a fallback, so that a refusal cannot go unnoticed.
+pub fn launch_options() -> LaunchOptions {
+    let name = std::env::var("RIVERRUN_IO_BACKEND").unwrap_or_else(|_| "uring".to_owned());
+    LaunchOptions {
+        io_backend: IoBackend::from_name(&name),
+        ..LaunchOptions::default()
+    }
+}
+
+/// Runs a test body on one shard of the real kernel, with [`launch_options`].
 ///
 /// Panics if the body panics or the shard cannot start.
 #[cfg(feature = "uring")]
@@ -90,6 +102,6 @@ where
         .expect("a temporary directory can be created");
     let path = dir.path().to_owned();
     let main = move |_mesh: crate::Mesh<(), ()>| body(path.clone());
-    let ended = crate::launch(&crate::LaunchOptions::default(), main);
+    let ended = crate::launch(&launch_options(), main);
     ended.expect("the shard runs the test to completion");
 }

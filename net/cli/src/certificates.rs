@@ -5,9 +5,6 @@ use broker::security::{Certificates, ListenerTls};
 use runtime::{Check, Outcome};
 use tls::{ServerTls, format_time};
 
-/// The name of the checks whose results are warnings.
-pub(crate) const EXPIRY: &str = "certificate expiry";
-
 const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// Checks every port that uses TLS.
@@ -101,7 +98,7 @@ fn expiring(listener: &ListenerTls) -> Vec<Check> {
     let warning = |it: &tls::Certificate| {
         let (name, subject, time) = (&listener.name, &it.subject, format_time(it.not_after));
         let detail = format!("listener {name}: the certificate of {subject:?} expires at {time}");
-        Check::new(EXPIRY, Outcome::ok(detail))
+        Check::new("certificate expiry", Outcome::warning(detail))
     };
     soon.map(warning).collect()
 }

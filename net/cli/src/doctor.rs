@@ -22,12 +22,12 @@ use types::{BLOCK_SIZE, ByteCount, NodeId};
 use wire::cluster::calls::NodeStatus;
 
 use crate::args::OutputFormat;
-use crate::certificates::{EXPIRY, check_certificates};
+use crate::certificates::check_certificates;
 use crate::config::load;
 use crate::failure::{Failure, OutputError};
 use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
-use crate::secret_files::{self, PERMISSIONS};
+use crate::secret_files;
 use crate::shard::on_shard;
 
 /// Arguments of `riverrun doctor`.
@@ -48,9 +48,6 @@ pub(crate) struct Doctor {
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: OutputFormat,
 }
-
-/// The name of the check whose result is a warning.
-const DISCARD: &str = "mount options";
 
 /// The number of samples per measurement.
 const SAMPLES: usize = 500;
@@ -102,7 +99,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
         config.data_dirs.clone_from(&command.data);
         config
     };
-    let mut checks = runtime::preflight();
+    let mut checks = runtime::preflight(config.io_backend);
     checks.push(check_open_files(&config)?);
     let can_start = checks.iter().all(Check::is_ok);
     checks.extend(check_certificates(&config));
@@ -130,7 +127,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
         checks.extend(check_nodes(&config)?);
     }
     let measured = if can_start {
-        measure(&usable).unwrap_or_else(|error| {
+        measure(&config, &usable).unwrap_or_else(|error| {
             checks.push(measurement_failed(error.as_ref()));
             Vec::new()
         })
@@ -165,11 +162,7 @@ fn check_discard(path: &Path) -> Option<Check> {
          with nodiscard and run fstrim weekly",
         point.display()
     );
-    Some(Check::new(DISCARD, Outcome::ok(detail)))
-}
-
-fn is_warning(check: &Check) -> bool {
-    [DISCARD, EXPIRY, PERMISSIONS].contains(&check.name)
+    Some(Check::new("mount options", Outcome::warning(detail)))
 }
 
 fn create_failed(path: &Path, error: &io::Error) -> Check {
@@ -210,9 +203,9 @@ fn failed(name: &'static str, what: String, fix: &str) -> Check {
     Check::new(name, Outcome::failed(what, fix))
 }
 
-fn measure(directories: &[PathBuf]) -> Result<Vec<Measurement>, Failure> {
+fn measure(config: &NodeConfig, directories: &[PathBuf]) -> Result<Vec<Measurement>, Failure> {
     let directories = directories.to_vec();
-    Ok(on_shard(async move || {
+    Ok(on_shard(config.io_backend, async move || {
         measure_on_shard(&directories).await
     })??)
 }
@@ -297,8 +290,10 @@ fn print_table(
     for check in checks {
         match &check.outcome {
             Outcome::Ok { detail } => {
-                let verdict = if is_warning(check) { "warning" } else { "ok" };
-                stdout.line(format_args!("{verdict:<8}{:<28}{detail}", check.name))?;
+                stdout.line(format_args!("ok      {:<28}{detail}", check.name))?;
+            }
+            Outcome::Warning { detail } => {
+                stdout.line(format_args!("warning {:<28}{detail}", check.name))?;
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
                 stdout.line(format_args!("FAILED  {:<28}{what}", check.name))?;
@@ -321,8 +316,8 @@ fn to_json(checks: &[Check], measured: &[Measurement]) -> serde_json::Value {
     let checks: Vec<_> = checks
         .iter()
         .map(|check| match &check.outcome {
-            Outcome::Ok { detail } => {
-                let (name, warning) = (check.name, is_warning(check));
+            Outcome::Ok { detail } | Outcome::Warning { detail } => {
+                let (name, warning) = (check.name, matches!(check.outcome, Outcome::Warning { .. }));
                 serde_json::json!({ "name": name, "ok": true, "warning": warning, "detail": detail })
             }
             Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
@@ -351,7 +346,7 @@ fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
     };
     let (settings, own) = (Arc::new(settings), config.node_id);
     let query = async move || query_voters(Arc::clone(&settings), own).await;
-    Ok(on_shard(query)?)
+    Ok(on_shard(config.io_backend, query)?)
 }
 
 async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {

@@ -37,7 +37,9 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
         )
         .into());
     }
-    let node = on_shard(async move || recover_quorum(&config).await)??;
+    let node = on_shard(config.io_backend, async move || {
+        recover_quorum(&config).await
+    })??;
     Ok(print(format!(
         "node {node} is now the only voter of the controller quorum; start it first, then the others\n"
     ))?)

@@ -8,9 +8,6 @@ use std::path::Path;
 use broker::config::NodeConfig;
 use runtime::{Check, Outcome};
 
-/// The name of the checks of `riverrun doctor`, whose results are warnings.
-pub(crate) const PERMISSIONS: &str = "file permissions";
-
 /// The permission bit that lets users other than the owner and the group read a file.
 const OTHERS_READ: u32 = 0o004;
 
@@ -23,7 +20,7 @@ pub(crate) fn warn(config: &NodeConfig) {
 
 /// Returns a check for each such file. A node runs with them, so none fails.
 pub(crate) fn checks(config: &NodeConfig) -> impl Iterator<Item = Check> {
-    warnings(config).map(|detail| Check::new(PERMISSIONS, Outcome::ok(detail)))
+    warnings(config).map(|detail| Check::new("file permissions", Outcome::warning(detail)))
 }
 
 fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {

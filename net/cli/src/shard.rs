@@ -2,14 +2,19 @@
 
 use std::sync::mpsc;
 
-use runtime::{LaunchError, LaunchOptions, Mesh};
+use runtime::{IoBackend, LaunchError, LaunchOptions, Mesh};
 
 /// Runs `work` on a shard of its own, and waits for the result.
 pub(crate) fn on_shard<T: Send + 'static>(
+    io_backend: Option<IoBackend>,
     work: impl AsyncFn() -> T + Clone + Send + 'static,
 ) -> Result<T, LaunchError> {
     let (sender, result) = mpsc::channel();
-    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
+    let options = LaunchOptions {
+        io_backend,
+        ..LaunchOptions::default()
+    };
+    runtime::launch(&options, move |_: Mesh<(), ()>| {
         let (sender, work) = (sender.clone(), work.clone());
         async move { sender.send(work().await).expect("the caller is waiting") }
     })?;

@@ -461,5 +461,5 @@ fn nodes_connect_while_the_thread_for_client_handshakes_does_not_run() {
         assert_eq!(connected.unwrap().peer, node(2, 7));
         assert_eq!(admitted.unwrap().peer, node(1, 7));
     };
-    runtime::launch(&runtime::LaunchOptions::default(), test).unwrap();
+    runtime::launch(&runtime::testing::launch_options(), test).unwrap();
 }

@@ -11,7 +11,7 @@ use super::disk::DiskImage;
 use super::executor::HostId;
 use super::faults::DiskPlan;
 use super::world::Host;
-use crate::contract::{Signal, Stalls};
+use crate::contract::{IoBackend, Signal, Stalls};
 use crate::descriptors::Shortages;
 
 /// A kind of crash.
@@ -166,4 +166,9 @@ pub(crate) fn shortages() -> Rc<Shortages> {
 /// A simulated shard never stalls, because its polls take almost no virtual time.
 pub(crate) fn stalls() -> Stalls {
     Stalls::default()
+}
+
+/// A simulated shard uses neither io_uring nor threads.
+pub(crate) fn io_backend() -> Option<IoBackend> {
+    None
 }

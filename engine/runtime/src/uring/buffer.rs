@@ -1,5 +1,5 @@
-//! Aligned buffers. Write buffers come from the shard's arena, falling back to glommio's allocator.
-//! Read buffers always come from glommio.
+//! Aligned buffers. Write buffers come from the shard's arena, falling back to the heap. Read buffers
+//! always come from the heap, which is glommio's pool if the shard has rings.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -7,6 +7,7 @@ use std::rc::Rc;
 use glommio::io::DmaBuffer;
 
 use super::arena::{Arena, Block};
+use crate::contract::IoBackend;
 
 /// An exclusively owned, block-aligned buffer.
 pub(crate) enum AlignedBuffer {
@@ -16,14 +17,22 @@ pub(crate) enum AlignedBuffer {
 
 impl AlignedBuffer {
     /// Allocates a buffer with stale content, from the arena if possible.
-    pub(super) fn take(arena: &Rc<Arena>, len: usize) -> Self {
+    pub(super) fn take(arena: &Rc<Arena>, len: usize, backend: IoBackend) -> Self {
         let block = arena.take(len);
-        block.map_or_else(|| Self::from_heap(len), Self::Arena)
+        block.map_or_else(|| Self::from_heap(len, backend), Self::Arena)
     }
 
     /// Allocates a buffer outside the arena.
-    pub(super) fn from_heap(len: usize) -> Self {
-        Self::Heap(glommio::allocate_dma_buffer(len))
+    pub(super) fn from_heap(len: usize, backend: IoBackend) -> Self {
+        Self::Heap(match backend {
+            IoBackend::Uring => glommio::allocate_dma_buffer(len),
+            IoBackend::Threads => {
+                // This function needs no executor, but panics for an empty buffer.
+                let mut buffer = glommio::allocate_dma_buffer_global(len.max(1));
+                buffer.trim_to_size(len);
+                buffer
+            }
+        })
     }
 
     pub(crate) fn as_slice(&self) -> &[u8] {

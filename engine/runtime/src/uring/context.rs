@@ -11,13 +11,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use glommio::TaskQueueHandle;
 use types::Monotonic;
 
 use super::arena::Arena;
 use super::buffer::AlignedBuffer;
 use super::cold_limits::ColdLimits;
-use super::disk::DiskRing;
+use super::disk::Disk;
+use super::executor::{QUEUES, TaskQueue};
 use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
 use super::poller::{Poller, Registration};
@@ -27,24 +27,28 @@ use super::sys;
 use super::timers::Timers;
 use super::turn::Turn;
 use super::watchdog::Heartbeat;
-use crate::contract::{Queue, Signal, Stalls};
+use crate::contract::{IoBackend, Queue, Signal, Stalls};
 use crate::descriptors::Shortages;
 
 /// The components of one shard, which live as long as its thread.
 pub(super) struct ShardContext {
-    /// The task queues, in the order of the [`Queue`] variants.
-    pub(super) queues: [TaskQueueHandle; 3],
+    pub(super) backend: IoBackend,
+    /// The task queues in the order of the [`Queue`] variants, and that of the main task.
+    pub(super) queues: [TaskQueue; QUEUES],
     pub(super) turn: Rc<Turn>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) io_polls: Rc<IoPolls>,
     pub(super) pump: Rc<PumpWaker>,
     pub(super) poller: Rc<Poller>,
-    pub(super) disk: Rc<DiskRing>,
+    pub(super) disk: Rc<Disk>,
     pub(super) files: Rc<FileThreads>,
     /// Memory for write buffers.
     pub(super) arena: Rc<Arena>,
     pub(super) timers: Rc<Timers>,
-    pub(super) reactor: Rc<Reactor>,
+    /// `None` without io_uring.
+    pub(super) reactor: Option<Rc<Reactor>>,
+    /// The threads for computations, which only start without io_uring.
+    pub(super) offload: Arc<Pool>,
     /// Only shard 0 receives signals.
     pub(super) signals: Option<Rc<Signals>>,
     pub(super) cold: ColdLimits,
@@ -64,8 +68,8 @@ impl ShardContext {
         assert!(fresh, "the thread already has a shard context");
     }
 
-    pub(super) fn queue(&self, queue: Queue) -> TaskQueueHandle {
-        let [latency, throughput, background] = self.queues;
+    pub(super) fn queue(&self, queue: Queue) -> TaskQueue {
+        let [latency, throughput, background, _] = self.queues;
         match queue {
             Queue::Latency => latency,
             Queue::Throughput => throughput,
@@ -129,6 +133,14 @@ pub(crate) fn busy_time() -> Duration {
     with(|context| context.turn.busy_time())
 }
 
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the simulator has no such backend"
+)]
+pub(crate) fn io_backend() -> Option<IoBackend> {
+    Some(with(|context| context.backend))
+}
+
 pub(crate) fn stalls() -> Stalls {
     with(|context| context.heartbeat.stalls())
 }
@@ -139,7 +151,7 @@ pub(crate) fn shortages() -> Rc<Shortages> {
 
 /// Allocates a write buffer with stale content.
 pub(crate) fn take_buffer(len: usize) -> AlignedBuffer {
-    with(|context| AlignedBuffer::take(&context.arena, len))
+    with(|context| AlignedBuffer::take(&context.arena, len, context.backend))
 }
 
 /// Waits for the next signal. Never completes on shards other than 0.

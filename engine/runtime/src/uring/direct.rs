@@ -1,4 +1,4 @@
-//! A file opened for direct I/O through the shard's own ring.
+//! A file opened for direct I/O through the shard's own ring or disk threads.
 //!
 //! glommio's `DmaFile` is unsuitable. Opening one reads the queue of device MAJOR:0 in sysfs and
 //! panics if that is a partition. Its `pre_allocate` always starts at byte 0, and XFS then needs
@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::rc::Rc;
@@ -15,12 +15,13 @@ use std::sync::Arc;
 use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
+use super::context;
 use super::descriptor::Descriptor;
-use super::disk::DiskRing;
-use super::{context, sys};
+use super::disk::Disk;
 use crate::gather::WriteBuffer;
 
-/// An `O_DIRECT` descriptor. Clones share it.
+/// An `O_DIRECT` descriptor, or a buffered one if the file system has no direct I/O. Clones share
+/// it.
 #[derive(Clone)]
 pub(super) struct DirectFile(Arc<Descriptor>);
 
@@ -29,16 +30,9 @@ impl DirectFile {
     /// unlinked. This does not block on the disk, because the inode is already in memory.
     pub(super) fn open(file: &Descriptor, writable: bool, flags: libc::c_int) -> io::Result<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        // Before Linux 6.6, tmpfs rejects `O_DIRECT`. The flag makes no difference there, because
-        // tmpfs has no disk.
-        let direct = if sys::is_on_tmpfs(file.as_fd())? {
-            0
-        } else {
-            libc::O_DIRECT
-        };
         let mut options = fs::OpenOptions::new();
         options.read(true).write(writable);
-        let opened = options.custom_flags(flags | direct).open(path)?;
+        let (opened, _) = open_direct(&mut options, flags, Path::new(&path))?;
         let pool = Arc::clone(file.pool());
         Ok(Self(Arc::new(Descriptor::new(opened, pool, writable))))
     }
@@ -53,8 +47,8 @@ impl DirectFile {
             .map(block_ceil)
             .ok_or(io::ErrorKind::InvalidInput)?;
         let size = usize::try_from(end).map_err(io::Error::other)?;
-        let buffer = AlignedBuffer::from_heap(size);
-        let (blocks, filled) = disk_ring().read(&self.0, buffer, start).await?;
+        let buffer = context::with(|context| AlignedBuffer::from_heap(size, context.backend));
+        let (blocks, filled) = shard_disk().read(&self.0, buffer, start).await?;
         Ok(ReadBuffer::trimmed(blocks, filled, skip, len))
     }
 
@@ -66,7 +60,7 @@ impl DirectFile {
         from: usize,
         position: u64,
     ) -> (WriteBuffer, io::Result<usize>) {
-        disk_ring().write(&self.0, buffer, from, position).await
+        shard_disk().write(&self.0, buffer, from, position).await
     }
 
     /// Returns the data directory that contains the file, if any.
@@ -75,12 +69,12 @@ impl DirectFile {
     }
 
     pub(super) async fn sync_data(&self) -> io::Result<()> {
-        disk_ring().sync_data(&self.0).await
+        shard_disk().sync_data(&self.0).await
     }
 
     /// Allocates space for a range and extends the file to cover it.
     pub(super) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        disk_ring().allocate(&self.0, position, len).await
+        shard_disk().allocate(&self.0, position, len).await
     }
 
     pub(super) fn into_descriptor(self) -> Arc<Descriptor> {
@@ -93,6 +87,21 @@ impl DirectFile {
     }
 }
 
-pub(super) fn disk_ring() -> Rc<DiskRing> {
+/// Opens a file with `O_DIRECT` if its file system accepts that, and returns whether it did. Syncs
+/// make buffered writes just as durable.
+pub(super) fn open_direct(
+    options: &mut fs::OpenOptions,
+    flags: libc::c_int,
+    path: &Path,
+) -> io::Result<(fs::File, bool)> {
+    match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) => {
+            Ok((options.custom_flags(flags).open(path)?, false))
+        }
+        opened => Ok((opened?, true)),
+    }
+}
+
+pub(super) fn shard_disk() -> Rc<Disk> {
     context::with(|context| Rc::clone(&context.disk))
 }

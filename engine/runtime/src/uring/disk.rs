@@ -1,63 +1,45 @@
-//! Reads, writes and syncs through a per-shard io_uring, separate from glommio's.
-//!
-//! A wake-up through glommio's rings takes 45 us: eleven system calls, a memory barrier on every
-//! core, and an interrupt. Completions on this ring are signalled through the shard's epoll
-//! instance, alongside its sockets, and take three calls (submit, sleep, collect).
+//! A shard's reads, writes and syncs in flight, which its ring or its disk threads carry out.
 
 #![expect(
     unsafe_code,
-    reason = "io_uring accesses buffers whose lifetime this module guarantees"
+    reason = "the kernel accesses buffers whose lifetime this module guarantees"
 )]
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use io_uring::squeue::{Entry, Flags};
-use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{IoUring, opcode};
 use slab::Slab;
 use types::ByteCount;
 
 use super::buffer::AlignedBuffer;
 use super::descriptor::Descriptor;
-use super::sys;
+use super::disk_call::Call;
+use super::disk_ring::DiskRing;
+use super::disk_threads::DiskThreads;
 use crate::gather::WriteBuffer;
 use crate::waiters::store_waker;
-
-/// The size of the submission queue.
-const ENTRIES: u32 = 256;
-
-/// The limits on bounded and unbounded io_uring workers, per shard and data directory. The kernel's
-/// default allows only two concurrent syncs. With 64, a test with 1,024 files reached 48,000 syncs
-/// per second instead of 19,000.
-pub(super) const RING_WORKERS_MAX: [u32; 2] = [64, 64];
 
 /// The number of slices that one vectored write accepts, `IOV_MAX`. A buffer with more results in a
 /// short write, which the caller continues.
 const SLICES_MAX: usize = 1024;
 
-/// `IORING_ENTER_GETEVENTS`, which posts deferred completions. See io_uring_enter(2).
-const GET_EVENTS: u32 = 1;
-
-/// The ring and its in-flight operations.
-pub(super) struct DiskRing {
-    ring: RefCell<IoUring>,
-    /// An eventfd that signals completions. The ring's own descriptor only becomes readable for
-    /// completions that have already been posted.
-    eventfd: OwnedFd,
+/// The shard's disk operations.
+pub(super) struct Disk {
+    pub(super) driver: Driver,
     operations: RefCell<Operations>,
-    /// The flags of every entry.
-    flags: Cell<Flags>,
-    /// The number of submissions to skip, as if the kernel had refused them.
-    #[cfg(test)]
-    pub(super) refusals: Cell<u32>,
+    is_offloading: Cell<bool>,
+}
+
+/// What carries out the operations.
+pub(super) enum Driver {
+    Ring(Box<DiskRing>),
+    Threads(DiskThreads),
 }
 
 /// The operations in flight.
@@ -66,8 +48,6 @@ pub(super) struct DiskRing {
 #[derive(Default)]
 struct Operations {
     slots: Slab<Slot>,
-    /// Entries that did not fit in the submission queue yet, in order.
-    unsubmitted: VecDeque<Entry>,
     in_flight: usize,
 }
 
@@ -90,57 +70,45 @@ enum State {
     Waiting(Option<Waker>),
     /// The future was dropped, but the completion is still outstanding.
     Abandoned,
-    Done(i32),
+    /// The result is `None` once the future has taken it.
+    Done(Option<io::Result<usize>>),
 }
 
-impl DiskRing {
-    /// Creates a ring that only the current thread may use.
-    pub(super) fn new() -> io::Result<Self> {
-        // On Linux 6.1 and later, defer completions until this thread collects them, which avoids
-        // interrupts. Fall back to a plain ring on older kernels.
-        let deferred = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_taskrun_flag()
-            .build(ENTRIES);
-        let ring = deferred.or_else(|_| IoUring::new(ENTRIES))?;
-        let eventfd = sys::event_fd(0, libc::EFD_NONBLOCK)?;
-        ring.submitter().register_eventfd(eventfd.as_raw_fd())?;
-        Ok(Self {
-            ring: RefCell::new(ring),
-            eventfd,
+impl Disk {
+    pub(super) fn new(driver: Driver) -> Self {
+        Self {
+            driver,
             operations: RefCell::default(),
-            flags: Cell::new(Flags::empty()),
-            #[cfg(test)]
-            refusals: Cell::new(0),
-        })
+            is_offloading: Cell::new(false),
+        }
     }
 
     /// Returns the eventfd to register with epoll for completion notifications.
     pub(super) fn eventfd(&self) -> BorrowedFd<'_> {
-        self.eventfd.as_fd()
+        match &self.driver {
+            Driver::Ring(ring) => ring.eventfd(),
+            Driver::Threads(threads) => threads.eventfd(),
+        }
     }
 
-    /// Makes kernel workers start all operations. The kernel otherwise starts them on the
-    /// submitting thread, where ext4 can wait for its journal to update the modification time.
+    /// Keeps all operations off the shard's thread. Cached writes otherwise run there, and a ring
+    /// starts its operations there, so that ext4 can wait for its journal to update the
+    /// modification time.
     pub(super) fn offload(&self) {
-        self.flags.set(Flags::ASYNC);
+        self.is_offloading.set(true);
     }
 
     pub(super) fn is_offloading(&self) -> bool {
-        self.flags.get().contains(Flags::ASYNC)
+        self.is_offloading.get()
     }
 
-    /// Keeps a hung directory from stopping the operations of the others. Each directory adds to
-    /// the limit on kernel workers.
+    /// Keeps a hung directory from stopping the operations of the others.
     pub(super) fn isolate(&self, directories: usize) {
         if directories > 1 {
             self.offload();
         }
-        let factor = u32::try_from(directories).unwrap_or(1);
-        let limits = RING_WORKERS_MAX.map(|limit| limit.saturating_mul(factor));
-        if let Err(error) = sys::ring_workers_max(self.ring.borrow().as_raw_fd(), limits) {
-            tracing::debug!(%error, "the kernel's io_uring worker limit could not be set");
+        if let Driver::Ring(ring) = &self.driver {
+            ring.allow_workers(directories);
         }
     }
 
@@ -152,11 +120,12 @@ impl DiskRing {
         position: u64,
     ) -> io::Result<(AlignedBuffer, usize)> {
         let bytes = buffer.as_mut_slice();
-        let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        let entry = opcode::Read::new(Fd(file.as_raw_fd()), bytes.as_mut_ptr(), len)
-            .offset(position)
-            .build();
-        match self.run(file, Some(Buffer::Read(buffer)), &entry).await {
+        let call = Call::Read {
+            len: u32::try_from(bytes.len()).map_err(io::Error::other)?,
+            buffer: bytes.as_mut_ptr(),
+            position,
+        };
+        match self.run(file, Some(Buffer::Read(buffer)), call).await {
             (count, Some(Buffer::Read(buffer))) => Ok((buffer, count?)),
             _ => unreachable!("a read returns its buffer"),
         }
@@ -172,25 +141,19 @@ impl DiskRing {
         position: u64,
     ) -> (WriteBuffer, io::Result<usize>) {
         let slices = slices_of(&buffer, from);
-        let count = u32::try_from(slices.len()).expect("the slices are limited");
-        let entry = opcode::Writev::new(Fd(file.as_raw_fd()), slices.as_ptr(), count)
-            .offset(position + ByteCount::from(from).0)
-            .build();
+        let call = write_call(&slices, from, position);
         let buffer = Buffer::Write {
             buffer,
             _slices: slices,
         };
-        match self.run(file, Some(buffer), &entry).await {
+        match self.run(file, Some(buffer), call).await {
             (count, Some(Buffer::Write { buffer, .. })) => (buffer, count),
             _ => unreachable!("a write returns its buffer"),
         }
     }
 
     pub(super) async fn sync_data(self: Rc<Self>, file: &Arc<Descriptor>) -> io::Result<()> {
-        let entry = opcode::Fsync::new(Fd(file.as_raw_fd()))
-            .flags(FsyncFlags::DATASYNC)
-            .build();
-        self.run(file, None, &entry).await.0.map(drop)
+        self.run(file, None, Call::SyncData).await.0.map(drop)
     }
 
     /// Allocates space for a range and extends the file to cover it.
@@ -200,116 +163,72 @@ impl DiskRing {
         position: u64,
         len: u64,
     ) -> io::Result<()> {
-        let entry = opcode::Fallocate::new(Fd(file.as_raw_fd()), len)
-            .offset(position)
-            .build();
-        self.run(file, None, &entry).await.0.map(drop)
+        let call = Call::Allocate { position, len };
+        self.run(file, None, call).await.0.map(drop)
     }
 
+    /// Starts a call that only points into `buffer`.
     fn run(
         self: Rc<Self>,
         file: &Arc<Descriptor>,
         buffer: Option<Buffer>,
-        entry: &Entry,
+        call: Call,
     ) -> Operation {
-        let key = self.begin(file, buffer, entry);
-        Operation { ring: self, key }
-    }
-
-    fn begin(&self, file: &Arc<Descriptor>, buffer: Option<Buffer>, entry: &Entry) -> usize {
         let slot = Slot {
             state: State::Waiting(None),
             _file: Arc::clone(file),
             buffer,
         };
         let key = {
-            let operations = &mut *self.operations.borrow_mut();
-            let key = operations.slots.insert(slot);
-            let user_data = u64::try_from(key).expect("usize fits in u64");
-            operations
-                .unsubmitted
-                .push_back(entry.clone().flags(self.flags.get()).user_data(user_data));
+            let mut operations = self.operations.borrow_mut();
             operations.in_flight += 1;
-            key
+            operations.slots.insert(slot)
         };
-        self.submit();
-        key
+        match &self.driver {
+            Driver::Ring(ring) => {
+                let entry = call.entry(file.as_raw_fd());
+                // SAFETY: the slot keeps the buffer and the file until completion (invariant 1).
+                unsafe { ring.begin(key, entry, self.is_offloading()) };
+            }
+            // SAFETY: as above, and nothing accesses the buffer in a slot.
+            Driver::Threads(threads) => unsafe { threads.begin(key, file, call) },
+        }
+        Operation { disk: self, key }
     }
 
-    /// Submits as many entries as the kernel accepts. The rest are retried by the next `collect`.
-    fn submit(&self) {
-        #[cfg(test)]
-        if self.refusals.replace(self.refusals.get().saturating_sub(1)) > 0 {
-            return;
-        }
-        let unsubmitted = &mut self.operations.borrow_mut().unsubmitted;
-        let mut ring = self.ring.borrow_mut();
-        while let Some(entry) = unsubmitted.pop_front() {
-            // SAFETY: the entry's slot keeps its buffer and file alive until completion (invariant
-            // 1).
-            let pushed = unsafe { ring.submission().push(&entry) };
-            if pushed.is_err() {
-                unsubmitted.push_front(entry);
-                break;
-            }
-        }
-        while !ring.submission().is_empty() {
-            match ring.submit() {
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The kernel is out of memory, or the completion queue must be drained first.
-                Err(error) => {
-                    tracing::debug!(%error, "the disk ring accepts no operations at the moment");
-                    break;
-                }
-            }
-        }
-    }
-
-    /// Returns whether the kernel has yet to accept entries. No event tells when it can.
+    /// Returns whether the kernel has yet to accept operations. No event tells when it can.
     pub(super) fn is_behind(&self) -> bool {
-        !self.operations.borrow().unsubmitted.is_empty()
-            || !self.ring.borrow_mut().submission().is_empty()
+        matches!(&self.driver, Driver::Ring(ring) if ring.is_behind())
     }
 
     /// Reaps completions, wakes their tasks, and returns the number of completions.
     pub(super) fn collect(&self) -> usize {
-        if self.operations.borrow().in_flight == 0 {
-            return 0;
-        }
-        if self.is_behind() {
-            self.submit();
-        }
-        let mut ring = self.ring.borrow_mut();
-        if ring.submission().taskrun() || ring.submission().cq_overflow() {
-            // SAFETY: no argument pointer is passed.
-            let posted = unsafe { ring.submitter().enter::<()>(0, 0, GET_EVENTS, None) };
-            if let Err(error) = posted {
-                tracing::debug!(%error, "completions are delayed");
+        let mut operations = self.operations.borrow_mut();
+        let before = operations.in_flight;
+        if before > 0 {
+            let finish = |key, result| operations.finish(key, result);
+            match &self.driver {
+                Driver::Ring(ring) => ring.collect(finish),
+                Driver::Threads(threads) => threads.collect(finish),
             }
         }
-        let mut operations = self.operations.borrow_mut();
-        let mut done = 0;
-        for completion in ring.completion() {
-            operations.finish(completion.user_data(), completion.result());
-            done += 1;
-        }
-        done
+        before - operations.in_flight
     }
 
     /// Blocks until no operation is in flight, so that buffers can be freed when the thread exits.
     pub(super) fn drain(&self) {
-        while self.operations.borrow().in_flight > 0 {
-            self.submit();
-            if let Err(error) = self.ring.borrow().submit_and_wait(1) {
-                tracing::debug!(%error, "waiting for the last operations");
+        let mut operations = self.operations.borrow_mut();
+        while operations.in_flight > 0 {
+            let finish = |key, result| operations.finish(key, result);
+            match &self.driver {
+                Driver::Ring(ring) => ring.wait(finish),
+                Driver::Threads(threads) => threads.wait(finish),
             }
-            self.collect();
         }
     }
 }
 
-impl Drop for DiskRing {
+impl Drop for Disk {
     /// Waits for in-flight operations, because the kernel may still access the buffers that are
     /// about to be freed.
     fn drop(&mut self) {
@@ -317,7 +236,7 @@ impl Drop for DiskRing {
     }
 }
 
-/// Like [`DiskRing::write`], but blocks the thread.
+/// Like [`Disk::write`], but blocks the thread.
 pub(super) fn write_now(
     file: &Descriptor,
     buffer: &WriteBuffer,
@@ -325,12 +244,16 @@ pub(super) fn write_now(
     position: u64,
 ) -> io::Result<usize> {
     let slices = slices_of(buffer, from);
-    let count = libc::c_int::try_from(slices.len()).expect("the slices are limited");
-    let position = position + ByteCount::from(from).0;
-    let position = libc::off_t::try_from(position).map_err(io::Error::other)?;
-    // SAFETY: the slices point into the buffer, which outlives the call.
-    let written = unsafe { libc::pwritev(file.as_raw_fd(), slices.as_ptr(), count, position) };
-    usize::try_from(written).map_err(|_| io::Error::last_os_error())
+    // SAFETY: the slices point into the buffer, and both outlive the call.
+    unsafe { write_call(&slices, from, position).run(file.as_raw_fd()) }
+}
+
+fn write_call(slices: &[libc::iovec], from: usize, position: u64) -> Call {
+    Call::Write {
+        slices: slices.as_ptr(),
+        count: u16::try_from(slices.len()).expect("the slices are limited"),
+        position: position + ByteCount::from(from).0,
+    }
 }
 
 /// Describes a buffer from index `from` on. Moving the buffer does not move that memory.
@@ -343,14 +266,13 @@ fn slices_of(buffer: &WriteBuffer, from: usize) -> Vec<libc::iovec> {
 }
 
 impl Operations {
-    fn finish(&mut self, user_data: u64, result: i32) {
+    fn finish(&mut self, key: usize, result: io::Result<usize>) {
         self.in_flight -= 1;
-        let key = usize::try_from(user_data).expect("the user data is a key from `begin`");
         let slot = self
             .slots
             .get_mut(key)
             .expect("an operation keeps its slot until it completes");
-        match std::mem::replace(&mut slot.state, State::Done(result)) {
+        match std::mem::replace(&mut slot.state, State::Done(Some(result))) {
             State::Waiting(waker) => {
                 if let Some(waker) = waker {
                     waker.wake();
@@ -364,7 +286,7 @@ impl Operations {
 
 /// A future for an operation's result and buffer. Dropping it does not cancel the operation.
 struct Operation {
-    ring: Rc<DiskRing>,
+    disk: Rc<Disk>,
     key: usize,
 }
 
@@ -372,7 +294,7 @@ impl Future for Operation {
     type Output = (io::Result<usize>, Option<Buffer>);
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut operations = self.ring.operations.borrow_mut();
+        let mut operations = self.disk.operations.borrow_mut();
         let slot = operations.slots.get_mut(self.key);
         let slot = slot.expect("an operation has its slot");
         match &mut slot.state {
@@ -381,8 +303,7 @@ impl Future for Operation {
                 Poll::Pending
             }
             State::Done(result) => {
-                let result =
-                    usize::try_from(*result).map_err(|_| io::Error::from_raw_os_error(-*result));
+                let result = result.take().expect("a finished future is not polled");
                 Poll::Ready((result, slot.buffer.take()))
             }
             State::Abandoned => unreachable!("an abandoned operation is never polled"),
@@ -392,7 +313,7 @@ impl Future for Operation {
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        let mut operations = self.ring.operations.borrow_mut();
+        let mut operations = self.disk.operations.borrow_mut();
         let slot = operations.slots.get_mut(self.key);
         let Some(slot) = slot else { return };
         match &slot.state {

@@ -14,7 +14,7 @@ use types::ByteCount;
 
 use super::buffer::ReadBuffer;
 use super::descriptor::Descriptor;
-use super::direct::{DirectFile, disk_ring};
+use super::direct::{DirectFile, shard_disk};
 use super::disk;
 use super::file_threads::{LongJob, Pool};
 use super::filling::Filling;
@@ -122,9 +122,9 @@ impl File {
     /// Writes to the page cache.
     ///
     /// This is normally only a memory copy, because whole blocks need no read from disk and the
-    /// journal limits the amount of dirty data. It runs on the shard's thread, since io_uring would
-    /// hand it to a kernel thread. But it can block if the disk hangs, so a shard that must keep
-    /// running then pays that cost.
+    /// journal limits the amount of dirty data. It runs on the shard's thread, to save the switch to
+    /// another. But it can block if the disk hangs, so a shard that must keep running then pays
+    /// that cost.
     async fn write_cached(
         &self,
         buffer: WriteBuffer,
@@ -135,8 +135,8 @@ impl File {
             Ok(cached) => cached,
             Err(error) => return (buffer, Err(error)),
         };
-        if disk_ring().is_offloading() {
-            return disk_ring().write(cached, buffer, from, position).await;
+        if shard_disk().is_offloading() {
+            return shard_disk().write(cached, buffer, from, position).await;
         }
         let count = disk::write_now(cached, &buffer, from, position);
         (buffer, count)

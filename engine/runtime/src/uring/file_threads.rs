@@ -28,8 +28,11 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The threads that one shard has for one directory.
+/// The threads that one shard has for one directory and one kind of work.
 pub(super) struct Pool {
+    /// The name of the threads.
+    name: &'static str,
+    threads_max: usize,
     /// `None` for the pool that serves all other paths.
     directory: Option<PathBuf>,
     state: Mutex<PoolState>,
@@ -86,7 +89,7 @@ impl FileThreads {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             directories: RefCell::default(),
-            others: Pool::new(None),
+            others: Pool::new("files", None, THREADS_MAX),
             waiting: RefCell::default(),
             next_number: Cell::new(0),
             finished: Arc::new(Finished {
@@ -106,7 +109,7 @@ impl FileThreads {
     pub(super) fn add_directory(&self, path: &Path) {
         let mut directories = self.directories.borrow_mut();
         if directories.iter().all(|it| it.directory() != Some(path)) {
-            directories.push(Pool::new(Some(path.to_owned())));
+            directories.push(Pool::new("files", Some(path), THREADS_MAX));
         }
     }
 
@@ -209,9 +212,15 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 impl Pool {
-    fn new(directory: Option<PathBuf>) -> Arc<Self> {
+    pub(super) fn new(
+        name: &'static str,
+        directory: Option<&Path>,
+        threads_max: usize,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            directory,
+            name,
+            threads_max,
+            directory: directory.map(Path::to_owned),
             state: Mutex::default(),
             has_job: Condvar::new(),
             has_long_job: AtomicBool::new(false),
@@ -230,9 +239,9 @@ impl Pool {
     /// Queues a job. If the pool has no thread and cannot start one, the caller runs it.
     fn submit(self: &Arc<Self>, caller: Option<Caller>, job: Job) {
         let mut state = lock(&self.state);
-        if state.jobs.len() >= state.idle && state.threads < THREADS_MAX {
+        if state.jobs.len() >= state.idle && state.threads < self.threads_max {
             let pool = Arc::clone(self);
-            let builder = thread::Builder::new().name("files".to_owned());
+            let builder = thread::Builder::new().name(self.name.to_owned());
             match builder.spawn(move || pool.work()) {
                 Ok(_) => state.threads += 1,
                 Err(_) if state.threads > 0 => {}

@@ -1,18 +1,21 @@
 //! The Linux backend. It uses glommio for its executors and thread pools, and io_uring, epoll and
 //! plain system calls for I/O. Start with `shard` and `pump`.
 //!
+//! Where io_uring is not available, a plain executor (`executor`) and threads (`disk_threads`)
+//! replace glommio and the ring. Everything else is shared.
+//!
 //! This module hides the bugs and gaps of glommio 0.9 from the rest of the code base:
 //!
 //! | problem and workaround | module |
 //! |---|---|
-//! | A due preemption timer loses a wake-up, so it is set to an hour and no queue requests low latency. | `shard` |
+//! | A due preemption timer loses a wake-up, so it is set to an hour and no queue requests low latency. | `executor` |
 //! | A shard that still loses a wake-up is woken within seconds, and stalls are counted. | `watchdog` |
 //! | `yield_now` does not poll I/O, but reading an always-ready eventfd does. | `io_polls`, `reactor` |
 //! | A reactor wake-up costs 45 us, so a shard sleeps on its own epoll instance. | `pump`, `timers` |
-//! | glommio's rings cost the same for each read and write, so the shard has its own ring. | `disk` |
+//! | glommio's rings cost the same for each read and write, so the shard has its own ring. | `disk_ring` |
 //! | Writes from glommio's memory pin it page by page, so the shard uses its own huge pages. | `arena`, `pool` |
 //! | A commit round's writes queue behind reads in the disk, so cold reads are small and few. | `send_file`, `cold_limits` |
-//! | glommio panics without io_uring or enough locked memory, so both are probed first. | `preflight` |
+//! | glommio panics without io_uring or enough locked memory, so both are probed first. | `ring_probe` |
 //! | A panic in the blocking pool hangs the future and breaks the pool, so it is forwarded to the caller. | `task` |
 //! | Alignment is always 4,096 bytes regardless of the device, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
 //! | `DmaFile` panics on device 259:0 and allocates from byte 0, so it is not used. | `direct` |
@@ -22,7 +25,7 @@
 //! | sendfile blocks on a page cache miss, so it is only used for resident ranges. | `send_file` |
 //! | The kernel's read-ahead would continue on the shard, so it is confined to a helper thread. | `read_ahead` |
 //! | Inherited soft resource limits are low, so they are raised before anything is opened. | `preflight` |
-//! | The kernel's default worker limit allows only two concurrent syncs, so it is raised. | `shard` |
+//! | The kernel's default worker limit allows only two concurrent syncs, so it is raised. | `disk_ring` |
 //! | Registering for membarrier takes milliseconds once threads exist, so it is done first. | `shard` |
 //! | Shard placement respects the affinity mask and the cgroup quota. | `cpus` |
 //!
@@ -41,6 +44,10 @@ mod descriptor;
 mod dir;
 mod direct;
 mod disk;
+mod disk_call;
+mod disk_ring;
+mod disk_threads;
+mod executor;
 mod file;
 mod file_threads;
 mod filling;
@@ -55,6 +62,7 @@ mod pump_waker;
 mod reactor;
 mod read_ahead;
 mod residency;
+mod ring_probe;
 mod send_file;
 mod shard;
 mod stream;
@@ -73,13 +81,16 @@ pub(crate) use background::in_background;
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
-pub(crate) use context::{busy_time, coarse_now, next_signal, shortages, stalls, take_buffer};
+pub(crate) use context::{
+    busy_time, coarse_now, io_backend, next_signal, shortages, stalls, take_buffer,
+};
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
     isolate_directory, list_dir, lock_file, offload_disk_operations, read_file, remove_dir_all,
     remove_file, rename, sync_dir, write_file_durably,
 };
+pub(crate) use executor::Task;
 pub(crate) use file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use pool::{Lease, Pool};
@@ -87,5 +98,5 @@ pub(crate) use preflight::{direct_io, preflight, raise_limits};
 pub(crate) use shard::launch;
 pub(crate) use supervisor::Supervisor;
 pub(crate) use sys::{block_signals, register_memory_barrier};
-pub(crate) use task::{Task, offload, sleep_until, spawn, yield_if_due};
+pub(crate) use task::{offload, sleep_until, spawn, yield_if_due};
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};

@@ -33,6 +33,9 @@ pub(super) struct Poller {
     epoll: OwnedFd,
     events: RefCell<Vec<Event>>,
     sources: RefCell<Slab<Rc<Source>>>,
+    /// Set once `epoll_pwait2` has been rejected, which happens before Linux 5.11 and under seccomp
+    /// filters that do not know it.
+    lacks_pwait2: Cell<bool>,
 }
 
 /// The readiness of one socket.
@@ -65,6 +68,7 @@ impl Poller {
             epoll: sys::epoll_create()?,
             events: RefCell::new(vec![Event::default(); EVENTS_MAX]),
             sources: RefCell::default(),
+            lacks_pwait2: Cell::new(false),
         })
     }
 
@@ -84,10 +88,8 @@ impl Poller {
     /// Blocks the thread for up to `timeout`, wakes the tasks of ready descriptors, and returns the
     /// number of events. Returns `None` if a signal or one of glommio's rings interrupted the wait.
     pub(super) fn sleep(&self, timeout: Duration) -> Option<usize> {
-        let mut events = self.events.borrow_mut();
-        match sys::epoll_sleep(self.epoll.as_fd(), &mut events, timeout) {
+        match self.wait(timeout) {
             Ok(count) => {
-                drop(events);
                 self.notify(count);
                 Some(count)
             }
@@ -97,6 +99,19 @@ impl Poller {
                 None
             }
         }
+    }
+
+    fn wait(&self, timeout: Duration) -> io::Result<usize> {
+        let (epoll, mut events) = (self.epoll.as_fd(), self.events.borrow_mut());
+        if !self.lacks_pwait2.get() {
+            match sys::epoll_sleep(epoll, &mut events, timeout) {
+                Err(error) if sys::is_unsupported(&error) => self.lacks_pwait2.set(true),
+                result => return result,
+            }
+        }
+        // The timeout of `epoll_wait` is in milliseconds, which is too coarse for a commit round.
+        sys::wait_readable(epoll, timeout)?;
+        sys::epoll_collect(epoll, &mut events)
     }
 
     fn notify(&self, count: usize) {

@@ -3,121 +3,56 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-use super::sys::{self, RingProbe};
-use crate::contract::{Check, Outcome, PROBE_FILE_PREFIX, is_disk_full};
-
-/// The oldest supported kernel, which introduced `IORING_REGISTER_IOWQ_MAX_WORKERS`.
-const KERNEL_MIN: (u32, u32) = (5, 15);
-
-/// The locked memory that glommio requires for its rings.
-const LOCKED_MEMORY_MIN: ByteCount = ByteCount::kib(512);
+use super::direct::open_direct;
+use super::{ring_probe, sys};
+use crate::contract::{Check, IoBackend, Outcome, PROBE_FILE_PREFIX, is_disk_full};
 
 /// Runs every check that does not need a data directory.
-pub(crate) fn preflight() -> Vec<Check> {
+pub(crate) fn preflight(wanted: Option<IoBackend>) -> Vec<Check> {
     raise_limits();
-    vec![
-        Check::new("kernel version", kernel()),
-        Check::new("io_uring", ring(sys::probe_ring())),
-        Check::new("locked memory", locked_memory()),
-        Check::new("processors", processors()),
-    ]
+    let mut checks = vec![Check::new("kernel version", kernel())];
+    let (ring, backend) = ring(wanted);
+    checks.push(Check::new("io_uring", ring));
+    checks.push(Check::new("locked memory", locked_memory()));
+    checks.extend(backend.map(|it| Check::new("I/O backend", Outcome::ok(it.name()))));
+    checks.push(Check::new("processors", processors()));
+    checks
 }
 
-/// Checks the conditions that would make glommio panic.
-///
-/// Fails with `Unsupported` and a message that describes the problem and its fix.
-pub(super) fn executor_can_start() -> io::Result<()> {
-    for outcome in [ring(sys::probe_ring()), locked_memory()] {
-        if let Outcome::Failed { what, fix } = outcome {
-            let message = format!("{what}; {fix}");
-            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+/// Only reports the version, because distributions backport features and sandboxes invent one.
+fn kernel() -> Outcome {
+    Outcome::ok(sys::kernel_release().unwrap_or_else(|error| format!("unknown: {error}")))
+}
+
+/// Checks io_uring, and returns the backend that a node would use, if it could start.
+fn ring(wanted: Option<IoBackend>) -> (Outcome, Option<IoBackend>) {
+    if wanted == Some(IoBackend::Threads) {
+        // A seccomp filter may kill the process for trying.
+        return (Outcome::ok("not used"), wanted);
+    }
+    match ring_probe::probe() {
+        Ok(()) => (Outcome::ok("permitted"), Some(IoBackend::Uring)),
+        Err(refusal) if wanted.is_some() => (Outcome::failed(refusal.what, refusal.fix), None),
+        Err(refusal) => {
+            let notice = Outcome::warning(refusal.fallback_notice());
+            (notice, Some(IoBackend::Threads))
         }
     }
-    Ok(())
 }
 
-fn kernel() -> Outcome {
-    let (major_min, minor_min) = KERNEL_MIN;
-    match sys::kernel_release() {
-        Ok(release) => match version(&release) {
-            Some(version) if version >= KERNEL_MIN => Outcome::ok(release),
-            Some(_) => Outcome::failed(
-                format!("Linux {release} is too old"),
-                format!("run Linux {major_min}.{minor_min} or later"),
-            ),
-            None => Outcome::ok(format!("{release} (unrecognized version)")),
-        },
-        Err(error) => Outcome::failed(
-            format!("cannot determine the kernel version: {error}"),
-            format!("run Linux {major_min}.{minor_min} or later"),
-        ),
-    }
-}
-
-/// Parses the major and minor version from a release such as `6.18.44-generic`.
-fn version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit());
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-}
-
-fn ring(probe: RingProbe) -> Outcome {
-    match probe {
-        RingProbe::Works => Outcome::ok("permitted"),
-        RingProbe::SetupDenied(libc::ENOSYS) => Outcome::failed(
-            "there is no io_uring here",
-            "in a container: use a seccomp profile that allows io_uring_*; on the host: run Linux 5.15 or later, \
-             built with CONFIG_IO_URING",
-        ),
-        RingProbe::SetupDenied(libc::EPERM | libc::EACCES) => Outcome::failed(
-            "io_uring_setup is not permitted",
-            "in a container: docker run --security-opt seccomp=unconfined (or a profile that allows \
-             io_uring_*); on the host: sysctl kernel.io_uring_disabled=0",
-        ),
-        RingProbe::SetupDenied(libc::ENOMEM) => Outcome::failed(
-            "the limit on locked memory is too low for io_uring",
-            "raise the hard limit: ulimit -Hl 8192 as root (systemd: LimitMEMLOCK=8M)",
-        ),
-        RingProbe::SetupDenied(libc::EMFILE | libc::ENFILE) => Outcome::failed(
-            "the limit on open files is too low for io_uring",
-            "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536)",
-        ),
-        RingProbe::SetupDenied(error) => Outcome::failed(
-            format!(
-                "io_uring_setup failed: {}",
-                io::Error::from_raw_os_error(error)
-            ),
-            "run on a host or in a container that permits io_uring",
-        ),
-        RingProbe::RegisterDenied(error) => Outcome::failed(
-            format!(
-                "io_uring_register failed: {}",
-                io::Error::from_raw_os_error(error)
-            ),
-            "allow io_uring_register in the seccomp profile, as well as io_uring_setup",
-        ),
-    }
-}
-
+/// Only reports the limit, which the check of io_uring covers.
 fn locked_memory() -> Outcome {
-    match sys::limit(libc::RLIMIT_MEMLOCK) {
-        Ok(u64::MAX) => Outcome::ok("unlimited"),
-        Ok(limit) if limit >= LOCKED_MEMORY_MIN.0 => Outcome::ok(ByteCount(limit).to_string()),
-        Ok(limit) => Outcome::failed(
-            format!(
-                "the limit on locked memory is {}, but {LOCKED_MEMORY_MIN} is needed",
-                ByteCount(limit)
-            ),
-            "raise the hard limit: ulimit -Hl 8192 as root (systemd: LimitMEMLOCK=8M, docker: --ulimit \
-             memlock=8388608)",
-        ),
-        Err(error) => Outcome::ok(format!("unknown: {error}")),
-    }
+    Outcome::ok(match sys::limit(libc::RLIMIT_MEMLOCK) {
+        Ok(u64::MAX) => "unlimited".to_owned(),
+        Ok(limit) => ByteCount(limit).to_string(),
+        Err(error) => format!("unknown: {error}"),
+    })
 }
 
 fn processors() -> Outcome {
@@ -134,7 +69,12 @@ fn processors() -> Outcome {
 pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
     let path = data_dir.join(format!("{PROBE_FILE_PREFIX}{}", std::process::id()));
     match try_direct_io(&path) {
-        Ok(()) => Outcome::ok(format!("and fdatasync work in {}", data_dir.display())),
+        Ok(true) => Outcome::ok(format!("and fdatasync work in {}", data_dir.display())),
+        Ok(false) => Outcome::warning(format!(
+            "the file system of {} has no direct I/O, so writes go through the page cache before \
+             they are synced; ext4 and XFS are faster",
+            data_dir.display()
+        )),
         Err((step, error)) if is_disk_full(&error) => Outcome::Full {
             what: format!("{step} in {} failed: {error}", data_dir.display()),
             fix: "free some space on that disk".to_owned(),
@@ -142,7 +82,7 @@ pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
         Err((step, error)) => {
             let fix = match error.raw_os_error() {
                 Some(libc::EINVAL | libc::EOPNOTSUPP) => {
-                    "put the data directory on ext4 or xfs: this file system has no direct I/O"
+                    "put the data directory on ext4 or xfs: this file system does not support that"
                 }
                 Some(libc::EACCES | libc::EPERM | libc::EROFS) => {
                     "give this user write permission, or choose another data directory"
@@ -163,15 +103,12 @@ struct Block([u8; BLOCK_LEN]);
 const BLOCK_LEN: usize = 4096;
 const _: () = assert!(BLOCK_LEN as u64 == BLOCK_SIZE);
 
-fn try_direct_io(path: &Path) -> Result<(), (&'static str, io::Error)> {
+/// Returns whether the file system has direct I/O.
+fn try_direct_io(path: &Path) -> Result<bool, (&'static str, io::Error)> {
     let mut block = Box::new(Block([0xa5; BLOCK_LEN]));
-    let file = fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .custom_flags(libc::O_DIRECT)
-        .open(path)
+    let mut options = fs::OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(true);
+    let (file, is_direct) = open_direct(&mut options, 0, path)
         .map_err(|error| ("opening a file for direct I/O", error))?;
     // Unlink the file right away, so that a kill from here on leaves nothing behind.
     fs::remove_file(path).map_err(|error| ("removing a file", error))?;
@@ -185,7 +122,7 @@ fn try_direct_io(path: &Path) -> Result<(), (&'static str, io::Error)> {
         let error = io::Error::other("the data read differs from the data written");
         return Err(("a direct read", error));
     }
-    Ok(())
+    Ok(is_direct)
 }
 
 /// Raises the soft limits to the hard limits, and returns the limit on open files.
@@ -213,40 +150,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernel_versions_are_parsed_from_release_strings() {
-        assert_eq!(version("6.18.44-fc-v669"), Some((6, 18)));
-        assert_eq!(version("5.15"), Some((5, 15)));
-        assert_eq!(version("5.4.0-1103-aws"), Some((5, 4)));
-        assert_eq!(version("linux"), None);
-    }
-
-    #[test]
-    fn every_io_uring_failure_suggests_a_fix() {
-        for error in [
-            libc::ENOSYS,
-            libc::EPERM,
-            libc::ENOMEM,
-            libc::EMFILE,
-            libc::EIO,
-        ] {
-            for probe in [
-                RingProbe::SetupDenied(error),
-                RingProbe::RegisterDenied(error),
-            ] {
-                let Outcome::Failed { what, fix } = ring(probe) else {
-                    panic!("{probe:?} is a failure");
-                };
-                assert!(!what.contains('\n') && !fix.contains('\n'));
-                assert!(!fix.is_empty());
-            }
-        }
-        let Outcome::Failed { fix, .. } = ring(RingProbe::SetupDenied(libc::EPERM)) else {
-            panic!("EPERM is a failure");
-        };
-        assert!(fix.contains("seccomp"));
-    }
-
-    #[test]
     fn a_missing_data_directory_fails_with_a_fix() {
         let Outcome::Failed { what, fix } = direct_io(Path::new("/nonexistent/data")) else {
             panic!("there is no such directory");
@@ -258,7 +161,7 @@ mod tests {
     #[test]
     fn this_machine_passes_and_nothing_is_left_behind() {
         let dir = tempfile::tempdir().unwrap();
-        let checks = preflight();
+        let checks = preflight(Some(IoBackend::Uring));
         assert!(checks.iter().all(Check::is_ok), "{checks:#?}");
         assert!(matches!(direct_io(dir.path()), Outcome::Ok { .. }));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);

@@ -6,16 +6,17 @@
 //!                                                 └──idle──► sleep ──► collect …
 //! ```
 //!
-//! Collecting from the mesh, the disk ring, the helper threads and the timers needs no system call
+//! Collecting from the mesh, the disk, the helper threads and the timers needs no system call
 //! unless there is an event. Sockets do, so an idle shard leaves them to its sleep.
 //!
-//! The pump sleeps in one `epoll_pwait2` on the sockets, the disk ring and the doorbell, in the
-//! middle of glommio's turn. A wake-up then costs a few microseconds, compared with 45 us through
+//! The pump sleeps in one `epoll_pwait2` on the sockets, the disk's eventfd and the doorbell, in
+//! the middle of a turn. A wake-up then costs a few microseconds, compared with 45 us through
 //! glommio's reactor.
 //!
 //! Only while an operation depends on the reactor does the shard sleep there, and the reactor then
 //! polls the epoll instance through its ring. An event source that the pump does not know about is
-//! delayed until the shard next runs the reactor, which the watchdog ensures within seconds.
+//! delayed until the shard next runs the reactor, which the watchdog ensures within seconds. A
+//! shard without io_uring has no reactor, so it always sleeps in epoll.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -25,12 +26,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use glommio::TaskQueueHandle;
 use types::Monotonic;
 
 use super::clock;
 use super::context::ShardContext;
-use super::disk::DiskRing;
+use super::disk::Disk;
+use super::executor::Task;
 use super::file_threads::FileThreads;
 use super::io_polls::IoPolls;
 use super::load::{Gauge, Load};
@@ -56,17 +57,13 @@ pub(super) fn start(
     context: &ShardContext,
     mesh: Rc<dyn Mailbox>,
     load: Arc<Load>,
-) -> Vec<glommio::Task<()>> {
-    let [latency, throughput, background] = context.queues;
+) -> Vec<Task<()>> {
+    let [latency, others @ ..] = context.queues;
     let barrier = Rc::new(QueueBarrier::default());
-    let others = [TaskQueueHandle::default(), throughput, background];
     let mut tasks: Vec<_> = others
         .into_iter()
         .enumerate()
-        .map(|(index, queue)| {
-            let arriving = Rc::clone(&barrier).arrive(index);
-            glommio::spawn_local_into(arriving, queue).expect("a shard has its queues")
-        })
+        .map(|(index, queue)| queue.spawn(Rc::clone(&barrier).arrive(index)))
         .collect();
     let pump = Pump {
         turn: Rc::clone(&context.turn),
@@ -76,13 +73,12 @@ pub(super) fn start(
         disk: Rc::clone(&context.disk),
         files: Rc::clone(&context.files),
         timers: Rc::clone(&context.timers),
-        reactor: Rc::clone(&context.reactor),
+        reactor: context.reactor.clone(),
         mesh,
         gauge: Gauge::new(load),
         barrier,
     };
-    let pump = glommio::spawn_local_into(pump.run(), latency);
-    tasks.push(pump.expect("a shard has its queues"));
+    tasks.push(latency.spawn(pump.run()));
     tasks
 }
 
@@ -92,10 +88,10 @@ struct Pump {
     io_polls: Rc<IoPolls>,
     waker: Rc<PumpWaker>,
     poller: Rc<Poller>,
-    disk: Rc<DiskRing>,
+    disk: Rc<Disk>,
     files: Rc<FileThreads>,
     timers: Rc<Timers>,
-    reactor: Rc<Reactor>,
+    reactor: Option<Rc<Reactor>>,
     mesh: Rc<dyn Mailbox>,
     gauge: Gauge,
     barrier: Rc<QueueBarrier>,
@@ -152,12 +148,15 @@ impl Pump {
     }
 
     fn is_reactor_due(&self, now: Monotonic) -> bool {
-        self.reactor.is_due(self.turn.since_reactor_run(now))
+        let reactor = self.reactor.as_ref();
+        reactor.is_some_and(|it| it.is_due(self.turn.since_reactor_run(now)))
     }
 
     async fn pass_reactor(&self) {
-        self.reactor.pass().await;
-        self.turn.record_reactor_run();
+        if let Some(reactor) = &self.reactor {
+            reactor.pass().await;
+            self.turn.record_reactor_run();
+        }
     }
 
     /// Lets every queue drain, and returns whether no task ran or was dropped.
@@ -175,7 +174,7 @@ impl Pump {
         let timer = self.timers.earliest().map(|at| at.since(clock::now()));
         let retry = self.disk.is_behind().then_some(RESUBMIT_INTERVAL);
         let wait = timer.into_iter().chain(retry).min();
-        if !self.reactor.is_needed() {
+        if !self.reactor.as_ref().is_some_and(|it| it.is_needed()) {
             let events = self.poller.sleep(wait.unwrap_or(SLEEP_MAX));
             self.turn.restart();
             return events.map_or(Sockets::Due, Sockets::Polled);

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::BytesMut;
@@ -15,43 +16,38 @@ use super::sys;
 /// that do not allow it.
 static LACKS_CACHESTAT: AtomicBool = AtomicBool::new(false);
 
-/// Set once the fallback, `mincore`, has been rejected too.
-static UNKNOWN: AtomicBool = AtomicBool::new(false);
+/// Whether the fallback, `mincore`, is allowed and tells the truth. It is probed when first needed.
+static HAS_MINCORE: LazyLock<bool> = LazyLock::new(|| {
+    let works = match sys::claims_untouched_page() {
+        Ok(is_wrong) => !is_wrong,
+        Err(error) => !sys::is_unsupported(&error),
+    };
+    if !works {
+        tracing::warn!("neither cachestat nor mincore works: fetches do not use the page cache");
+    }
+    works
+});
 
 /// Returns whether a whole range is in the page cache.
 ///
 /// If the kernel cannot report residency, this returns false. That may cause unnecessary direct
 /// reads, but never blocks a shard.
 pub(super) fn is_resident(file: &File, position: u64, length: u64) -> bool {
-    if UNKNOWN.load(Ordering::Relaxed) {
-        return false;
-    }
     if !LACKS_CACHESTAT.load(Ordering::Relaxed) {
         match sys::cache_stat(file.as_fd(), position, length) {
             Ok(stat) => return stat.cached >= pages(position, length),
-            Err(error) if is_unsupported(&error) => LACKS_CACHESTAT.store(true, Ordering::Relaxed),
+            Err(error) if sys::is_unsupported(&error) => {
+                LACKS_CACHESTAT.store(true, Ordering::Relaxed);
+            }
             Err(_) => return false,
         }
     }
-    sys::is_in_core(file.as_fd(), position, length).unwrap_or_else(|error| {
-        if is_unsupported(&error) && !UNKNOWN.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%error, "neither cachestat nor mincore is allowed: fetches do not use the page cache");
-        }
-        false
-    })
+    *HAS_MINCORE && sys::is_in_core(file.as_fd(), position, length).unwrap_or(false)
 }
 
-/// Returns whether a system call is unimplemented or forbidden, so that retrying is pointless.
-fn is_unsupported(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::ENOSYS | libc::EPERM | libc::EACCES)
-    )
-}
-
-/// Returns false once both `cachestat` and `mincore` have been rejected.
+/// Returns false once it is known that neither `cachestat` nor `mincore` works.
 pub(super) fn is_known() -> bool {
-    !UNKNOWN.load(Ordering::Relaxed)
+    !LACKS_CACHESTAT.load(Ordering::Relaxed) || *HAS_MINCORE
 }
 
 /// Returns the number of pages that a range overlaps.

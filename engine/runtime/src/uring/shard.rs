@@ -10,8 +10,9 @@
 //!   wait until all have Ended  ◄───────── Ended | Panicked
 //! ```
 //!
-//! If one shard fails to start, none runs. In builds where panics unwind, a panic stops its shard
-//! and the launcher returns immediately, leaving the other shards in an unknown state.
+//! If one shard fails to start, none runs, so the launcher can start them again without io_uring.
+//! In builds where panics unwind, a panic stops its shard and the launcher returns immediately,
+//! leaving the other shards in an unknown state.
 
 use std::any::Any;
 use std::future::Future;
@@ -21,47 +22,48 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
-use std::time::Duration;
 
-use glommio::{
-    CpuSet, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
-};
 use types::ShardId;
 
 use super::arena::Arena;
 use super::cold_limits::ColdLimits;
 use super::context::{self, ShardContext, Signals};
-use super::disk::{DiskRing, RING_WORKERS_MAX};
-use super::file_threads::FileThreads;
+use super::disk::{Disk, Driver};
+use super::disk_ring::{DiskRing, raise_ring_workers};
+use super::disk_threads::DiskThreads;
+use super::executor::{Executor, OFFLOAD_THREADS, TaskQueue};
+use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
 use super::mesh::{self, Doorbell, Port};
 use super::poller::Poller;
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
+use super::ring_probe::{self, Refusal};
 use super::task::TaskFuture;
 use super::timers::Timers;
 use super::turn::Turn;
 use super::watchdog::{CHECK_INTERVAL, Heartbeat, Watchdog};
 use super::{preflight, pump, sys};
 use crate::backend;
-use crate::contract::{LaunchError, LaunchOptions, Pinning};
+use crate::contract::{IoBackend, LaunchError, LaunchOptions, Pinning};
 use crate::descriptors::Shortages;
 use crate::mesh::{Mesh, MeshBackend};
-
-/// The period of glommio's preemption timer, which must never fire. If it expires between two
-/// executor steps, a wake-up is lost and the shard sleeps with runnable tasks. This was observed
-/// with 1 ms, and with 100 ms under CPU throttling.
-const PREEMPT_NEVER: Duration = Duration::from_hours(1);
-
-/// The helper threads of a shard for computations. With two, one long job does not block the rest.
-const POOL_THREADS: usize = 2;
 
 /// A status message from a shard's thread to the launcher.
 enum Event {
     Ready,
+    /// The kernel has not created the shard's rings.
+    Refused(io::Error),
     Failed(io::Error),
     Ended,
     Panicked(String),
+}
+
+/// The reason why the shards did not run to their end.
+enum Failure {
+    /// io_uring cannot be used. No shard has run.
+    Refused(Refusal),
+    Other(LaunchError),
 }
 
 /// The launcher's state for one shard.
@@ -75,6 +77,7 @@ struct Launched {
 struct Start<Q: Send + 'static, R: Send + 'static> {
     shard: ShardId,
     options: LaunchOptions,
+    backend: IoBackend,
     heartbeat: Arc<Heartbeat>,
     port: Port<Q, R>,
     events: Sender<(ShardId, Event)>,
@@ -89,15 +92,45 @@ where
     M: Fn(Mesh<Q, R>) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let fail = |source| LaunchError::Start {
-        shard: ShardId(0),
-        source,
-    };
     preflight::raise_limits();
-    preflight::executor_can_start().map_err(fail)?;
     sys::register_memory_barrier();
-    sys::block_signals().map_err(fail)?;
-    let (ports, doorbells) = mesh::fabric(options.cpus.len()).map_err(fail)?;
+    sys::block_signals().map_err(cannot_start)?;
+    let mut backend = options.io_backend.unwrap_or(IoBackend::Uring);
+    loop {
+        match run(options, backend, &main) {
+            Ok(()) => return Ok(()),
+            Err(Failure::Other(error)) => return Err(error),
+            Err(Failure::Refused(refusal)) if options.io_backend.is_some() => {
+                let message = format!("{}; {}", refusal.what, refusal.fix);
+                let source = io::Error::new(io::ErrorKind::Unsupported, message);
+                return Err(cannot_start(source));
+            }
+            Err(Failure::Refused(refusal)) => {
+                tracing::warn!("{}", refusal.fallback_notice());
+                backend = IoBackend::Threads;
+            }
+        }
+    }
+}
+
+fn cannot_start(source: io::Error) -> LaunchError {
+    let shard = ShardId(0);
+    LaunchError::Start { shard, source }
+}
+
+/// Runs the shards on one backend. Only io_uring can be refused.
+fn run<Q, R, M, F>(options: &LaunchOptions, backend: IoBackend, main: &M) -> Result<(), Failure>
+where
+    Q: Send + 'static,
+    R: Send + 'static,
+    M: Fn(Mesh<Q, R>) -> F + Clone + Send + 'static,
+    F: Future<Output = ()> + 'static,
+{
+    if backend == IoBackend::Uring {
+        ring_probe::probe().map_err(Failure::Refused)?;
+    }
+    let fabric = mesh::fabric(options.cpus.len());
+    let (ports, doorbells) = fabric.map_err(|error| Failure::Other(cannot_start(error)))?;
     let (events, received) = mpsc::channel();
     let mut shards = Vec::new();
     for (shard, port) in (0..).map(ShardId).zip(ports) {
@@ -111,6 +144,7 @@ where
         let start = Start {
             shard,
             options: options.clone(),
+            backend,
             heartbeat,
             port,
             events: events.clone(),
@@ -120,7 +154,7 @@ where
         thread::Builder::new()
             .name(format!("shard-{shard}"))
             .spawn(move || run_shard(start, main))
-            .map_err(|source| LaunchError::Start { shard, source })?;
+            .map_err(|source| Failure::Other(LaunchError::Start { shard, source }))?;
     }
     drop(events);
     wait(&received, &mut shards, &doorbells)
@@ -132,7 +166,7 @@ fn wait(
     received: &Receiver<(ShardId, Event)>,
     shards: &mut [Launched],
     doorbells: &[Doorbell],
-) -> Result<(), LaunchError> {
+) -> Result<(), Failure> {
     let mut starting = shards.len();
     loop {
         match received.recv_timeout(CHECK_INTERVAL) {
@@ -145,9 +179,14 @@ fn wait(
                     }
                 }
             }
-            Ok((shard, Event::Failed(source))) => return Err(LaunchError::Start { shard, source }),
+            Ok((_, Event::Refused(error))) => {
+                return Err(Failure::Refused(Refusal::of("creating the rings", &error)));
+            }
+            Ok((shard, Event::Failed(source))) => {
+                return Err(Failure::Other(LaunchError::Start { shard, source }));
+            }
             Ok((shard, Event::Panicked(message))) => {
-                return Err(LaunchError::Panicked { shard, message });
+                return Err(Failure::Other(LaunchError::Panicked { shard, message }));
             }
             Ok((_, Event::Ended)) => {}
             Err(RecvTimeoutError::Timeout) if starting > 0 => {}
@@ -170,12 +209,13 @@ fn run_shard<Q, R, M, F>(start: Start<Q, R>, main: M)
 where
     Q: Send + 'static,
     R: Send + 'static,
-    M: Fn(Mesh<Q, R>) -> F,
+    M: Fn(Mesh<Q, R>) -> F + 'static,
     F: Future<Output = ()> + 'static,
 {
     let Start {
         shard,
         options,
+        backend,
         heartbeat,
         port,
         events,
@@ -184,10 +224,10 @@ where
     let report = |event| events.send((shard, event)).ok();
     // Notify the other shards however this thread exits.
     let _exit_guard = port.exit_guard();
-    let executor = match executor(&options, shard) {
-        Ok(executor) => executor,
-        Err(error) => {
-            report(Event::Failed(error));
+    let (executor, driver) = match prepare(&options, shard, backend) {
+        Ok(prepared) => prepared,
+        Err(event) => {
+            report(event);
             return;
         }
     };
@@ -197,9 +237,9 @@ where
     }
     backend::replace(Some(backend::Kind::Uring));
     let run = AssertUnwindSafe(|| {
-        executor.run(TaskFuture::new(async {
+        executor.run(Box::pin(TaskFuture::new(async move {
             let load = port.load();
-            assemble(shard, heartbeat, &options)?.install();
+            assemble(shard, heartbeat, &options, driver)?.install();
             let mesh = context::with(|context| port.open(&context.poller))?;
             let serving = context::with(|context| pump::start(context, mesh.mailbox(), load));
             main(Mesh(MeshBackend::Uring(mesh.clone()))).await;
@@ -208,7 +248,7 @@ where
             // These tasks never finish, so cancel them.
             drop(serving);
             Ok(())
-        }))
+        })))
     });
     let ended = catch_unwind(run);
     context::record_end();
@@ -219,32 +259,65 @@ where
     };
 }
 
+/// Creates what differs between the backends, or returns the event that reports the failure.
+fn prepare(
+    options: &LaunchOptions,
+    shard: ShardId,
+    backend: IoBackend,
+) -> Result<(Executor, Driver), Event> {
+    let core = core_of(options, shard).map_err(Event::Failed)?;
+    match backend {
+        IoBackend::Uring => {
+            // The probe's one ring may have fitted into a limit that these exceed.
+            let executor = Executor::glommio(core, options.io_memory).map_err(Event::Refused)?;
+            raise_ring_workers();
+            let ring = DiskRing::new().map_err(Event::Refused)?;
+            Ok((executor, Driver::Ring(Box::new(ring))))
+        }
+        IoBackend::Threads => {
+            let executor = Executor::plain(core).map_err(Event::Failed)?;
+            let threads = DiskThreads::new().map_err(Event::Failed)?;
+            Ok((executor, Driver::Threads(threads)))
+        }
+    }
+}
+
+/// Returns the core to which a shard is pinned, if any.
+fn core_of(options: &LaunchOptions, shard: ShardId) -> io::Result<Option<usize>> {
+    let is_pinned = match options.pinning {
+        Pinning::Pinned => true,
+        Pinning::Unpinned => false,
+        Pinning::IfAllCores => options.cpus.len() >= sys::affinity()?.len(),
+    };
+    let core = options.cpus.get(shard.index()).copied();
+    Ok(core.filter(|_| is_pinned))
+}
+
 /// Creates a shard's components. Must be called inside its running executor.
 fn assemble(
     shard: ShardId,
     heartbeat: Arc<Heartbeat>,
     options: &LaunchOptions,
+    driver: Driver,
 ) -> io::Result<ShardContext> {
-    // The order matches `Queue`. No queue requests low latency, because that would shorten the
-    // preemption timer.
-    let queues =
-        [(1000, "latency"), (400, "throughput"), (100, "background")].map(|(shares, name)| {
-            glommio::executor().create_task_queue(
-                Shares::Static(shares),
-                Latency::NotImportant,
-                name,
-            )
-        });
+    let (backend, queues, reactor) = match driver {
+        Driver::Ring(_) => {
+            let reactor = Rc::new(Reactor::new()?);
+            (IoBackend::Uring, TaskQueue::of_glommio(), Some(reactor))
+        }
+        Driver::Threads(_) => (IoBackend::Threads, TaskQueue::of_plain(), None),
+    };
     let pump = Rc::new(PumpWaker::default());
     let poller = Rc::new(Poller::new()?);
-    let disk = Rc::new(DiskRing::new()?);
+    let disk = Rc::new(Disk::new(driver));
     poller.watch(disk.eventfd())?;
     let files = Rc::new(FileThreads::new()?);
     poller.watch(files.eventfd())?;
     let signals = (shard == ShardId(0)).then(|| Signals::open(&poller));
     Ok(ShardContext {
+        backend,
         queues,
-        turn: Rc::new(Turn::new(Arc::clone(&heartbeat))),
+        turn: Rc::new(Turn::new(Arc::clone(&heartbeat), backend)),
         heartbeat,
         io_polls: Rc::new(IoPolls::new(Rc::clone(&pump))),
         timers: Rc::new(Timers::new(Rc::clone(&pump))),
@@ -254,65 +327,12 @@ fn assemble(
         disk,
         files,
         arena: Rc::new(Arena::new()?),
-        reactor: Rc::new(Reactor::new()?),
+        reactor,
+        offload: Pool::new("offload", None, OFFLOAD_THREADS),
         cold: ColdLimits::new(),
         tcp_congestion: options.tcp_congestion.clone(),
         shortages: Rc::new(Shortages::new()),
     })
-}
-
-fn executor(options: &LaunchOptions, shard: ShardId) -> io::Result<LocalExecutor> {
-    let placement = match options.pinning {
-        Pinning::Unpinned => Placement::Unbound,
-        Pinning::IfAllCores if options.cpus.len() < sys::affinity()?.len() => Placement::Unbound,
-        Pinning::Pinned | Pinning::IfAllCores => {
-            let cpu = options.cpus.get(usize::from(shard.0)).copied();
-            let cpus = CpuSet::online()?.filter(|location| Some(location.cpu) == cpu);
-            if cpus.is_empty() {
-                let message = format!("core {cpu:?} is not online");
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
-            }
-            Placement::Fenced(cpus)
-        }
-    };
-    let executor = LocalExecutorBuilder::new(placement)
-        .name("shard")
-        .io_memory(options.io_memory.as_usize())
-        .preempt_timer(PREEMPT_NEVER)
-        // Helper threads may run on any of the process's cores, so that they do not compete with a
-        // pinned shard.
-        .blocking_thread_pool_placement(PoolPlacement::Unbound(POOL_THREADS))
-        .make()?;
-    raise_ring_workers();
-    Ok(executor)
-}
-
-/// Raises the kernel's worker limit for this thread's rings.
-///
-/// glommio does not expose its ring descriptors, so this updates every ring in the process. That is
-/// harmless, because all shards use the same value. Without `/proc`, the default limit stays and
-/// syncs are slower.
-fn raise_ring_workers() {
-    for ring in ring_descriptors() {
-        if let Err(error) = sys::ring_workers_max(ring, RING_WORKERS_MAX) {
-            tracing::debug!(ring, %error, "the kernel's io_uring worker limit could not be set");
-        }
-    }
-}
-
-/// Lists the descriptors of io_uring instances in this process.
-pub(super) fn ring_descriptors() -> Vec<i32> {
-    let Ok(entries) = std::fs::read_dir("/proc/self/fd") else {
-        return Vec::new();
-    };
-    entries
-        .filter_map(Result::ok)
-        .filter(|entry| {
-            std::fs::read_link(entry.path())
-                .is_ok_and(|target| target.as_os_str() == "anon_inode:[io_uring]")
-        })
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .collect()
 }
 
 /// Extracts the message from a panic payload.

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use socket2::{SockAddr, Socket};
+use types::ByteCount;
 
 use super::poller::Registration;
 use super::{context, sys};
+use crate::contract::Transferred;
 
 /// The maximum size of one send. Copying it takes about 100 us, so a large response yields between
 /// sends.
@@ -26,6 +28,9 @@ pub(super) struct Stream {
     /// `None` after `into_socket`.
     socket: Option<Socket>,
     finished: Cell<bool>,
+    /// The bytes that this shard has read from the socket and written to it.
+    read: Cell<usize>,
+    written: Cell<usize>,
 }
 
 impl Stream {
@@ -34,6 +39,8 @@ impl Stream {
             registration: context::with(|context| Registration::new(&context.poller, &socket))?,
             socket: Some(socket),
             finished: Cell::new(false),
+            read: Cell::new(0),
+            written: Cell::new(0),
         })
     }
 
@@ -75,7 +82,11 @@ impl Stream {
                     return Ok(None);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => return result.map(Some),
+                Err(error) => return Err(error),
+                Ok(count) => {
+                    self.written.update(|written| written + count);
+                    return Ok(Some(count));
+                }
             }
         }
     }
@@ -110,12 +121,25 @@ impl Stream {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(received) => {
+                    self.read.update(|read| read + received);
                     if received < capacity && received > 0 {
                         self.registration.read_short();
                     }
                     return Poll::Ready(Ok(received));
                 }
             }
+        }
+    }
+
+    /// Returns the kernel's byte counters. gVisor keeps none, and the shard's own then show progress
+    /// in larger steps.
+    pub(super) fn transferred(&self) -> Transferred {
+        match sys::transferred(self.socket().as_fd()) {
+            Ok(counts) if counts.received > 0 || self.read.get() == 0 => counts,
+            Ok(_) | Err(_) => Transferred {
+                received: ByteCount::from(self.read.get()).0,
+                acknowledged: ByteCount::from(self.written.get()).0,
+            },
         }
     }
 

@@ -26,6 +26,14 @@ fn check(result: libc::c_long) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
+/// Returns whether a system call is unimplemented or forbidden, so that retrying is pointless.
+pub(super) fn is_unsupported(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::ENOSYS | libc::EPERM | libc::EACCES)
+    )
+}
+
 /// Creates a close-on-exec eventfd. It is blocking unless `flags` specifies otherwise, so that a
 /// read through a ring waits.
 pub(super) fn event_fd(initial: u32, flags: libc::c_int) -> io::Result<OwnedFd> {
@@ -151,6 +159,19 @@ pub(super) fn affinity() -> io::Result<Vec<usize>> {
         .collect())
 }
 
+/// Restricts this thread to one core.
+pub(super) fn pin(core: usize) -> io::Result<()> {
+    if core >= usize::try_from(libc::CPU_SETSIZE).unwrap_or(0) {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    // SAFETY: the set consists of integers.
+    let mut set = unsafe { MaybeUninit::<libc::cpu_set_t>::zeroed().assume_init() };
+    // SAFETY: `core` is below CPU_SETSIZE.
+    unsafe { libc::CPU_SET(core, &mut set) };
+    // SAFETY: `set` is valid for reads of its size.
+    check(unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) }.into()).map(drop)
+}
+
 /// Lets this thread run on all cores of the process's main thread, which is never pinned.
 pub(super) fn unpin() -> io::Result<()> {
     let mut set = MaybeUninit::<libc::cpu_set_t>::zeroed();
@@ -220,48 +241,6 @@ pub(super) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
         total: bytes(stat.f_blocks),
         free: bytes(stat.f_bavail),
     })
-}
-
-/// The result of probing for io_uring support.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RingProbe {
-    /// A ring can be created and its supported operations queried.
-    Works,
-    /// `io_uring_setup` failed with this error number.
-    SetupDenied(i32),
-    /// `io_uring_register` failed with this error number.
-    RegisterDenied(i32),
-}
-
-/// Creates and probes a ring. glommio does the same at startup, but panics on failure.
-pub(super) fn probe_ring() -> RingProbe {
-    const REGISTER_PROBE: libc::c_int = 8;
-    const PARAMS_SIZE: usize = 120;
-    const PROBE_OPS: usize = 64;
-    // `struct io_uring_params` and `struct io_uring_probe` contain only integers, so zeroed arrays
-    // can stand in for them.
-    let mut params = [0_u64; PARAMS_SIZE / 8];
-    // SAFETY: `params` is valid for writes of the 120 bytes of `struct io_uring_params`.
-    let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 2, params.as_mut_ptr()) };
-    let ring = match check(ring).and_then(|fd| own(RawFd::try_from(fd).unwrap_or(-1))) {
-        Ok(ring) => ring,
-        Err(error) => return RingProbe::SetupDenied(error.raw_os_error().unwrap_or(0)),
-    };
-    let mut probe = [0_u64; 2 + PROBE_OPS];
-    // SAFETY: `probe` is valid for writes of a 16-byte header and 64 entries of 8 bytes.
-    let result = unsafe {
-        libc::syscall(
-            libc::SYS_io_uring_register,
-            ring.as_raw_fd(),
-            REGISTER_PROBE,
-            probe.as_mut_ptr(),
-            PROBE_OPS,
-        )
-    };
-    match check(result) {
-        Ok(_) => RingProbe::Works,
-        Err(error) => RingProbe::RegisterDenied(error.raw_os_error().unwrap_or(0)),
-    }
 }
 
 /// Sets the limits on bounded (file) and unbounded io_uring workers for this thread's rings, and
@@ -375,13 +354,14 @@ pub(super) fn is_in_core(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::
     result.map(|_| pages.iter().all(|page| page & 1 == 1))
 }
 
-pub(super) fn is_on_tmpfs(fd: BorrowedFd<'_>) -> io::Result<bool> {
-    let mut stat = MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: `stat` is valid for writes.
-    check(unsafe { libc::fstatfs(fd.as_raw_fd(), stat.as_mut_ptr()) }.into())?;
-    // SAFETY: the struct was zeroed, and every bit pattern is valid.
-    let stat = unsafe { stat.assume_init() };
-    Ok(i128::from(stat.f_type) == i128::from(libc::TMPFS_MAGIC))
+/// Returns whether `mincore` reports a page as resident that has never been touched. gVisor reports
+/// that of every page.
+pub(super) fn claims_untouched_page() -> io::Result<bool> {
+    let mapping = Mapping::with_huge_pages(HUGE_PAGE_SIZE)?;
+    let mut residency = 0_u8;
+    // SAFETY: the call writes one byte for the one page that it is asked about.
+    let result = unsafe { libc::mincore(mapping.start().as_ptr().cast(), 1, &raw mut residency) };
+    check(result.into()).map(|_| residency & 1 == 1)
 }
 
 /// Stops reads through a descriptor from updating the file's access time. Only the file's owner may
@@ -578,10 +558,7 @@ pub(super) fn epoll_sleep(
     duration: Duration,
 ) -> io::Result<usize> {
     let capacity = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
-    let timeout = libc::timespec {
-        tv_sec: libc::time_t::try_from(duration.as_secs()).unwrap_or(libc::time_t::MAX),
-        tv_nsec: duration.subsec_nanos().into(),
-    };
+    let timeout = timespec(duration);
     // SAFETY: `events` is valid for writes of `capacity` entries in the kernel's layout, `timeout`
     // is valid for reads, and the signal mask may be null.
     let count = unsafe {
@@ -596,6 +573,27 @@ pub(super) fn epoll_sleep(
         )
     };
     check(count)
+}
+
+/// Waits up to `duration` for a descriptor to become readable. Fails like [`epoll_sleep`].
+pub(super) fn wait_readable(fd: BorrowedFd<'_>, duration: Duration) -> io::Result<()> {
+    let mut request = libc::pollfd {
+        fd: fd.as_raw_fd(),
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    let timeout = timespec(duration);
+    // SAFETY: `request` is valid for writes and `timeout` for reads, and the signal mask may be
+    // null.
+    let result = unsafe { libc::ppoll(&raw mut request, 1, &raw const timeout, std::ptr::null()) };
+    check(result.into()).map(drop)
+}
+
+fn timespec(duration: Duration) -> libc::timespec {
+    libc::timespec {
+        tv_sec: libc::time_t::try_from(duration.as_secs()).unwrap_or(libc::time_t::MAX),
+        tv_nsec: duration.subsec_nanos().into(),
+    }
 }
 
 /// Reads from a non-blocking descriptor.

@@ -1,4 +1,4 @@
-//! Tasks on glommio's queues.
+//! Spawning tasks, yielding, sleeping and offloading work.
 
 #![expect(unsafe_code, reason = "a pin projection and a conditional drop")]
 
@@ -6,29 +6,14 @@ use std::future::Future;
 use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use types::Monotonic;
 
 use super::context;
+use super::executor::Task;
 use crate::contract::Queue;
-
-/// A spawned task. Dropping it cancels the task.
-pub(crate) struct Task<T>(glommio::Task<T>);
-
-impl<T> Task<T> {
-    pub(crate) fn detach(self) {
-        self.0.detach();
-    }
-}
-
-impl<T> Future for Task<T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        Pin::new(&mut self.0).poll(context)
-    }
-}
 
 /// Wraps a task's future to count its polls, and to leak it if the executor has already stopped.
 ///
@@ -69,11 +54,7 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    let queue = context::with(|context| context.queue(queue));
-    Task(
-        glommio::spawn_local_into(TaskFuture::new(future), queue)
-            .expect("a shard has its queues as long as its executor runs"),
-    )
+    context::with(|context| context.queue(queue)).spawn(TaskFuture::new(future))
 }
 
 /// Yields until I/O has been polled, if the shard's current turn has run too long.
@@ -88,16 +69,20 @@ pub(crate) async fn sleep_until(deadline: Monotonic) {
     context::with(|context| context.timers.sleep_until(deadline)).await;
 }
 
-/// Runs work on the executor's pool of two threads.
-///
-/// A panic in the pool would break it and leave this future pending forever, so the panic is caught
-/// there and resumed here.
+/// Runs work on one of the shard's two threads for computations.
 pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let work = AssertUnwindSafe(work);
-    let working = glommio::executor().spawn_blocking(move || {
-        let work = work;
-        catch_unwind(work)
-    });
-    let result = context::with(|context| context.reactor.track(working)).await;
+    // Boxed, so that the work is not compiled into both pools' jobs.
+    offload_boxed(Box::new(work)).await
+}
+
+/// A panic in glommio's pool would break it and leave this future pending forever, so the panic is
+/// caught there and resumed here.
+async fn offload_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> T {
+    let Some(reactor) = context::with(|context| context.reactor.clone()) else {
+        let pool = context::with(|context| Arc::clone(&context.offload));
+        return context::on_pool(&pool, work).await;
+    };
+    let working = glommio::executor().spawn_blocking(move || catch_unwind(AssertUnwindSafe(work)));
+    let result = reactor.track(working).await;
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }

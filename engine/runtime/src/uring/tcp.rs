@@ -6,7 +6,6 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use super::poller::Registration;
 use super::send_file::FileSender;
 use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{sleep_until, yield_if_due};
-use super::{clock, context, sys};
+use super::{clock, context};
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
 use crate::log_rate_limiter::LogRateLimiter;
@@ -277,8 +276,7 @@ pub(crate) struct Traffic(Weak<Stream>);
 impl Traffic {
     /// Returns the counters, or `None` once the stream is closed.
     pub(crate) fn now(&self) -> Option<Transferred> {
-        let stream = self.0.upgrade()?;
-        sys::transferred(stream.socket().as_fd()).ok()
+        Some(self.0.upgrade()?.transferred())
     }
 }
 

@@ -10,6 +10,7 @@ use types::Monotonic;
 
 use super::clock;
 use super::watchdog::Heartbeat;
+use crate::contract::IoBackend;
 
 /// The duration after which `yield_if_due` ends a turn, so that I/O is polled.
 pub(super) const TURN_MAX: Duration = Duration::from_micros(200);
@@ -18,6 +19,7 @@ pub(super) const TURN_MAX: Duration = Duration::from_micros(200);
 /// task.
 #[derive(Debug)]
 pub(super) struct Turn {
+    has_reactor: bool,
     /// The executor's total run time at the last reactor run. It changes with every run.
     mark: Cell<Duration>,
     began: Cell<Monotonic>,
@@ -33,9 +35,10 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    pub(super) fn new(heartbeat: Arc<Heartbeat>) -> Self {
+    pub(super) fn new(heartbeat: Arc<Heartbeat>, backend: IoBackend) -> Self {
         let now = clock::now();
         Self {
+            has_reactor: backend == IoBackend::Uring,
             mark: Cell::new(Duration::ZERO),
             began: Cell::new(now),
             in_reactor: Cell::new(now),
@@ -66,6 +69,9 @@ impl Turn {
     ///
     /// This takes 8 ns, and reads the clock only once per turn.
     pub(super) fn refresh(&self) {
+        if !self.has_reactor {
+            return;
+        }
         let mark = glommio::executor().executor_stats().total_runtime();
         let before = self.mark.replace(mark);
         if mark != before {

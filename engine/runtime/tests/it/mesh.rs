@@ -28,7 +28,7 @@ macro_rules! on_shards {
             fn uring() {
                 let options = runtime::LaunchOptions {
                     cpus: vec![0; usize::from(super::SHARDS)],
-                    ..runtime::LaunchOptions::default()
+                    ..runtime::testing::launch_options()
                 };
                 runtime::launch(&options, $main).unwrap();
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use runtime::IoBackend;
 use types::limits::{
     BROKERS_MAX, DATA_DIRS_MAX, FRAME_SIZE_MAX, REQUEST_PARTITIONS_MAX, SHARDS_MAX,
 };
@@ -40,6 +41,7 @@ const AUTHORIZERS: &[&str] = &[
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "",
 ];
+const IO_BACKENDS: &[&str] = &["auto", "uring", "threads"];
 const ROLES: &[&str] = &["broker", "controller"];
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 const LOG_FORMATS: &[&str] = &["human", "json"];
@@ -232,7 +234,11 @@ node_keys! {
     /// The TCP congestion control algorithm for client connections, as the kernel names it. If not
     /// set, the system default is used.
     tcp_congestion: Option<String> = "tcp.congestion", Kind::Text, None, None;
-    /// The size of the direct I/O buffers that each shard registers with the kernel.
+    /// How the node accesses its disks: `uring` through io_uring, or `threads` through blocking
+    /// calls on a pool of threads. Both have the same guarantees and files. `auto` uses io_uring if
+    /// the kernel permits it, whereas with `uring` a refusal stops the start.
+    io_backend: Option<IoBackend> = "io.backend", Kind::Choice(IO_BACKENDS), None, Some("auto");
+    /// The size of the direct I/O buffers that each shard registers with io_uring.
     io_memory: ByteCount = "io.memory.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("2097152");
     /// The maximum size of each shard's journal in each data directory. This limits how much data
@@ -634,6 +640,15 @@ impl Setting for ConsoleAccess {
             Some(Value::Choice("all")) => Self::All,
             Some(Value::Choice("off")) => Self::Off,
             _ => Self::Local,
+        }
+    }
+}
+
+impl Setting for Option<IoBackend> {
+    fn from_value(value: Option<Value>) -> Self {
+        match value {
+            Some(Value::Choice(name)) => IoBackend::from_name(name),
+            _ => None,
         }
     }
 }

@@ -12,6 +12,8 @@ families! {
 
     /// Always 1. The `version` label has the version of riverrun.
     BUILD_INFO = "riverrun_build_info", Gauge, ["version"], "";
+    /// Always 1. The `backend` label is `uring` if the node uses io_uring, and `threads` otherwise.
+    IO_BACKEND_INFO = "riverrun_io_backend_info", Gauge, ["backend"], "";
     /// CPU time used by the process.
     PROCESS_CPU = "process_cpu_seconds_total", Counter, [], "";
     /// Resident memory of the process.
@@ -46,6 +48,10 @@ pub(crate) fn write_process_metrics(
 ) {
     let version = env!("CARGO_PKG_VERSION");
     page.family(&BUILD_INFO).add(&[version], 1);
+    let mut backends = page.family(&IO_BACKEND_INFO);
+    if let Some(backend) = runtime::io_backend() {
+        backends.add(&[backend.name()], 1);
+    }
     let usage = node.usage;
     single(
         page,

@@ -327,7 +327,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use runtime::{LaunchOptions, Listener, Mesh};
+    use runtime::{Listener, Mesh};
 
     use super::*;
     use crate::config::NodeConfig;
@@ -387,6 +387,6 @@ mod tests {
             assert_eq!(admitted.await, identity(1));
             assert!(HUNG_LOOKUPS.load(Ordering::Relaxed) <= 2);
         };
-        runtime::launch(&LaunchOptions::default(), test).unwrap();
+        runtime::launch(&runtime::testing::launch_options(), test).unwrap();
     }
 }

@@ -298,6 +298,7 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
             None if wanted > allowed.len() => Pinning::Unpinned,
             None => Pinning::IfAllCores,
         },
+        io_backend: config.io_backend,
         io_memory: config.io_memory,
         tcp_congestion: config.tcp_congestion.clone(),
     })
@@ -310,7 +311,7 @@ fn prepare_directories(config: &NodeConfig) -> Result<(), Failure> {
         path: first.to_path_buf(),
         source,
     })?;
-    check_machine(first)?;
+    check_machine(config, first)?;
     for path in others {
         warn_if_unusable(path);
     }
@@ -329,10 +330,11 @@ fn warn_if_cores_are_shared(launch: &LaunchOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the preflight checks and checks the first data directory.
-fn check_machine(first: &Path) -> Result<(), PreflightFailed> {
-    let checks = runtime::preflight();
-    for check in checks.into_iter().chain([runtime::check_data_dir(first)]) {
+/// Runs the preflight checks and checks the first data directory. The launcher logs the reason for
+/// not using io_uring.
+fn check_machine(config: &NodeConfig, first: &Path) -> Result<(), PreflightFailed> {
+    let checks = runtime::preflight(config.io_backend);
+    for check in checks.into_iter().chain([check_data_dir(first)]) {
         if let runtime::Outcome::Failed { what, fix } = check.outcome {
             return Err(PreflightFailed { what, fix });
         }
@@ -340,11 +342,20 @@ fn check_machine(first: &Path) -> Result<(), PreflightFailed> {
     Ok(())
 }
 
+/// Checks a data directory, and logs a warning if it has no direct I/O.
+fn check_data_dir(path: &Path) -> runtime::Check {
+    let check = runtime::check_data_dir(path);
+    if let runtime::Outcome::Warning { detail } = &check.outcome {
+        tracing::warn!("{detail}");
+    }
+    check
+}
+
 /// Warns if an additional data directory is unusable. The node can run without it. A missing
 /// directory is skipped, because it is created later, once it is known to be new.
 fn warn_if_unusable(path: &Path) {
     if path.is_dir()
-        && let runtime::Outcome::Failed { what, fix } = runtime::check_data_dir(path).outcome
+        && let runtime::Outcome::Failed { what, fix } = check_data_dir(path).outcome
     {
         tracing::warn!(directory = %path.display(), what, fix, "a data directory cannot be used");
     }

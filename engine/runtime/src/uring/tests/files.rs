@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use super::super::{disk, shard, sys};
-use super::support::{in_child, is_child, on_shard, pattern, write_pattern};
-use crate::{AlignedBuffer, File, OpenMode};
+use super::super::{disk_ring, sys};
+use super::support::{in_child, is_child, on_backend, on_shard, pattern, write_pattern};
+use crate::{AlignedBuffer, File, IoBackend, OpenMode};
 
 /// With glommio's own ring, this fails with `EOPNOTSUPP` on ext4 and XFS. glommio probes the empty
 /// first file and wrongly concludes that the device supports polled I/O.
@@ -207,13 +207,13 @@ fn an_oversized_allocation_fails_with_a_specific_error() {
 /// The default limit allows only two concurrent syncs. Querying the limit shows that it was raised.
 #[test]
 fn the_io_uring_worker_limit_is_raised() {
-    on_shard("ring_workers", |_| async move {
-        let rings = shard::ring_descriptors();
+    on_backend(IoBackend::Uring, |_| async move {
+        let rings = disk_ring::ring_descriptors();
         assert!(rings.len() >= 3, "glommio has three rings: {rings:?}");
         let limits = rings
             .iter()
             .filter_map(|&ring| sys::ring_workers_max(ring, [0, 0]).ok());
-        let raised = limits.filter(|&limits| limits == disk::RING_WORKERS_MAX);
+        let raised = limits.filter(|&limits| limits == disk_ring::RING_WORKERS_MAX);
         assert!(raised.count() >= 3);
     });
 }

@@ -1,6 +1,8 @@
-//! Regression tests for this backend's workarounds of glommio and kernel behaviour.
+//! Regression tests for this backend's workarounds of glommio and kernel behaviour. With
+//! `RIVERRUN_IO_BACKEND=threads`, they run without io_uring.
 
 mod descriptors;
+mod fallback;
 mod files;
 mod mesh;
 mod pump;

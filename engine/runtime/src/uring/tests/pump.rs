@@ -10,8 +10,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::super::context;
-use super::support::{on_shard, pair, pattern, write_pattern};
-use crate::{AlignedBuffer, File, OpenMode, Queue, spawn};
+use super::super::disk::Driver;
+use super::support::{on_backend, on_shard, pair, pattern, write_pattern};
+use crate::{AlignedBuffer, File, IoBackend, OpenMode, Queue, spawn};
 
 /// Much longer than any expected delay, but shorter than the watchdog interval, which would also
 /// wake the shard.
@@ -168,15 +169,22 @@ fn a_dropped_write_still_completes() {
 
 #[test]
 fn a_refused_submission_is_retried_without_another_event() {
-    on_shard("resubmitted", |dir| async move {
+    fn replace_refusals(count: u32) -> u32 {
+        context::with(|context| match &context.disk.driver {
+            Driver::Ring(ring) => ring.refusals.replace(count),
+            Driver::Threads(_) => panic!("the shard has no ring"),
+        })
+    }
+
+    on_backend(IoBackend::Uring, |dir| async move {
         let file = write_pattern(&dir.join("file"), 4096).await;
         // With only the watchdog's wake-ups, these would take minutes.
-        context::with(|context| context.disk.refusals.set(200));
+        replace_refusals(200);
         let synced = crate::timeout(Duration::from_secs(30), file.sync_data()).await;
         synced
             .expect("the shard slept with an unsubmitted sync")
             .unwrap();
-        assert_eq!(context::with(|context| context.disk.refusals.get()), 0);
+        assert_eq!(replace_refusals(0), 0);
     });
 }
 

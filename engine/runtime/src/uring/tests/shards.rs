@@ -40,7 +40,7 @@ fn a_pinned_shard_runs_only_on_its_core() {
     let options = LaunchOptions {
         cpus: vec![cpu],
         pinning: Pinning::Pinned,
-        ..LaunchOptions::default()
+        ..crate::testing::launch_options()
     };
     crate::launch(&options, move |_: Mesh<(), ()>| async move {
         assert_eq!(allowed_cpus().unwrap(), vec![cpu]);
@@ -61,7 +61,7 @@ fn shards_are_only_pinned_if_they_use_all_cores() {
             cpus: all[..count].to_vec(),
             pinning: Pinning::IfAllCores,
             io_memory: types::ByteCount::mib(1),
-            ..LaunchOptions::default()
+            ..crate::testing::launch_options()
         };
         let all = all.clone();
         crate::launch(&options, move |mesh: Mesh<(), ()>| {
@@ -78,7 +78,7 @@ fn pinning_to_a_missing_core_fails() {
     let options = LaunchOptions {
         cpus: vec![1_000_000],
         pinning: Pinning::Pinned,
-        ..LaunchOptions::default()
+        ..crate::testing::launch_options()
     };
     let result = crate::launch(&options, |_: Mesh<(), ()>| async {});
     assert!(

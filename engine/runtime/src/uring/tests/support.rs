@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::{
-    AlignedBuffer, ChunkWriter, Connection, File, FrameReader, LaunchError, LaunchOptions,
-    Listener, Mesh, OpenMode, connect,
+    AlignedBuffer, ChunkWriter, Connection, File, FrameReader, IoBackend, LaunchError,
+    LaunchOptions, Listener, Mesh, OpenMode, connect,
 };
 
 /// Runs a body on one shard with a fresh directory.
@@ -17,6 +17,21 @@ where
     F: Future<Output = ()> + 'static,
 {
     crate::testing::on_uring(name, body);
+}
+
+/// Like [`on_shard`], but on the given backend.
+pub(super) fn on_backend<M, F>(backend: IoBackend, body: M)
+where
+    M: Fn(PathBuf) -> F + Clone + Send + 'static,
+    F: Future<Output = ()> + 'static,
+{
+    let options = LaunchOptions {
+        io_backend: Some(backend),
+        ..LaunchOptions::default()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_owned();
+    crate::launch(&options, move |_: Mesh<(), ()>| body(path.clone())).unwrap();
 }
 
 /// Starts `count` unpinned shards.
@@ -29,7 +44,7 @@ where
 {
     let options = LaunchOptions {
         cpus: vec![0; count],
-        ..LaunchOptions::default()
+        ..crate::testing::launch_options()
     };
     crate::launch(&options, main)
 }
