@@ -37,8 +37,8 @@ fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {
     paths.into_iter().filter(is_exposed).map(|path| {
         let path = path.display();
         format!(
-            "other users can read the secrets in {path}; to prevent that: chmod o-r {path} \
-             (Kubernetes: defaultMode 0440)"
+            "other users can read the secrets in {path}; to prevent that, set defaultMode 0440 in \
+             Kubernetes, or run: chmod o-r {path}"
         )
     })
 }
