@@ -1,4 +1,4 @@
-//! Tests of the `config` commands, for topics and brokers.
+//! Tests of the `config` commands, for topics, groups and brokers.
 
 use serde_json::json;
 
@@ -39,6 +39,23 @@ fn topic_configs_can_be_read_set_and_unset() {
     assert_eq!(output["configs"]["retention.ms"], json!(null));
     let all = fixture.json("config get --topic t --all -o json");
     assert_eq!(all["configs"]["retention.ms"]["source"], "default");
+}
+
+#[test]
+fn group_configs_can_be_read_set_and_unset() {
+    let fixture = Fixture::new("cli-config-group");
+    let key = "consumer.session.timeout.ms";
+    let output = fixture.run_ok(&format!("config set --group g {key}=50s"));
+    assert_eq!(output, format!("group g: {key} = 50000\n"));
+    let get = |group| {
+        let configs = fixture.json(&format!("config get --group {group} --all -o json"));
+        let config = &configs["configs"][key];
+        json!([config["value"], config["source"], config["own"]])
+    };
+    assert_eq!(get("g"), json!(["50000", "group", true]));
+    assert_eq!(get("other"), json!(["45000", "default", false]));
+    fixture.run_ok(&format!("config unset --group g {key}"));
+    assert_eq!(get("g"), get("other"));
 }
 
 #[test]

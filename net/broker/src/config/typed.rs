@@ -5,7 +5,7 @@ use types::quantity;
 
 use super::key::Key;
 use super::kind::{InvalidValue, Kind, Unit};
-use super::{broker_keys, node, topic_keys};
+use super::{broker_keys, group_keys, node, topic_keys};
 
 impl Key {
     /// Validates a user's input and converts it to Kafka's text format.
@@ -45,13 +45,14 @@ impl Key {
     }
 }
 
-/// Converts a user's value for a topic or broker config to Kafka's text format. If the config is
+/// Converts a user's value for a topic, group or broker config to Kafka's text format. If the config is
 /// unknown or the value is invalid, the value is returned unchanged for the broker to validate.
 pub fn kafka_text(name: &str, typed: &str) -> String {
     let row = topic_keys::find(name).or_else(|| broker_keys::find(name));
     let text = row
         .map(|row| &row.key)
         .or_else(|| node::find(name))
+        .or_else(|| group_keys::find(name))
         .map(|key| key.read(typed));
     text.and_then(Result::ok)
         .unwrap_or_else(|| typed.to_owned())

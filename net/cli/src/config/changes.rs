@@ -66,6 +66,7 @@ pub(crate) fn unknown_key(
 pub(super) fn unknown(resource: &ConfigResource, key: &str) -> Failure {
     let option = match resource {
         ConfigResource::Topic(name) => format!("--topic {name}"),
+        ConfigResource::Group(name) => format!("--group {name}"),
         ConfigResource::Broker(node) => format!("--broker {node}"),
         ConfigResource::Brokers => return format!("{key} is not set for all brokers").into(),
     };

@@ -125,6 +125,7 @@ fn alter(target: &ConfigTarget, changes: &[ConfigChange]) -> Result<(), Failure>
 pub(crate) fn source(source: ConfigSource) -> &'static str {
     match source {
         ConfigSource::Topic => "topic",
+        ConfigSource::Group => "group",
         ConfigSource::Broker => "broker",
         ConfigSource::Brokers => "all brokers",
         ConfigSource::File => "file",
@@ -157,7 +158,7 @@ pub(crate) enum Config {
     },
     /// Validate a node's configuration file and show its settings
     Check(ConfigCheck),
-    /// Show topic or broker configurations, with their source and default
+    /// Show topic, group or broker configurations, with their source and default
     Get {
         #[command(flatten)]
         target: ConfigTarget,
@@ -168,7 +169,7 @@ pub(crate) enum Config {
         #[arg(short, long, conflicts_with = "keys")]
         all: bool,
     },
-    /// Set topic or broker configurations
+    /// Set topic, group or broker configurations
     Set {
         #[command(flatten)]
         target: ConfigTarget,
@@ -176,7 +177,7 @@ pub(crate) enum Config {
         #[arg(value_name = "KEY=VALUE", required = true)]
         settings: Vec<Setting>,
     },
-    /// Reset topic or broker configurations to their defaults
+    /// Reset topic, group or broker configurations to their defaults
     Unset {
         #[command(flatten)]
         target: ConfigTarget,
@@ -205,6 +206,9 @@ pub(crate) struct ResourceArgs {
     /// Select a topic
     #[arg(short, long, value_name = "NAME")]
     pub(crate) topic: Option<String>,
+    /// Select a consumer group, which does not have to exist yet
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) group: Option<String>,
     /// Select one broker
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) broker: Option<i32>,
@@ -215,10 +219,11 @@ pub(crate) struct ResourceArgs {
 
 impl ResourceArgs {
     pub(crate) fn resource(&self) -> ConfigResource {
-        match (&self.topic, self.broker) {
-            (Some(name), _) => ConfigResource::Topic(name.clone()),
-            (None, Some(id)) => ConfigResource::Broker(NodeId(id)),
-            (None, None) => ConfigResource::Brokers,
+        match (&self.topic, &self.group, self.broker) {
+            (Some(name), ..) => ConfigResource::Topic(name.clone()),
+            (None, Some(name), _) => ConfigResource::Group(name.clone()),
+            (None, None, Some(id)) => ConfigResource::Broker(NodeId(id)),
+            (None, None, None) => ConfigResource::Brokers,
         }
     }
 }
@@ -285,6 +290,7 @@ mod tests {
         for bad in [
             "get",
             "get --topic t --brokers",
+            "get --topic t --group g",
             "get --broker -1",
             "get -t t --all retention.ms",
             "set -t t",

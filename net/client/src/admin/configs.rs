@@ -1,7 +1,7 @@
-//! Admin requests for topic and broker configs.
+//! Admin requests for topic, group and broker configs.
 
 use types::NodeId;
-use wire::messages::describe_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use wire::messages::describe_configs::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use wire::messages::{describe_configs, incremental_alter_configs};
 
 use super::results::Results;
@@ -11,6 +11,7 @@ use crate::error::BrokerError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigResource {
     Topic(String),
+    Group(String),
     Broker(NodeId),
     /// The cluster-wide defaults for all brokers.
     Brokers,
@@ -21,6 +22,7 @@ impl ConfigResource {
     pub fn subject(&self) -> String {
         match self {
             Self::Topic(name) => name.clone(),
+            Self::Group(name) => format!("group {name}"),
             Self::Broker(node) => format!("broker {node}"),
             Self::Brokers => "all brokers".to_owned(),
         }
@@ -30,6 +32,7 @@ impl ConfigResource {
     fn wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (RESOURCE_TOPIC, name.clone()),
+            Self::Group(name) => (RESOURCE_GROUP, name.clone()),
             Self::Broker(node) => (RESOURCE_BROKER, node.to_string()),
             Self::Brokers => (RESOURCE_BROKER, String::new()),
         }
@@ -41,6 +44,8 @@ impl ConfigResource {
 pub enum ConfigSource {
     /// A topic-level override.
     Topic,
+    /// A group-level override.
+    Group,
     /// A dynamic config for one broker.
     Broker,
     /// A dynamic default for all brokers.
@@ -57,6 +62,7 @@ impl ConfigSource {
     fn of(source: i8) -> Self {
         match source {
             describe_configs::SOURCE_TOPIC => Self::Topic,
+            describe_configs::SOURCE_GROUP => Self::Group,
             describe_configs::SOURCE_DYNAMIC_BROKER => Self::Broker,
             describe_configs::SOURCE_DYNAMIC_DEFAULT_BROKER => Self::Brokers,
             describe_configs::SOURCE_STATIC_BROKER => Self::File,
@@ -128,6 +134,7 @@ fn own_source(resource_type: i8, name: &str) -> i8 {
     match resource_type {
         RESOURCE_BROKER if name.is_empty() => describe_configs::SOURCE_DYNAMIC_DEFAULT_BROKER,
         RESOURCE_BROKER => describe_configs::SOURCE_DYNAMIC_BROKER,
+        RESOURCE_GROUP => describe_configs::SOURCE_GROUP,
         _ => describe_configs::SOURCE_TOPIC,
     }
 }

@@ -404,7 +404,7 @@ fn leader(metadata: &Metadata, (topic, partition): &PartitionKey) -> Result<Node
 fn broker_of(resource: &ConfigResource) -> Option<Peer> {
     match resource {
         ConfigResource::Broker(node) => Some(Peer::Node(*node)),
-        ConfigResource::Topic(_) | ConfigResource::Brokers => None,
+        ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::Brokers => None,
     }
 }
 

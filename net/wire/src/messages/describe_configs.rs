@@ -21,6 +21,8 @@ pub const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
 /// A value from the broker's configuration file.
 pub const SOURCE_STATIC_BROKER: i8 = 4;
 pub const SOURCE_DEFAULT: i8 = 5;
+/// A group-level override.
+pub const SOURCE_GROUP: i8 = 8;
 
 pub const TYPE_STRING: i8 = 2;
 

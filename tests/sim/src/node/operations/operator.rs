@@ -161,7 +161,9 @@ impl Operator {
     ) {
         let node = match resource {
             ConfigResource::Broker(node) => *node,
-            ConfigResource::Topic(_) | ConfigResource::Brokers => self.caller.any_broker(),
+            ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::Brokers => {
+                self.caller.any_broker()
+            }
         };
         let what = format!("operator, at node {node}: {resource:?} {key}={value:?}");
         self.state.trace(runtime::now(), &what);
