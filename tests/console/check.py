@@ -12,17 +12,26 @@ import time
 import urllib.error
 import urllib.request
 
+from common import CHROMIUM, HOSTILE
 from kafka import KafkaProducer
 from kafka.admin import KafkaAdminClient, NewTopic
 from playwright.sync_api import expect, sync_playwright
 
-CHROMIUM = "/usr/bin/chromium"
-HOSTILE = '<img src=x onerror="window.hacked=1">\'`&lt;%3Cb%3E'
 TOPICS = 2_000
 GROUPS = 500
 # Closing a producer would abort its transaction.
 OPEN_PRODUCERS = []
-PAGES = ["#/", "#/topics", "#/topic/records", "#/groups", "#/transactions", "#/nodes", "#/settings"]
+PAGES = [
+    "#/",
+    "#/topics",
+    "#/topic/records",
+    "#/groups",
+    "#/transactions",
+    "#/nodes",
+    "#/acls",
+    "#/users",
+    "#/settings",
+]
 
 
 class Node:
@@ -138,6 +147,10 @@ def check_pages(node, browser):
     expect(page.get_by_text("has 3 records to read")).to_be_visible()
     page.get_by_role("link", name="Transactions").click()
     expect(page.get_by_role("row", name=HOSTILE)).to_contain_text("Ongoing")
+    page.get_by_role("link", name="ACLs").click()
+    expect(page.get_by_text("ACLs are off")).to_be_visible()
+    page.get_by_role("link", name="Users").click()
+    expect(page.get_by_text("There are no users.")).to_be_visible()
     page.get_by_role("link", name="Settings").click()
     expect(page.get_by_role("cell", name="admin.listen")).to_be_visible()
     assert page.evaluate("window.hacked") is None

@@ -9,61 +9,20 @@ import contextlib
 import json
 import os
 import re
-import signal
 import subprocess
-import sys
 import tempfile
 import time
 
+from common import CHROMIUM, dev, incident, kill, screenshot
 from playwright.sync_api import expect, sync_playwright
 
-CHROMIUM = "/usr/bin/chromium"
-RIVERRUN = sys.argv[1]
-SCREENSHOTS = sys.argv[2] if len(sys.argv) > 2 else None
 EXACT = '{"id":9007199254740993,"2":1.10,"1":"\\u00e9 , : [","id":1e400,"e":[ ]}'
 
 
-@contextlib.contextmanager
-def dev(data, *arguments):
-    """Runs `riverrun dev`, and yields a function that runs commands against it and its first console's address."""
-    command = [RIVERRUN, "dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cores", "1", "--data", data]
-    process = subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-    try:
-        banner = ""
-        while not (broker := re.search(r"listening on ([^\s,]+)", banner)):
-            line = process.stdout.readline()
-            assert line, f"the node did not start: {banner}"
-            banner += line
-
-        def run(words, lines=()):
-            text = "".join(f"{line}\n" for line in lines)
-            command = [RIVERRUN, *words.split(), "-b", broker[1]]
-            return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
-
-        yield run, re.search(r"admin (http://[^\s,]+)", banner)[1]
-    finally:
-        process.terminate()
-        process.wait()
-
-
-def screenshot(page, name):
-    for scheme in ["dark", "light"] if SCREENSHOTS else []:
-        page.emulate_media(color_scheme=scheme)
-        page.screenshot(path=f"{SCREENSHOTS}/{name}-{scheme}.png")
-
-
 def shows(page, title, *texts):
-    """Waits for an incident with its start and the given texts, and checks that the rest of the page is still there."""
-    card = page.locator(".incident").filter(has=page.get_by_role("heading", name=title))
-    for text in ["since", *texts]:
-        expect(card).to_contain_text(text)
-    expect(page.get_by_text("All is well")).to_have_count(0)
+    """Waits for an incident, and checks that the rest of the page is still there."""
+    incident(page, title, *texts)
     expect(page.locator("dl")).to_contain_text("Produce, p99")
-
-
-def kill(data, node):
-    with open(f"{data}/{node}/pid") as file:
-        os.kill(int(file.read()), signal.SIGKILL)
 
 
 def check_cluster(page, data):
@@ -85,7 +44,8 @@ def check_cluster(page, data):
         expect(page.get_by_text("All is well")).to_be_visible()
 
         kill(data, 3)
-        shows(page, "Node 3 is down", "under-replicated", "orders", "systemctl restart riverrun")
+        shows(page, "Node 3 is down", "under-replicated", "orders", "Read its log", "Start it again")
+        expect(page.locator("main")).not_to_contain_text(re.compile("systemctl|journalctl"))
         expect(page.locator(".chart").first).to_contain_text("node 3: no response")
         screenshot(page, "node-killed")
 

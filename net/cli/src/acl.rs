@@ -23,6 +23,10 @@ use crate::table::{Align, Table, escape_control};
 /// The code that matches any value in a filter.
 const ANY: i8 = 1;
 
+#[derive(Debug, thiserror::Error)]
+#[error("ACLs are off: set authorizer.class.name on every node")]
+pub(crate) struct NoAuthorizer;
+
 pub(crate) fn run(command: &Acl) -> Result<(), Failure> {
     let mut cluster = connect(&command.common.bootstrap)?;
     let report = match &command.action {
@@ -78,7 +82,7 @@ fn list(
 }
 
 /// Returns all ACLs of the cluster.
-fn describe(cluster: &mut Cluster) -> Result<Acls, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Acls, Failure> {
     let request = describe_acls::Request {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -212,7 +216,8 @@ fn test(cluster: &mut Cluster, question: &Question) -> Result<(Report, bool), Fa
         user,
         address: host.unwrap_or_else(|| [0; 4].into()),
     };
-    let (is_super_user, is_open) = settings(cluster, principal)?;
+    let (super_users, is_open) = settings(cluster)?;
+    let is_super_user = super_users.contains(principal);
     let (is_allowed, rule, reason) = match acls.decide(subject, *operation, resource) {
         _ if is_super_user => (true, None, format!("{principal} is in super.users")),
         Ruling::Allowed(rule) => (true, Some(rule), rule.to_string()),
@@ -234,9 +239,8 @@ fn test(cluster: &mut Cluster, question: &Question) -> Result<(Report, bool), Fa
     Ok((Report { text, json }, is_allowed))
 }
 
-/// Returns whether a broker lists the principal as a super user, and whether it allows everyone to
-/// use resources without ACLs.
-fn settings(cluster: &mut Cluster, principal: &str) -> Result<(bool, bool), Failure> {
+/// Returns a broker's super users, and whether it allows everyone to use resources without ACLs.
+pub(crate) fn settings(cluster: &mut Cluster) -> Result<(Vec<String>, bool), Failure> {
     cluster.refresh(Some(&[]), false)?;
     let node = cluster.metadata().brokers.keys().next().copied();
     let node = node.ok_or("the cluster has no running broker")?;
@@ -247,11 +251,12 @@ fn settings(cluster: &mut Cluster, principal: &str) -> Result<(bool, bool), Fail
             .and_then(|it| it.value.as_deref())
             .unwrap_or_default()
     };
-    let is_super_user = value("super.users")
-        .split(';')
-        .any(|it| it.trim() == principal);
+    let listed = value("super.users").split(';').map(str::trim);
     Ok((
-        is_super_user,
+        listed
+            .filter(|it| !it.is_empty())
+            .map(str::to_owned)
+            .collect(),
         value("allow.everyone.if.no.acl.found") == "true",
     ))
 }
@@ -259,9 +264,7 @@ fn settings(cluster: &mut Cluster, principal: &str) -> Result<(bool, bool), Fail
 fn check(code: i16, message: Option<&str>) -> Result<(), Failure> {
     match ErrorCode::from_wire(code) {
         Some(ErrorCode::None) => Ok(()),
-        Some(ErrorCode::SecurityDisabled) => {
-            Err("ACLs are off: set authorizer.class.name on every node".into())
-        }
+        Some(ErrorCode::SecurityDisabled) => Err(NoAuthorizer.into()),
         known => {
             let name = known.map_or_else(|| format!("error {code}"), |it| it.name().to_owned());
             Err(message
@@ -283,7 +286,7 @@ fn cells(rule: &Rule) -> [&str; 7] {
     ]
 }
 
-fn to_json(rule: &Rule) -> Value {
+pub(crate) fn to_json(rule: &Rule) -> Value {
     let keys = [
         "resource_type",
         "pattern_type",

@@ -287,6 +287,7 @@ mod tests {
             headers: (input.headers.iter())
                 .map(|(key, value)| (shared(key), value.as_ref().map(shared)))
                 .collect(),
+            transactional_producer: None,
         }
     }
 

@@ -26,6 +26,7 @@ mod mount_options;
 mod moves;
 mod offsets;
 mod output;
+mod permissions;
 mod placement;
 mod port_owner;
 mod produce;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster, wall_clock};
-use serde_json::json;
+use serde_json::{Value, json};
 use types::{ErrorCode, TimestampMs};
 use wire::messages::describe_producers::Producer;
 use wire::messages::describe_transactions::Transaction;
@@ -19,7 +19,7 @@ use crate::table::{Align, Table, escape_control, or_dash};
 use crate::{duration, timestamp};
 
 /// The states in which a transaction holds back `read_committed` consumers.
-const OPEN_STATES: &[&str] = &["Ongoing", "PrepareCommit", "PrepareAbort"];
+pub(crate) const OPEN_STATES: &[&str] = &["Ongoing", "PrepareCommit", "PrepareAbort"];
 
 const TXN_HELP: &str = "\
 An open transaction holds back the read_committed consumers of its partitions until it ends or
@@ -106,6 +106,17 @@ fn is_not_found(error: &client::Error) -> bool {
     refusal_code(error) == Some(ErrorCode::TransactionalIdNotFound)
 }
 
+/// Describes the open transaction of an ID. Returns `None` if it has ended.
+pub(crate) fn open_transaction(
+    cluster: &mut Cluster,
+    id: &str,
+) -> Result<Option<Transaction>, client::Error> {
+    match Admin::new(cluster).describe_transaction(id) {
+        Err(error) if is_not_found(&error) => Ok(None),
+        described => Ok(Some(described?).filter(is_open)),
+    }
+}
+
 fn is_open(transaction: &Transaction) -> bool {
     OPEN_STATES.contains(&transaction.transaction_state.as_str())
 }
@@ -120,7 +131,7 @@ fn timeout(transaction: &Transaction) -> Duration {
     Duration::from_millis(transaction.transaction_timeout_ms.unsigned_abs().into())
 }
 
-pub(crate) fn list(cluster: &mut Cluster, only_open: bool) -> Result<Report, Failure> {
+fn list(cluster: &mut Cluster, only_open: bool) -> Result<Report, Failure> {
     let mut admin = Admin::new(cluster);
     let listed = admin.list_transactions(if only_open { OPEN_STATES } else { &[] })?;
     let mut table = Table::new([
@@ -229,15 +240,22 @@ fn describe(it: &Transaction) -> Result<Report, Failure> {
         "open for          {}",
         or_dash(age(it).map(duration::format))
     )?;
-    let mut partitions = Vec::new();
     for topic in &it.topics {
         let indexes: Vec<String> = topic.partitions.iter().map(i32::to_string).collect();
         let (name, indexes) = (escape_control(&topic.topic), indexes.join(", "));
         writeln!(text, "partitions        {name}: {indexes}")?;
+    }
+    let json = to_json(it);
+    Ok(Report { text, json })
+}
+
+pub(crate) fn to_json(it: &Transaction) -> Value {
+    let mut partitions = Vec::new();
+    for topic in &it.topics {
         let to_json = |index| json!({ "topic": topic.topic, "partition": index });
         partitions.extend(topic.partitions.iter().map(to_json));
     }
-    let json = json!({
+    json!({
         "transactional_id": it.transactional_id,
         "state": it.transaction_state,
         "producer_id": it.producer_id,
@@ -245,8 +263,7 @@ fn describe(it: &Transaction) -> Result<Report, Failure> {
         "timeout_ms": it.transaction_timeout_ms,
         "open_ms": age(it).map(|age| age.as_millis()),
         "partitions": partitions,
-    });
-    Ok(Report { text, json })
+    })
 }
 
 fn abort(cluster: &mut Cluster, id: &str) -> Result<Report, Failure> {

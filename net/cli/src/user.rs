@@ -89,7 +89,7 @@ pub(crate) fn run(command: &User) -> Result<(), Failure> {
     Ok(report.print(command.common.output)?)
 }
 
-fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
+pub(crate) fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
     let users = Admin::new(cluster).users()?;
     let mut table = Table::new([
         ("user", Align::Left),

@@ -69,6 +69,14 @@ fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
         ("/api/live", Some(&alice), 403),
         ("/api/records?topic=closed", Some(&alice), 403),
         ("/api/records?topic=open", Some(&bob), 403),
+        ("/api/session", None, 401),
+        ("/api/nodes", Some(&alice), 403),
+        ("/api/acls", Some(&alice), 403),
+        ("/api/users", Some(&alice), 403),
+        ("/api/configs", Some(&alice), 403),
+        ("/api/topic?name=closed", Some(&alice), 403),
+        ("/api/topic?name=open", Some(&alice), 200),
+        ("/api/cluster", Some(&alice), 200),
         ("/", Some(&alice), 200),
         ("/metrics", Some(&admin), 200),
         ("/api/cluster", Some(&admin), 200),
@@ -93,6 +101,49 @@ fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
     }
     let top = cluster.run_ok(&format!("top --once --interval 100ms {login}"), b"");
     assert!(!top.contains("HTTP") && !top.contains("TLS"), "{top}");
+}
+
+#[test]
+fn each_node_decides_whether_the_user_of_another_nodes_console_sees_its_metrics() {
+    let mut cluster = Secured::reserve("login-charts", 3);
+    cluster.encrypt();
+    cluster.set(&[AUTHORIZER]);
+    for (id, users) in [
+        (1, "User:alice;User:bob"),
+        (2, "User:alice"),
+        (3, "User:bob"),
+    ] {
+        cluster.spawn_with(id, &[&format!("super.users=User:admin;{users}")]);
+    }
+    for id in 1..=3 {
+        cluster.await_log(id, " ready");
+    }
+    let get = |path, user| {
+        let login = basic_authorization(user, &format!("{PASSWORD}{user}"));
+        let (_, response) = cluster.get(path, Some(&login));
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        serde_json::from_str::<serde_json::Value>(body).unwrap()
+    };
+    let assert_charts = |user, refusing| {
+        let nodes = get("/api/nodes", user);
+        for id in 1..=3 {
+            let (node, is_refused) = (&nodes[id - 1], Some(id) == refusing);
+            let error = node["error"].as_str().unwrap_or_default();
+            assert_eq!(node["cpu_seconds"].is_number(), !is_refused, "{nodes}");
+            assert_eq!(
+                error.contains("Describe on the cluster"),
+                is_refused,
+                "{nodes}"
+            );
+        }
+    };
+    assert_charts("admin", None);
+    // The controller lists the nodes, so it must accept the user.
+    if get("/api/cluster", "admin")["controller"] == 3 {
+        assert_charts("bob", Some(2));
+    } else {
+        assert_charts("alice", Some(3));
+    }
 }
 
 #[test]

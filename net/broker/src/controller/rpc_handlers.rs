@@ -257,6 +257,13 @@ impl RpcHandler for calls::ReadTimestamps {
     }
 }
 
+impl RpcHandler for calls::ReadMetrics {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
+        let read = service.backend()?.read_metrics(self).await;
+        read.ok_or_else(|| CallRejection::Refused("the node has no admin port".to_owned()))
+    }
+}
+
 impl RpcHandler for calls::QueryLeader {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let backend = service.backend()?;

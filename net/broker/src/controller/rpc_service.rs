@@ -40,6 +40,10 @@ pub(crate) trait PeerBackend {
         &self,
         request: calls::ReadTimestamps,
     ) -> BackendFuture<calls::FoundTimestamps>;
+
+    /// Reads this node's metrics for a user of the console. Returns `None` if the node has no
+    /// admin port.
+    fn read_metrics(&self, request: calls::ReadMetrics) -> BackendFuture<calls::FoundMetrics>;
 }
 
 /// The RPC service of a node. Runs on shard 0.
@@ -142,6 +146,7 @@ impl NodeService {
             Forward,
             ReadBatches,
             ReadTimestamps,
+            ReadMetrics,
             QueryLeader,
             ReportLogEnds,
             Resign,

@@ -9,6 +9,8 @@ use serde_json::{Map, Value, json};
 use types::{ErrorCode, Latencies};
 use wire::api::ApiKey;
 
+use super::login::is_login_required;
+use super::permission::Permission;
 use super::protocol::Response;
 use super::relay::{Relay, Reply};
 use crate::api::audit::Stalled;
@@ -52,6 +54,9 @@ pub enum ConsoleQuery {
     },
     /// The open transactions.
     Transactions,
+    Acls,
+    /// The SCRAM users.
+    Users,
 }
 
 /// A search for the records that contain all of the given texts.
@@ -74,8 +79,9 @@ pub struct ConsoleRequest {
     pub query: ConsoleQuery,
     /// The Kafka address of this node.
     pub broker: SocketAddr,
-    /// If this is set, the client must send its requests through it instead of connecting.
-    pub relay: Option<Relay>,
+    pub relay: Relay,
+    /// Whether the client must send its requests through the relay instead of connecting.
+    pub is_relayed: bool,
     pub reply: Reply,
 }
 
@@ -122,20 +128,49 @@ impl ConsoleQuery {
             "/api/nodes" => Self::Nodes,
             "/api/groups" => Self::Groups,
             "/api/transactions" => Self::Transactions,
+            "/api/acls" => Self::Acls,
+            "/api/users" => Self::Users,
             "/api/group" => Self::Group {
                 name: value("name")?,
             },
             _ => return None,
         })
     }
+
+    /// Returns the permission without which the query has no result, and the API that needs it.
+    fn requirement(&self) -> Option<(Permission, ApiKey)> {
+        Some(match self {
+            Self::Cluster | Self::Topics | Self::Groups | Self::Transactions => return None,
+            Self::Configs => (Permission::DescribeClusterConfigs, ApiKey::DescribeConfigs),
+            Self::Topic { name } => (Permission::DescribeTopic(name.clone()), ApiKey::Metadata),
+            Self::Records { topic, .. } | Self::Search(RecordSearch { topic, .. }) => {
+                (Permission::ReadTopic(topic.clone()), ApiKey::Fetch)
+            }
+            Self::Nodes => (Permission::DescribeCluster, ApiKey::DescribeQuorum),
+            Self::Group { name } => (
+                Permission::DescribeGroup(name.clone()),
+                ApiKey::DescribeGroups,
+            ),
+            Self::Acls => (Permission::DescribeCluster, ApiKey::DescribeAcls),
+            Self::Users => (
+                Permission::DescribeCluster,
+                ApiKey::DescribeUserScramCredentials,
+            ),
+        })
+    }
 }
 
-/// Writes the audit line for a query that reads records, or returns the response that refuses it.
-pub(super) fn audit_read(
+/// Returns the response that refuses a query, or else writes its audit line if it reads records.
+pub(super) fn admit_query(
     shard: &Rc<Shard>,
     caller: &Caller,
     query: &ConsoleQuery,
 ) -> Result<(), Response> {
+    let Some((permission, api)) = query.requirement() else {
+        return Ok(());
+    };
+    let access = Access::of_visitor(shard, caller.clone(), api);
+    permission.require(&access)?;
     let (verb, topic, partition, from) = match query {
         ConsoleQuery::Records {
             topic,
@@ -146,12 +181,9 @@ pub(super) fn audit_read(
         ConsoleQuery::Search(it) => ("searched", &it.topic, &it.partition, &it.from),
         _ => return Ok(()),
     };
-    let refusal = |status, reason: &str| Response::json(status, &json!({ "error": reason }));
-    let access = Access::of_visitor(shard, caller.clone(), ApiKey::Fetch);
-    let allowed = access.authorize(op::Read, on::Topic(topic));
-    allowed.map_err(|code| refusal("403 Forbidden", &format!("{topic}: {}", code.name())))?;
     if !access.can_audit() {
-        return Err(refusal("503 Service Unavailable", &Stalled.to_string()));
+        let document = json!({ "error": Stalled.to_string() });
+        return Err(Response::json("503 Service Unavailable", &document));
     }
     let partitions = partition.map_or("all partitions".to_owned(), |it| format!("partition {it}"));
     let from = from.as_ref().map(|it| format!(" from {it}"));
@@ -159,6 +191,16 @@ pub(super) fn audit_read(
     let what = format_args!("{verb} records of {partitions}{from} in the console");
     access.audit_change(op::Read, on::Topic(topic), what);
     Ok(())
+}
+
+/// Builds the JSON document for `/api/session`, which every user of the console may read.
+pub(super) fn session_document(shard: &Shard, caller: &Caller) -> Value {
+    json!({
+        "node": shard.node().0,
+        "user": is_login_required(&shard.config).then(|| caller.principal.name()),
+        "restricted": !caller.is_trusted(),
+        "describes_cluster": Permission::DescribeCluster.is_held(caller, &shard.image()),
+    })
 }
 
 /// A page, style sheet or script of the console.
@@ -218,6 +260,7 @@ pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &
     json!({
         "node": shard.node().0,
         "version": env!("CARGO_PKG_VERSION"),
+        "service_manager": service_manager(),
         "time_ms": runtime::wall_clock().0,
         "started_at_ms": node.usage.map(|it| it.started_at.as_millis()),
         "cpu_seconds": node.usage.map(|it| it.cpu_time.as_secs_f64()),
@@ -236,6 +279,18 @@ pub(super) fn live_document(node: &NodeReport, reports: &[ShardReport], shard: &
         "disk_full": reports.iter().flat_map(|it| &it.stores).any(|it| it.is_full),
         "faults": faults.take(FAULTS_MAX).map(ToString::to_string).collect::<Vec<_>>(),
     })
+}
+
+/// Returns what has started this process, so that the console's advice can name its commands.
+fn service_manager() -> Option<&'static str> {
+    let (variable, pid) = (|name| std::env::var(name).ok(), std::process::id());
+    if variable("KUBERNETES_SERVICE_HOST").is_some() {
+        Some("kubernetes")
+    } else if variable("SYSTEMD_EXEC_PID") == Some(pid.to_string()) {
+        Some("systemd")
+    } else {
+        (pid == 1).then_some("container")
+    }
 }
 
 fn shard_document(report: &ShardReport) -> Value {

@@ -44,7 +44,7 @@ const BODIES_SIZE_MAX: ByteCount = ByteCount::mib(8);
 
 /// The pages, with limits on those whose size grows with the number of partitions.
 struct Site {
-    pages: Pages,
+    pages: Rc<Pages>,
     metrics: Semaphore,
     health: Semaphore,
     bodies: Semaphore,
@@ -113,7 +113,7 @@ pub(crate) struct Admin {
 impl Admin {
     /// Binds the admin port and serves it until the result is dropped.
     pub(crate) async fn listen(
-        pages: Pages,
+        pages: Rc<Pages>,
         address: SocketAddr,
         tls: Option<Arc<dyn Encryption>>,
     ) -> io::Result<Self> {

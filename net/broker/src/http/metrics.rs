@@ -7,7 +7,7 @@ use crate::controller::write_controller_metrics;
 use crate::fetch::write_fetch_metrics;
 use crate::groups::{GroupLag, GroupReport, write_coordinator_metrics, write_group_metrics};
 use crate::metrics::{
-    Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
+    Exposition, NodeReport, ROWS_PER_YIELD, ShardReport, write_disk_metrics, write_process_metrics,
 };
 use crate::replication::write_replication_metrics;
 use crate::security::write_security_metrics;
@@ -45,4 +45,19 @@ pub(super) async fn render(
     write_coordinator_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
     page.finish()
+}
+
+/// Returns the lines of a page that are samples with one of these names.
+pub(super) async fn select(page: &str, names: &[String]) -> String {
+    let mut selected = String::new();
+    for (index, line) in page.split_inclusive('\n').enumerate() {
+        let name = line.split(['{', ' ']).next().unwrap_or_default();
+        if names.iter().any(|it| it == name) {
+            selected.push_str(line);
+        }
+        if index % ROWS_PER_YIELD == 0 {
+            runtime::yield_if_due().await;
+        }
+    }
+    selected
 }

@@ -10,6 +10,7 @@ mod metrics;
 #[cfg(test)]
 mod metrics_doc;
 mod pages;
+mod permission;
 mod protocol;
 mod relay;
 
@@ -17,4 +18,5 @@ pub use console::{ConsoleFile, ConsoleQuery, ConsoleRequest, RecordSearch};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
 pub use pages::unknown_logs_notice;
 pub(crate) use pages::{Console, Pages, Sources};
-pub use relay::{Relay, Reply};
+pub use permission::Permission;
+pub use relay::{MetricsError, Relay, Reply};

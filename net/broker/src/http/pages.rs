@@ -11,24 +11,26 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::{Broker, Partition, Reassignment, ReplicaState};
-use runtime::{Either, Watch, race};
+use runtime::{Either, Semaphore, Watch, race};
 use server::Acceptor;
-use types::NodeId;
+use types::{NodeId, Principal};
 use wire::api::ApiKey;
+use wire::cluster::calls::{FoundMetrics, ReadMetrics};
 
 use super::console::{
-    ConsoleFile, ConsoleQuery, ConsoleRequest, audit_read, live_document, static_file,
+    ConsoleFile, ConsoleQuery, ConsoleRequest, admit_query, live_document, session_document,
+    static_file,
 };
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
 use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
-use super::metrics::render;
+use super::metrics::{render, select};
 use super::protocol::{HttpRequest, Response};
 use super::relay::{Query, Written};
 use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
 use crate::controller::{LocalController, PeerBackend};
-use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
+use crate::groups::{self, Coordinators, GroupLag, GroupReport, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::security::Logins;
 use crate::shard::{Cause, Shard, hung_shard_reason};
@@ -87,6 +89,8 @@ pub(crate) struct Pages {
     lags: LagMonitor,
     incidents: Rc<Incidents>,
     logins: RecentLogins,
+    /// Lets one page of metrics at a time be built for the charts of consoles.
+    chart_builds: Semaphore,
 }
 
 impl Pages {
@@ -108,6 +112,7 @@ impl Pages {
             is_stopping,
             lags: LagMonitor::default(),
             logins: RecentLogins::default(),
+            chart_builds: Semaphore::new(1),
         }
     }
 
@@ -166,6 +171,10 @@ impl Pages {
                 .document(&self.shard, &self.sources.controller);
             return Page::Ready(Response::json("200 OK", &document));
         }
+        if let Some(visitor) = visit.visitor.as_ref().filter(|_| path == "/api/session") {
+            let document = session_document(&self.shard, &visitor.caller);
+            return Page::Ready(Response::json("200 OK", &document));
+        }
         let is_detailed = visit.visitor.is_some();
         if let Some((query, visitor)) = ConsoleQuery::parse(path, &request.query).zip(visit.visitor)
         {
@@ -173,7 +182,7 @@ impl Pages {
                 let text = "this node is a dedicated controller: use the console of a broker\n";
                 return Page::Ready(Response::text(UNAVAILABLE, text));
             }
-            return match audit_read(&self.shard, &visitor.caller, &query) {
+            return match admit_query(&self.shard, &visitor.caller, &query) {
                 Ok(()) => Page::Console(query, visitor),
                 Err(refusal) => Page::Ready(refusal),
             };
@@ -212,14 +221,38 @@ impl Pages {
         let config = &self.shard.config;
         let first = config.security.listeners().first();
         let is_relayed = is_login_required(config) || first.is_some_and(|it| it.protocol.has_tls());
-        let (running, relay, reply) = Query::new();
+        let (running, relay, reply) = Query::new(caller);
         (self.console.submit)(ConsoleRequest {
             query,
             broker: self.acceptor.local_addrs()[0],
-            relay: is_relayed.then_some(relay),
+            relay,
+            is_relayed,
             reply,
         });
         (running.run(&self.shard, &*self.console.backend, caller)).await
+    }
+
+    /// Returns some of this node's metrics to the user of a console, if `/metrics` would. It omits
+    /// those of groups and transactions, which are costly to collect.
+    pub(crate) async fn read_metrics(&self, call: ReadMetrics) -> FoundMetrics {
+        let (shard, config) = (&self.shard, &self.shard.config);
+        let caller = Caller::of_forwarded(config, &call.request);
+        // The console of a node that needs no login must not be a way around this node's.
+        let is_known = !is_login_required(config)
+            || (shard.is_ready() && caller.principal != Principal::ANONYMOUS);
+        let access = Access::of_caller(shard, caller, ApiKey::DescribeCluster);
+        let is_allowed = config.has_public_metrics
+            || (is_known && access.authorize(op::Describe, on::Cluster).is_ok());
+        if !is_allowed {
+            return FoundMetrics::default();
+        }
+        let _permit = self.chart_builds.acquire(1).await;
+        let (reports, node) = (self.reports().await, self.report().await);
+        let (groups, transactions) = (GroupReport::default(), TransactionReport::default());
+        let acceptor = self.acceptor.metrics();
+        let page = render(&node, &reports, &[], &groups, &transactions, acceptor).await;
+        let page = select(&page, &call.names).await.into();
+        FoundMetrics { is_allowed, page }
     }
 
     async fn monitoring_page(&self, path: &str, is_detailed: bool) -> Response {

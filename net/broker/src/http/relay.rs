@@ -2,6 +2,7 @@
 //!
 //! The thread runs a Kafka client. On a secured node it has no credentials, so it hands each
 //! request to the shard, which executes it as the console's user, here or on another node.
+//! Other nodes learn the user's name and address, never the credentials.
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
@@ -10,19 +11,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::NodeId;
-use wire::cluster::calls::ForwardToLeader;
+use wire::api::ApiKey;
+use wire::cluster::calls::{ForwardToLeader, FoundMetrics, ReadMetrics};
 use wire::header::{RequestHeader, ResponseHeader};
 use wire::primitive::Writer;
 
+use super::permission::Permission;
 use super::protocol::Response;
 use crate::api::{Caller, is_read_only};
 use crate::causes::with_causes;
 use crate::controller::PeerBackend;
-use crate::rpc::RpcClient;
+use crate::rpc::{CallError, RpcClient};
 use crate::shard::Shard;
 
 /// The time limit for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time limit for a node's metrics. A node that hangs must not delay the charts of the others.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The bounds of the pause between two looks at the channel. A thread cannot wake a shard.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
@@ -34,33 +40,83 @@ enum Message {
         frame: Bytes,
         response: Sender<io::Result<Bytes>>,
     },
+    Permissions {
+        wanted: Vec<Permission>,
+        response: Sender<Vec<bool>>,
+    },
+    Metrics {
+        nodes: Vec<NodeId>,
+        names: Vec<String>,
+        response: Sender<Vec<Result<Bytes, MetricsError>>>,
+    },
     Done(Response, Written),
+}
+
+/// The reason why there are no metrics of a node.
+#[derive(Debug, thiserror::Error)]
+pub enum MetricsError {
+    #[error(
+        "it requires a login with the permission {}",
+        Permission::DescribeCluster
+    )]
+    Forbidden,
+    /// The node runs an older release, is starting, or has no admin port.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Unreachable(String),
 }
 
 /// Keeps a console thread waiting until it is dropped. This limits the number of documents in
 /// memory to the number of threads.
 pub(super) type Written = Sender<()>;
 
-/// Executes Kafka requests as the console's user.
+/// Acts as the console's user.
 #[derive(Clone, Debug)]
-pub struct Relay(Sender<Message>);
+pub struct Relay {
+    shard: Sender<Message>,
+    is_restricted: bool,
+}
 
 impl Relay {
     /// Sends a request to a node, or to the console's own if there is none, and waits for the
     /// response. Neither frame has a length prefix.
     pub fn call(&self, node: Option<NodeId>, frame: Bytes) -> io::Result<Bytes> {
-        let (response, receiver) = mpsc::channel();
-        let request = Message::Request {
+        let received = self.ask(|response| Message::Request {
             node,
             frame,
             response,
-        };
-        let received = self
-            .0
-            .send(request)
-            .ok()
-            .and_then(|()| receiver.recv().ok());
+        });
         received.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into()))
+    }
+
+    /// Returns whether ACLs apply to the user.
+    pub fn is_restricted(&self) -> bool {
+        self.is_restricted
+    }
+
+    /// Returns whether the user has each permission, according to the console's node.
+    pub fn permits(&self, wanted: Vec<Permission>) -> Vec<bool> {
+        let count = wanted.len();
+        let held = self.ask(|response| Message::Permissions { wanted, response });
+        held.unwrap_or_else(|| vec![false; count])
+    }
+
+    /// Reads the samples with these names from all of the nodes at once. The result is in the order
+    /// of `nodes`, or empty if the browser has gone.
+    pub fn metrics(&self, nodes: &[NodeId], names: &[&str]) -> Vec<Result<Bytes, MetricsError>> {
+        let pages = self.ask(|response| Message::Metrics {
+            nodes: nodes.to_vec(),
+            names: names.iter().map(|&name| name.to_owned()).collect(),
+            response,
+        });
+        pages.unwrap_or_default()
+    }
+
+    fn ask<T>(&self, message: impl FnOnce(Sender<T>) -> Message) -> Option<T> {
+        let (response, receiver) = mpsc::channel();
+        self.shard.send(message(response)).ok()?;
+        receiver.recv().ok()
     }
 }
 
@@ -97,9 +153,13 @@ impl Reply {
 pub(super) struct Query(Receiver<Message>);
 
 impl Query {
-    pub(super) fn new() -> (Self, Relay, Reply) {
+    pub(super) fn new(caller: &Caller) -> (Self, Relay, Reply) {
         let (sender, receiver) = mpsc::channel();
-        (Self(receiver), Relay(sender.clone()), Reply(sender))
+        let relay = Relay {
+            shard: sender.clone(),
+            is_restricted: !caller.is_trusted(),
+        };
+        (Self(receiver), relay, Reply(sender))
     }
 
     /// Executes the thread's requests until it responds. Returns `None` if it has stopped.
@@ -111,6 +171,8 @@ impl Query {
     ) -> Option<(Response, Written)> {
         // The query has its own connections, so that large fetches cannot delay heartbeats.
         let nodes = shard.dialer().cloned().map(RpcClient::new);
+        let remote =
+            |node: Option<NodeId>| node.filter(|&it| it != shard.node()).zip(nodes.as_ref());
         let mut pause = PAUSE_MIN;
         loop {
             match self.0.try_recv() {
@@ -120,19 +182,66 @@ impl Query {
                     frame,
                     response,
                 }) => {
-                    let remote = node.filter(|&it| it != shard.node()).zip(nodes.as_ref());
-                    let executed = Box::pin(execute(&frame, caller, local, remote));
+                    let executed = Box::pin(execute(&frame, caller, local, remote(node)));
                     let result = runtime::timeout(REQUEST_TIMEOUT, executed).await;
                     let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
                     let _stopped = response.send(result.unwrap_or_else(timed_out));
-                    pause = PAUSE_MIN;
+                }
+                Ok(Message::Permissions { wanted, response }) => {
+                    let mut held = Vec::with_capacity(wanted.len());
+                    for permission in wanted {
+                        held.push(permission.is_held(caller, &shard.image()));
+                        runtime::yield_if_due().await;
+                    }
+                    let _stopped = response.send(held);
+                }
+                Ok(Message::Metrics {
+                    nodes,
+                    names,
+                    response,
+                }) => {
+                    let read = |node| read_metrics(&names, caller, local, remote(Some(node)));
+                    let pages = runtime::join_all(nodes.into_iter().map(read).collect()).await;
+                    let _stopped = response.send(pages);
                 }
                 Err(TryRecvError::Empty) => {
                     runtime::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
+                    continue;
                 }
                 Err(TryRecvError::Disconnected) => return None,
             }
+            pause = PAUSE_MIN;
+        }
+    }
+}
+
+async fn read_metrics(
+    names: &[String],
+    caller: &Caller,
+    local: &dyn PeerBackend,
+    remote: Option<(NodeId, &RpcClient)>,
+) -> Result<Bytes, MetricsError> {
+    let call = ReadMetrics {
+        request: caller.forward(ApiKey::DescribeCluster, 0, "", Bytes::new()),
+        names: names.to_vec(),
+    };
+    let found = if let Some((node, nodes)) = remote {
+        nodes.call(node, &call, METRICS_TIMEOUT).await
+    } else {
+        let read = runtime::timeout(METRICS_TIMEOUT, local.read_metrics(call)).await;
+        read.ok().flatten().ok_or(CallError::TimedOut)
+    };
+    match found {
+        Ok(FoundMetrics { is_allowed, page }) => {
+            is_allowed.then_some(page).ok_or(MetricsError::Forbidden)
+        }
+        Err(CallError::NotController) => Err(MetricsError::Unavailable("it is starting".into())),
+        Err(error @ (CallError::Refused { .. } | CallError::Malformed)) => {
+            Err(MetricsError::Unavailable(error.to_string()))
+        }
+        Err(error @ (CallError::Unreachable(_) | CallError::Lost | CallError::TimedOut)) => {
+            Err(MetricsError::Unreachable(with_causes(&error)))
         }
     }
 }

@@ -51,6 +51,12 @@ impl PeerBackend for PeerHandler {
         Box::pin(async move { read_local_batches(&*worker?, &request).await })
     }
 
+    fn read_metrics(&self, request: calls::ReadMetrics) -> BackendFuture<calls::FoundMetrics> {
+        let worker = self.worker.upgrade();
+        let pages = worker.and_then(|it| it.pages.get()?.upgrade());
+        Box::pin(async move { Some(pages?.read_metrics(request).await) })
+    }
+
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
         let worker = self.worker.upgrade()?;
         let controller = worker.services.local_controller.driver()?;

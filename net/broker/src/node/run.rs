@@ -288,6 +288,8 @@ async fn listen_admin(
         Arc::clone(&plan.log_lines_lost),
         Rc::clone(is_stopping),
     );
+    let pages = Rc::new(pages);
+    set_once(&node.pages, Rc::downgrade(&pages));
     match Admin::listen(pages, address, node.services.certificates().admin()).await {
         Ok(admin) => Ok(Some(admin)),
         Err(source) => Err(StartError::Listen { address, source }),

@@ -1,7 +1,7 @@
 //! A shard together with its client connections and background tasks.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use runtime::Queue;
@@ -14,6 +14,7 @@ use super::services::{Services, set_once};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, Pool};
 use crate::controller::LocalController;
+use crate::http::Pages;
 use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
@@ -41,6 +42,8 @@ pub(super) struct Worker {
     pub(super) mesh_requests: Cell<u64>,
     /// Limits the warnings about nodes with other authorization settings.
     pub(super) mismatch_warnings: runtime::LogRateLimiter,
+    /// The pages of the admin port, on shard 0 of a node that has one.
+    pub(super) pages: OnceCell<Weak<Pages>>,
 }
 
 fn server_options(config: &NodeConfig) -> ServerOptions {
@@ -66,6 +69,7 @@ impl Worker {
             server,
             mesh_requests: Cell::new(0),
             mismatch_warnings: runtime::LogRateLimiter::default(),
+            pages: OnceCell::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use broker::http::Permission;
 use client::admin::{DescribedBroker, Feature, LogDirectory, Quorum};
 use client::blocking::{Admin, Cluster};
 use indicatif::HumanBytes;
@@ -14,6 +15,7 @@ use crate::connect::describe_error;
 use crate::failure::Failure;
 use crate::moves;
 use crate::output::Report;
+use crate::permissions::Permissions;
 use crate::table::{Align, Table, or_dash};
 
 /// A broker's log directories, or the error from DescribeLogDirs.
@@ -22,16 +24,28 @@ type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
 /// Whether each broker is drained. Brokers that did not respond are absent.
 type Drained = BTreeMap<NodeId, bool>;
 
-pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
+pub(super) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
+    describe_within(cluster, Permissions::ALL)
+}
+
+/// Describes as much of the cluster as the user may see.
+pub(crate) fn describe_within(
+    cluster: &mut Cluster,
+    permissions: Permissions<'_>,
+) -> Result<Report, Failure> {
+    let may_describe = permissions.has(&Permission::DescribeCluster);
+    let has_configs = permissions.has(&Permission::DescribeClusterConfigs);
     let described = Admin::new(cluster).describe_cluster()?;
-    let quorum = match Admin::new(cluster).quorum() {
-        Ok(quorum) => quorum,
+    let quorum = match may_describe.then(|| Admin::new(cluster).quorum()) {
+        Some(Ok(quorum)) => quorum,
         // Without DescribeQuorum, fall back to the controller that DescribeCluster reports.
-        Err(client::Error::UnsupportedApi { .. } | client::Error::Refused { .. }) => Quorum {
-            leader: described.controller,
-            ..Quorum::default()
-        },
-        Err(error) => return Err(error.into()),
+        None | Some(Err(client::Error::UnsupportedApi { .. } | client::Error::Refused { .. })) => {
+            Quorum {
+                leader: described.controller,
+                ..Quorum::default()
+            }
+        }
+        Some(Err(error)) => return Err(error.into()),
     };
     cluster.refresh(Some(&[]), false)?;
     let up: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
@@ -41,9 +55,14 @@ pub(crate) fn describe(cluster: &mut Cluster) -> Result<Report, Failure> {
         .find_map(|&node| Admin::new(cluster).features(node).ok());
     let features = features.unwrap_or_default();
     let is_drained = |&node: &NodeId| Some((node, moves::is_drained(cluster, node).ok()?));
-    let drained: Drained = up.iter().filter_map(is_drained).collect_map();
+    let drained: Drained = up
+        .iter()
+        .filter(|_| has_configs)
+        .filter_map(is_drained)
+        .collect_map();
     let directories: Vec<Directories> = up
         .into_iter()
+        .filter(|_| may_describe)
         .map(|node| (node, Admin::new(cluster).log_directories(node)))
         .collect();
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use broker::config::OFFSETS_TOPIC;
+use broker::http::Permission;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
@@ -14,6 +15,7 @@ use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
 use crate::output::{Report, counted};
+use crate::permissions::Permissions;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -44,6 +46,10 @@ pub(crate) struct Health {
     needs_upgrade: bool,
     /// Why the offsets topic cannot be created. That is no problem for a cluster without groups.
     groups_obstacle: Option<String>,
+    /// Whether the user may see the quorum and the log directories.
+    may_describe: bool,
+    /// Whether the user may see the brokers' configs.
+    has_configs: bool,
     /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
@@ -51,13 +57,25 @@ pub(crate) struct Health {
 impl Health {
     /// Runs all checks.
     pub(crate) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
+        Self::within(cluster, Permissions::ALL)
+    }
+
+    /// Runs the checks for which the user has the permissions.
+    pub(crate) fn within(
+        cluster: &mut Cluster,
+        permissions: Permissions<'_>,
+    ) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
-        let mut health = Self::default();
+        let mut health = Self {
+            may_describe: permissions.has(&Permission::DescribeCluster),
+            has_configs: permissions.has(&Permission::DescribeClusterConfigs),
+            ..Self::default()
+        };
         let responsive = health.check_brokers(cluster)?;
         let members = health.check_quorum(cluster)?;
         // Use a broker that responded, because one that is down stays listed while there is no
         // controller.
-        let configs = match responsive {
+        let configs = match responsive.filter(|_| health.has_configs) {
             Some(node) => Admin::new(cluster).configs(&ConfigResource::Broker(node))?,
             None => Vec::new(),
         };
@@ -65,7 +83,7 @@ impl Health {
         if members > 1 {
             health.check_level(cluster);
         }
-        health.check_partitions(cluster, &configs)?;
+        health.check_partitions(cluster, &configs, permissions)?;
         health.check_offsets_topic(cluster, &configs);
         Ok(health)
     }
@@ -76,7 +94,11 @@ impl Health {
             Problem::Fenced { node, .. } | Problem::Unreachable { node, .. } => Some(*node),
             _ => None,
         });
-        let quorum = QuorumHealth::of(cluster, &down.collect::<Vec<_>>())?;
+        let quorum = if self.may_describe {
+            QuorumHealth::of(cluster, &down.collect::<Vec<_>>())?
+        } else {
+            QuorumHealth::of_metadata(cluster)
+        };
         self.problems.splice(..0, quorum.problems);
         Ok(quorum.members)
     }
@@ -101,7 +123,12 @@ impl Health {
         let mut faults = BTreeMap::new();
         for broker in described.brokers.iter().filter(|it| !it.is_fenced) {
             let node = broker.node;
-            let reported = match Admin::new(cluster).broker_config(node, FAULTS) {
+            let reported = if self.has_configs {
+                Admin::new(cluster).broker_config(node, FAULTS)
+            } else {
+                Ok(None)
+            };
+            let reported = match reported {
                 Ok(reported) => reported,
                 // The next check would wait for the broker again.
                 Err(error @ client::Error::TimedOut { .. }) => {
@@ -136,7 +163,13 @@ impl Health {
 
     /// Checks a broker's log directories, and returns whether the broker responded.
     fn check_directories(&mut self, cluster: &mut Cluster, node: NodeId) -> bool {
-        let directories = match Admin::new(cluster).log_directories(node) {
+        let directories = if self.may_describe {
+            Admin::new(cluster).log_directories(node)
+        } else {
+            // Every client may send this request.
+            Admin::new(cluster).features(node).map(|_| Vec::new())
+        };
+        let directories = match directories {
             Ok(directories) => directories,
             Err(error) => {
                 let reason = describe_error(&error);
@@ -171,19 +204,23 @@ impl Health {
         &mut self,
         cluster: &mut Cluster,
         broker: &[Config],
+        permissions: Permissions<'_>,
     ) -> Result<(), Failure> {
         // riverrun caps `min.insync.replicas` at the replication factor. Kafka does not, and
-        // rejects writes to a partition that has fewer replicas.
-        let caps_min_isr = broker.iter().any(|it| it.name == DURABILITY);
+        // rejects writes to a partition that has fewer replicas. Only riverrun has a console, whose
+        // user may not see the configs.
+        let caps_min_isr = !self.has_configs || broker.iter().any(|it| it.name == DURABILITY);
         let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let values = Admin::new(cluster).topics_config(&names, MIN_IN_SYNC)?;
+        let described = permissions.filter(names.clone(), Permission::DescribeTopicConfigs);
+        let values = Admin::new(cluster).topics_config(&described, MIN_IN_SYNC)?;
         // Skip topics that were deleted in the meantime.
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
             .collect_map();
-        let partitions: Vec<PartitionKey> = names
+        let partitions: Vec<PartitionKey> = permissions
+            .filter(names, Permission::ReadTopic)
             .iter()
             .flat_map(|it| partitions_of(cluster, it))
             .collect();

@@ -9,4 +9,4 @@ pub(crate) mod quorum;
 mod voters;
 
 pub(crate) use command::{Cluster, run};
-pub(crate) use description::describe;
+pub(crate) use description::describe_within;

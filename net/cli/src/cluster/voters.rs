@@ -28,16 +28,7 @@ impl QuorumHealth {
     /// already known to be down.
     pub(super) fn of(cluster: &mut Cluster, reported: &[NodeId]) -> Result<Self, Failure> {
         let first = match Admin::new(cluster).quorum() {
-            Err(client::Error::UnsupportedApi { .. }) => {
-                let voters = Vec::new();
-                let is_missing = cluster.metadata().controller.is_none();
-                let problems =
-                    Vec::from_iter(is_missing.then_some(Problem::NoController { voters }));
-                return Ok(Self {
-                    problems,
-                    members: 0,
-                });
-            }
+            Err(client::Error::UnsupportedApi { .. }) => return Ok(Self::of_metadata(cluster)),
             quorum => quorum?,
         };
         let members = first.voters.len() + first.observers.len();
@@ -56,6 +47,16 @@ impl QuorumHealth {
             (problems, previous) = (remaining, latest);
         }
         Ok(Self { problems, members })
+    }
+
+    /// Checks only that the metadata names a controller.
+    pub(super) fn of_metadata(cluster: &Cluster) -> Self {
+        let voters = Vec::new();
+        let is_missing = cluster.metadata().controller.is_none();
+        Self {
+            problems: Vec::from_iter(is_missing.then_some(Problem::NoController { voters })),
+            members: 0,
+        }
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) const FILES: &[ConsoleFile] = &[
     page!("/common.js", "common.js", "javascript"),
     page!("/incidents.js", "incidents.js", "javascript"),
     page!("/overview.js", "overview.js", "javascript"),
+    page!("/permissions.js", "permissions.js", "javascript"),
+    page!("/security.js", "security.js", "javascript"),
     page!("/records.js", "records.js", "javascript"),
 ];
 

@@ -5,9 +5,12 @@
 mod files;
 mod groups;
 mod nodes;
+mod outcomes;
 mod records;
 mod search;
+mod security;
 mod topics;
+mod transactions;
 mod workers;
 
 pub(crate) use files::FILES;

@@ -11,6 +11,7 @@ use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
 use types::{ByteCount, CollectMap, Monotonic, Offset, OffsetRange, TimestampMs};
 
+use super::outcomes::Outcomes;
 use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
 use crate::json_record::JsonRecord;
@@ -87,8 +88,14 @@ pub(super) fn read(
         logs = earlier.collect_map();
         window = window.saturating_mul(4);
     }
-    let documents: Result<Vec<Value>, _> = shown.into_values().map(Preview::into_json).collect();
-    Ok(documents?.into())
+    documents(consumer.cluster(), shown.into_values().collect())
+}
+
+/// Converts records of one topic to JSON, with the state of their transactions.
+pub(super) fn documents(cluster: &mut Cluster, records: Vec<Preview>) -> Result<Value, Failure> {
+    let outcomes = Outcomes::of(cluster, records.iter().map(|it| &it.record));
+    let documents = records.into_iter().map(|it| it.into_json(&outcomes));
+    Ok(documents.collect::<Result<Value, _>>()?)
 }
 
 /// Returns the offsets of one partition, or of all partitions of a topic.
@@ -211,12 +218,14 @@ impl Preview {
         )
     }
 
-    pub(super) fn into_json(self) -> Result<Value, serde_json::Error> {
+    fn into_json(self, outcomes: &Outcomes) -> Result<Value, serde_json::Error> {
         let mut document = serde_json::to_value(JsonRecord(&self.record))?;
         // A browser would round an offset above 2^53.
         document["offset_text"] = self.record.offset.to_string().into();
         document["key_bytes"] = json!(self.key_size);
         document["value_bytes"] = json!(self.value_size);
+        document["transaction"] = json!(outcomes.state(&self.record));
+        document["held_back"] = outcomes.is_held_back(&self.record).into();
         Ok(document)
     }
 }
@@ -244,9 +253,10 @@ mod tests {
             key: Some(batch.slice(..2)),
             value: Some(batch.clone()),
             headers: vec![(Bytes::from("h"), Some(batch.clone()))],
+            transactional_producer: None,
         });
         assert!(batch.is_unique());
-        let document = shown.into_json().unwrap();
+        let document = shown.into_json(&Outcomes::default()).unwrap();
         assert_eq!(document["value"], "é".repeat(SHOWN_MAX / 2));
         assert_eq!(document["value_bytes"], 2 * SHOWN_MAX);
         assert_eq!(

@@ -13,7 +13,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde_json::{Value, json};
 use types::Offset;
 
-use super::records::{Preview, consumer, logs, scan, start_in};
+use super::records::{Preview, consumer, documents, logs, scan, start_in};
 use crate::failure::Failure;
 use crate::start_at;
 
@@ -58,8 +58,8 @@ pub(super) fn step(mut cluster: Cluster, search: &RecordSearch) -> Result<Value,
             break;
         }
     }
-    let records: Result<Vec<Value>, _> = matches.into_iter().map(Preview::into_json).collect();
-    Ok(json!({ "records": records?, "scanned": scanned, "cursor": cursor }))
+    let records = documents(consumer.cluster(), matches)?;
+    Ok(json!({ "records": records, "scanned": scanned, "cursor": cursor }))
 }
 
 /// Parses `partition` or `partition:offset`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use broker::http::Permission;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use types::{ByteCount, CollectMap, NodeId};
 use crate::connect::partitions_of;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
+use crate::permissions::{Permissions, note_missing};
 use crate::topic;
 
 /// The size on disk of each replica.
@@ -28,7 +30,7 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
 }
 
 /// Lists all topics with totals over their partitions.
-pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
+pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Value, Failure> {
     cluster.refresh(None, false)?;
     let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
     let keys: Vec<PartitionKey> = names
@@ -37,7 +39,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
         .filter(|(topic, index)| cluster.metadata().leader(topic, *index).is_some())
         .collect();
     let ends = reported_log_ends(cluster, &keys)?;
-    let sizes = sizes(cluster);
+    let sizes = (permissions.has(&Permission::DescribeCluster)).then(|| sizes(cluster));
     let row = |(name, topic): (&String, &client::metadata::Topic)| {
         let (mut size, mut records, mut written) = (0, 0, 0);
         let (mut leaderless, mut under_replicated) = (0, 0);
@@ -48,32 +50,51 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
                 written += range.end.get();
             }
             match partition.leader {
-                Some(leader) => size += sizes.get(&(leader, key)).map_or(0, |size| size.0),
+                Some(leader) => {
+                    let known = sizes.as_ref().and_then(|it| it.get(&(leader, key)));
+                    size += known.map_or(0, |size| size.0);
+                }
                 None => leaderless += 1,
             }
             under_replicated += usize::from(partition.in_sync.len() < partition.replicas.len());
         }
         let replicas = topic.partitions.first().map_or(0, |it| it.replicas.len());
-        json!({
+        let mut row = json!({
             "name": name,
             "internal": topic.internal,
             "partitions": topic.partitions.len(),
             "replication": replicas,
             "without_leader": leaderless,
             "under_replicated": under_replicated,
-            "size_bytes": size,
+            "size_bytes": sizes.is_some().then_some(size),
             "records": records,
             "next_offsets": written,
-        })
+        });
+        if sizes.is_none() {
+            note_missing(&mut row, "sizes", &Permission::DescribeCluster);
+        }
+        row
     };
     let rows: Vec<Value> = cluster.metadata().topics.iter().map(row).collect();
     Ok(rows.into())
 }
 
 /// Returns the output of `riverrun topic describe`, plus the size of each partition.
-pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Value, Failure> {
-    let mut document = topic::describe(cluster, name)?.json;
-    let sizes = sizes(cluster);
+pub(super) fn describe(
+    cluster: &mut Cluster,
+    name: &str,
+    permissions: Permissions<'_>,
+) -> Result<Value, Failure> {
+    let mut document = topic::describe_within(cluster, name, permissions)?.json;
+    for (part, permission) in [
+        ("sizes", Permission::DescribeCluster),
+        ("configs", Permission::DescribeTopicConfigs(name.to_owned())),
+        ("records", Permission::ReadTopic(name.to_owned())),
+    ] {
+        permissions.note(&mut document, part, &permission);
+    }
+    let sizes = (permissions.has(&Permission::DescribeCluster)).then(|| sizes(cluster));
+    let sizes = sizes.unwrap_or_default();
     let leaders: BTreeMap<i32, NodeId> = {
         let topic = cluster.metadata().topics.get(name);
         let partitions = topic.into_iter().flat_map(|it| &it.partitions);

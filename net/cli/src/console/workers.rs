@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use broker::causes::with_causes;
 use broker::config::is_kafka_alias;
-use broker::http::{ConsoleQuery, ConsoleRequest};
+use broker::http::{ConsoleQuery, ConsoleRequest, Permission};
 use bytes::Bytes;
 use client::admin::{ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster, ClusterOptions, Relay};
 use serde_json::{Value, json};
 use types::NodeId;
 
-use super::{groups, nodes, records, search, topics};
-use crate::cluster::{describe, health, quorum};
+use super::{groups, nodes, records, search, security, topics, transactions};
+use crate::cluster::{describe_within, health, quorum};
 use crate::config::source;
 use crate::connect::refusal_code;
 use crate::failure::Failure;
-use crate::txn;
+use crate::permissions::Permissions;
 
 /// The number of queries that run concurrently. The first page has three that can wait for a
 /// failed node.
@@ -84,10 +84,10 @@ impl Relay for UserRelay {
 
 /// Connects to a broker and executes a query.
 fn connect_and_execute(request: &ConsoleRequest) -> Result<Value, Failure> {
-    let relay = |relay| Arc::new(UserRelay(relay)) as Arc<dyn Relay>;
+    let relay = || Arc::new(UserRelay(request.relay.clone())) as Arc<dyn Relay>;
     let options = ClusterOptions {
         client_id: "riverrun-console".to_owned(),
-        relay: request.relay.clone().map(relay),
+        relay: request.is_relayed.then(relay),
         connect_timeout: TIMEOUT,
         request_timeout: TIMEOUT,
         topic_timeout: TIMEOUT,
@@ -96,22 +96,22 @@ fn connect_and_execute(request: &ConsoleRequest) -> Result<Value, Failure> {
         ..ClusterOptions::default()
     };
     let broker = reachable(request.broker).to_string();
-    execute_query(Cluster::connect(&[&broker], options)?, &request.query)
+    let cluster = Cluster::connect(&[&broker], options)?;
+    execute_query(cluster, &request.query, Some(&request.relay))
 }
 
-pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Result<Value, Failure> {
+/// Executes a query. `relay` stands for the console's user, and is `None` for a command.
+pub(crate) fn execute_query(
+    mut cluster: Cluster,
+    query: &ConsoleQuery,
+    relay: Option<&broker::http::Relay>,
+) -> Result<Value, Failure> {
+    let permissions = relay.map_or(Permissions::ALL, Permissions::of);
     match query {
-        ConsoleQuery::Cluster => {
-            let mut document = describe(&mut cluster)?.json;
-            let health = health::Health::of(&mut cluster)?.report().json;
-            document["health"] = health;
-            // DescribeQuorum can fail while the broker still serves clients.
-            document["quorum"] = quorum::describe(&mut cluster).map_or(json!(null), |it| it.json);
-            Ok(document)
-        }
+        ConsoleQuery::Cluster => describe_cluster(&mut cluster, permissions),
         ConsoleQuery::Configs => non_default_configs(&mut cluster),
-        ConsoleQuery::Topics => topics::list(&mut cluster),
-        ConsoleQuery::Topic { name } => topics::describe(&mut cluster, name),
+        ConsoleQuery::Topics => topics::list(&mut cluster, permissions),
+        ConsoleQuery::Topic { name } => topics::describe(&mut cluster, name, permissions),
         ConsoleQuery::Records {
             topic,
             partition,
@@ -119,11 +119,33 @@ pub(crate) fn execute_query(mut cluster: Cluster, query: &ConsoleQuery) -> Resul
             count,
         } => records::read(cluster, topic, *partition, from.as_deref(), *count),
         ConsoleQuery::Search(search) => search::step(cluster, search),
-        ConsoleQuery::Nodes => nodes::counters(&mut cluster),
-        ConsoleQuery::Groups => groups::list(&mut cluster),
-        ConsoleQuery::Group { name } => groups::describe(cluster, name),
-        ConsoleQuery::Transactions => Ok(txn::list(&mut cluster, true)?.json),
+        ConsoleQuery::Nodes => {
+            nodes::counters(&mut cluster, relay.ok_or("only a node can read these")?)
+        }
+        ConsoleQuery::Groups => groups::list(&mut cluster, permissions),
+        ConsoleQuery::Group { name } => groups::describe(cluster, name, permissions),
+        ConsoleQuery::Transactions => transactions::list(&mut cluster),
+        ConsoleQuery::Acls => security::acls(&mut cluster, permissions),
+        ConsoleQuery::Users => security::users(&mut cluster),
     }
+}
+
+/// Describes the nodes, the quorum and the result of the health check.
+fn describe_cluster(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Value, Failure> {
+    let mut document = describe_within(cluster, permissions)?.json;
+    document["health"] = health::Health::within(cluster, permissions)?.report().json;
+    // DescribeQuorum can fail while the broker still serves clients.
+    let quorum = (permissions.has(&Permission::DescribeCluster)).then(|| quorum::describe(cluster));
+    document["quorum"] = quorum
+        .and_then(Result::ok)
+        .map_or(json!(null), |it| it.json);
+    permissions.note(&mut document, "details", &Permission::DescribeCluster);
+    permissions.note(
+        &mut document,
+        "drained",
+        &Permission::DescribeClusterConfigs,
+    );
+    Ok(document)
 }
 
 /// Replaces a wildcard listen address with the loopback address.

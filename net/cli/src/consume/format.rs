@@ -188,6 +188,7 @@ mod tests {
             key: None,
             value: Some("hi".into()),
             headers: vec![("a".into(), Some("1".into())), ("b".into(), None)],
+            transactional_producer: None,
         };
         let mut output = Vec::new();
         if let Format::Template(template) = text.parse()? {

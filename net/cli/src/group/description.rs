@@ -12,8 +12,12 @@ use crate::failure::Failure;
 use crate::output::{Report, counted};
 use crate::table::{Align, Table, or_dash};
 
-pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
-    let group = match GroupStatus::of(cluster, name)? {
+pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+    report(name, &GroupStatus::of(cluster, name)?)
+}
+
+pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure> {
+    let group = match status {
         GroupStatus::Absent => return Err(no_such_group(name)),
         GroupStatus::Other { state, kind } => {
             return Ok(Report {

@@ -4,17 +4,19 @@
 //! from fetching the first unread record of each partition, with small fetches that cover many
 //! partitions at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use client::admin::{Committed, GroupMember, PartitionKey};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
-use serde_json::json;
-use types::{ByteCount, CollectMap, Offset, OffsetRange};
+use serde_json::{Value, json};
+use types::{ByteCount, CollectMap, ErrorCode, Offset, OffsetRange};
 
+use super::description;
 use super::state::{GroupStatus, no_such_group};
+use crate::connect::refusal_code;
 use crate::duration;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
@@ -48,35 +50,98 @@ impl Row {
     }
 }
 
-pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Report, Failure> {
+pub(super) fn lag(mut cluster: Cluster, name: &str) -> Result<Report, Failure> {
     let status = GroupStatus::of(&mut cluster, name)?;
-    status.check_commits(name)?;
-    let committed = Admin::new(&mut cluster).committed_offsets(name)?;
-    if matches!(status, GroupStatus::Absent) && committed.is_empty() {
-        return Err(no_such_group(name));
-    }
-    let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
-    for (key, result) in committed {
-        let refused = |refusal| format!("{} partition {}: {refusal}", key.0, key.1);
-        let Committed { offset, .. } = result.map_err(refused)?;
-        rows.entry(key).or_default().committed = Some(offset);
-    }
-    for member in status.members() {
-        for key in member.partitions() {
-            rows.entry(key).or_default().member = Some(member.clone());
+    GroupOffsets::of(&mut cluster, name, status)?.report(cluster, |_| true)
+}
+
+/// A group's position in each of its partitions.
+pub(crate) struct GroupOffsets<'a> {
+    name: &'a str,
+    status: GroupStatus,
+    rows: BTreeMap<PartitionKey, Row>,
+    /// Whether the members are unknown because they read a topic that the user may not describe.
+    pub(crate) has_hidden_members: bool,
+}
+
+impl<'a> GroupOffsets<'a> {
+    /// Looks up the offsets of a group, and also its members if the user may see them.
+    pub(crate) fn visible(cluster: &mut Cluster, name: &'a str) -> Result<Self, Failure> {
+        match GroupStatus::of(cluster, name) {
+            Err(error) if refusal_code(&error) == Some(ErrorCode::TopicAuthorizationFailed) => {
+                let status = GroupStatus::listed(cluster, name)?;
+                Ok(Self {
+                    has_hidden_members: true,
+                    ..Self::of(cluster, name, status)?
+                })
+            }
+            status => Self::of(cluster, name, status?),
         }
     }
-    let keys: Vec<PartitionKey> = rows.keys().cloned().collect();
-    for (key, range) in reported_log_ends(&mut cluster, &keys)? {
-        // The lag of a deleted or leaderless partition is unknown.
-        rows.entry(key).or_default().log = range.ok();
+
+    fn of(cluster: &mut Cluster, name: &'a str, status: GroupStatus) -> Result<Self, Failure> {
+        status.check_commits(name)?;
+        let committed = Admin::new(cluster).committed_offsets(name)?;
+        if matches!(status, GroupStatus::Absent) && committed.is_empty() {
+            return Err(no_such_group(name));
+        }
+        let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
+        for (key, result) in committed {
+            let refused = |refusal| format!("{} partition {}: {refusal}", key.0, key.1);
+            let Committed { offset, .. } = result.map_err(refused)?;
+            rows.entry(key).or_default().committed = Some(offset);
+        }
+        for member in status.members() {
+            for key in member.partitions() {
+                rows.entry(key).or_default().member = Some(member.clone());
+            }
+        }
+        let keys: Vec<PartitionKey> = rows.keys().cloned().collect();
+        for (key, range) in reported_log_ends(cluster, &keys)? {
+            // The lag of a deleted or leaderless partition is unknown.
+            rows.entry(key).or_default().log = range.ok();
+        }
+        Ok(Self {
+            name,
+            status,
+            rows,
+            has_hidden_members: false,
+        })
     }
-    let unread = rows.iter().filter(|(_, row)| row.lag() > Some(0));
-    let unread = unread.filter_map(|(key, row)| Some((key.clone(), row.unread()?)));
-    for (key, age) in ages(cluster, &unread.collect_map())? {
-        rows.entry(key).or_default().age = Some(age);
+
+    /// Returns the members as `riverrun group describe` prints them.
+    pub(crate) fn members(&self) -> Result<Value, Failure> {
+        Ok(description::report(self.name, &self.status)?.json["members"].take())
     }
-    Ok(report(name, &status, &rows)?)
+
+    pub(crate) fn topics(&self) -> BTreeSet<String> {
+        self.rows.keys().map(|(topic, _)| topic.clone()).collect()
+    }
+
+    /// Returns the offsets that the group has not committed, for each partition that has any.
+    pub(crate) fn uncommitted(&self) -> BTreeMap<PartitionKey, OffsetRange> {
+        let ranges = self.rows.iter().filter_map(|(key, row)| {
+            let log = row.log?;
+            let start = row.unread().unwrap_or(log.start);
+            (start < log.end).then(|| (key.clone(), OffsetRange { start, ..log }))
+        });
+        ranges.collect_map()
+    }
+
+    /// Builds the report, with the age of the first unread record in each topic that may be read.
+    pub(crate) fn report(
+        mut self,
+        cluster: Cluster,
+        is_readable: impl Fn(&str) -> bool,
+    ) -> Result<Report, Failure> {
+        let unread = self.rows.iter();
+        let unread = unread.filter(|(key, row)| row.lag() > Some(0) && is_readable(&key.0));
+        let unread = unread.filter_map(|(key, row)| Some((key.clone(), row.unread()?)));
+        for (key, age) in ages(cluster, &unread.collect_map())? {
+            self.rows.entry(key).or_default().age = Some(age);
+        }
+        Ok(report(self.name, &self.status, &self.rows)?)
+    }
 }
 
 fn report(

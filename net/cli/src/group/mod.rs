@@ -9,5 +9,4 @@ mod state;
 
 pub(crate) use args::Group;
 pub(crate) use command::run;
-pub(crate) use description::describe;
-pub(crate) use lag::lag;
+pub(crate) use lag::GroupOffsets;

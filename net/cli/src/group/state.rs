@@ -44,14 +44,20 @@ pub(super) struct NoOffsets {
 
 impl GroupStatus {
     pub(super) fn of(cluster: &mut Cluster, name: &str) -> Result<Self, client::Error> {
-        let mut admin = Admin::new(cluster);
-        match admin.describe_group(name) {
-            Ok(group) => return Ok(Self::Described(group)),
-            Err(error) if refusal_code(&error) == Some(ErrorCode::GroupIdNotFound) => {}
-            Err(error) => return Err(error),
+        match Admin::new(cluster).describe_group(name) {
+            Ok(group) => Ok(Self::Described(group)),
+            // Only ListGroups finds groups of other types.
+            Err(error) if refusal_code(&error) == Some(ErrorCode::GroupIdNotFound) => {
+                Self::listed(cluster, name)
+            }
+            Err(error) => Err(error),
         }
-        // Only ListGroups finds groups of other types.
-        let listed = admin.list_groups()?.into_iter().find(|it| it.id == name);
+    }
+
+    /// Looks up only the state and the type of a group.
+    pub(super) fn listed(cluster: &mut Cluster, name: &str) -> Result<Self, client::Error> {
+        let groups = Admin::new(cluster).list_groups()?;
+        let listed = groups.into_iter().find(|it| it.id == name);
         Ok(listed.map_or(Self::Absent, |group| Self::Other {
             state: group.state,
             kind: group.group_type,

@@ -26,6 +26,8 @@ pub(crate) struct Counters {
     pub(crate) under_replicated: f64,
     pub(crate) faulty: f64,
     pub(crate) without_leader: f64,
+    /// `None` if the node's release does not report it.
+    pub(crate) io_backend: Option<String>,
     /// The bytes received and sent for each topic.
     pub(crate) topics: BTreeMap<String, (f64, f64)>,
 }
@@ -51,6 +53,9 @@ impl Counters {
                 "riverrun_partitions_under_replicated" => counters.under_replicated += value,
                 "riverrun_partitions_faulty" => counters.faulty += value,
                 "riverrun_partitions_without_leader" => counters.without_leader += value,
+                "riverrun_io_backend_info" if value > 0.0 => {
+                    counters.io_backend = sample.label("backend").map(str::to_owned);
+                }
                 "riverrun_disk_free_bytes" => {
                     let least = counters.disk_free_bytes.unwrap_or(f64::INFINITY);
                     counters.disk_free_bytes = Some(least.min(value));

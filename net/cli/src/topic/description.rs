@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use client::admin::PartitionKey;
+use broker::http::Permission;
+use client::admin::{Config, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use client::metadata;
 use serde_json::{Map, Value, json};
@@ -13,6 +14,7 @@ use crate::failure::Failure;
 use crate::moves::{format_nodes, node_ids};
 use crate::offsets::known_log_ends;
 use crate::output::{Report, counted};
+use crate::permissions::Permissions;
 use crate::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
@@ -35,11 +37,19 @@ fn reachable_partitions(cluster: &mut Cluster, name: &str) -> Result<Vec<Partiti
     Ok(keys)
 }
 
-pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+    describe_within(cluster, name, Permissions::ALL)
+}
+
+/// Describes a topic, without its configs unless the user may see them.
+pub(crate) fn describe_within(
+    cluster: &mut Cluster,
+    name: &str,
+    permissions: Permissions<'_>,
+) -> Result<Report, Failure> {
     let keys = reachable_partitions(cluster, name)?;
     let ends = known_log_ends(cluster, &keys)?;
-    let configs = Admin::new(cluster).topic_configs(name);
-    let configs = configs.map_err(|error| topic_error(name, error))?;
+    let configs = visible_configs(cluster, name, permissions)?;
     let topic = cluster.metadata().topics.get(name);
     let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
 
@@ -103,6 +113,18 @@ pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Fail
         "configs": Value::Object(all),
     });
     Ok(Report { text, json })
+}
+
+fn visible_configs(
+    cluster: &mut Cluster,
+    name: &str,
+    permissions: Permissions<'_>,
+) -> Result<Vec<Config>, Failure> {
+    if !permissions.has(&Permission::DescribeTopicConfigs(name.to_owned())) {
+        return Ok(Vec::new());
+    }
+    let configs = Admin::new(cluster).topic_configs(name);
+    configs.map_err(|error| topic_error(name, error))
 }
 
 /// Formats a partition count and a replication factor.

@@ -6,4 +6,4 @@ mod recovery;
 mod trim;
 
 pub(crate) use command::{Topic, run};
-pub(crate) use description::describe;
+pub(crate) use description::describe_within;

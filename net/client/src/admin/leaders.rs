@@ -23,6 +23,8 @@ pub enum OffsetQuery {
     Beginning,
     /// The offset after the last readable record.
     End,
+    /// The last stable offset, at which `read_committed` consumers stop.
+    StableEnd,
     /// The offset of the first record whose timestamp is at or after this time.
     Since(TimestampMs),
 }
@@ -67,7 +69,7 @@ pub fn leaders_elected(
 pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::Request {
     let timestamp = match query {
         OffsetQuery::Beginning => list_offsets::EARLIEST,
-        OffsetQuery::End => list_offsets::LATEST,
+        OffsetQuery::End | OffsetQuery::StableEnd => list_offsets::LATEST,
         OffsetQuery::Since(time) => time.0.max(0),
     };
     let partition = |partition_index| list_offsets::Partition {
@@ -81,6 +83,7 @@ pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::
     };
     list_offsets::Request {
         replica_id: -1,
+        isolation_level: i8::from(query == OffsetQuery::StableEnd),
         topics: by_topic(keys).into_iter().map(topic).collect(),
         ..Default::default()
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use record::{Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress};
-use types::{Offset, TimestampMs};
+use types::{Offset, ProducerId, TimestampMs};
 
 use super::aborted::AbortedFilter;
 use crate::error::RecordsFault;
@@ -26,6 +26,8 @@ pub struct ConsumedRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// The record's producer, if the record is part of a transaction.
+    pub transactional_producer: Option<ProducerId>,
 }
 
 /// The batches of one partition from one Fetch response.
@@ -81,7 +83,7 @@ impl Fetched {
         for record in walk.by_ref().take(RECORDS_MAX) {
             let record = record?;
             if record.offset.get() >= self.from {
-                records.push_back(self.consumed(&record, &partial.body, headers_max));
+                records.push_back(self.consumed(&record, &partial, headers_max));
             }
         }
         let (rest, left) = walk.rest();
@@ -117,7 +119,14 @@ impl Fetched {
         Ok(Some(partial))
     }
 
-    fn consumed(&self, record: &Record<'_>, body: &Bytes, headers_max: usize) -> ConsumedRecord {
+    fn consumed(
+        &self,
+        record: &Record<'_>,
+        batch: &PartialBatch,
+        headers_max: usize,
+    ) -> ConsumedRecord {
+        let PartialBatch { header, body, .. } = batch;
+        let is_transactional = header.attributes().is_transactional();
         let shared = |bytes: &[u8]| body.slice_ref(bytes);
         let headers = record.headers.clone().take(headers_max);
         ConsumedRecord {
@@ -130,6 +139,7 @@ impl Fetched {
             headers: headers
                 .map(|header| (shared(header.key), header.value.map(shared)))
                 .collect(),
+            transactional_producer: header.producer_id().filter(|_| is_transactional),
         }
     }
 }

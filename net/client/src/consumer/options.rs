@@ -37,7 +37,8 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    pub(super) fn wire(self) -> i8 {
+    /// Returns the value of the field `isolation_level`.
+    pub fn wire(self) -> i8 {
         i8::from(self == Self::ReadCommitted)
     }
 }

@@ -166,6 +166,7 @@ node_calls! {
     11 ForwardToLeader => ForwardedToLeader,
     12 ReadTimestamps => FoundTimestamps,
     13 QueryLeader => KnownLeader,
+    14 ReadMetrics => FoundMetrics,
 }
 
 message! {
@@ -401,6 +402,25 @@ message! {
     pub struct ForwardedToLeader {
         /// The response without its header.
         pub body: Bytes [0+],
+    }
+}
+
+message! {
+    /// Reads a node's metrics on behalf of a user of the console.
+    pub struct ReadMetrics {
+        /// Identifies the user. Its body is empty.
+        pub request: Forward [0+],
+        /// The names of the samples to return.
+        pub names: Vec<String> [0+],
+    }
+}
+
+message! {
+    pub struct FoundMetrics {
+        /// Whether the user may read the metrics of this node. If not, `page` is empty.
+        pub is_allowed: bool [0+],
+        /// The samples in Prometheus's text format.
+        pub page: Bytes [0+],
     }
 }
 

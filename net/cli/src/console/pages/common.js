@@ -54,13 +54,16 @@ export async function getJson(path, signal, timeout = 30_000) {
   const response = await fetch(`/api/${path}`, { signal: AbortSignal.any(signals) });
   const text = await response.text();
   if (response.ok) return JSON.parse(text);
-  let reason = text.trim();
+  let [reason, permission] = [text.trim(), undefined];
   try {
-    reason = JSON.parse(text).error;
+    ({ error: reason, permission } = JSON.parse(text));
   } catch {
     // The body is not JSON, so use it as the error message.
   }
-  throw new Error(reason || `the node responded with status ${response.status}`);
+  if (permission) reason = `you need the permission ${permission}`;
+  const error = new Error(reason || `the node responded with status ${response.status}`);
+  // A node that refuses a request is running.
+  throw Object.assign(error, { permission, isRefusal: [401, 403, 429].includes(response.status) });
 }
 
 export const query = (values) =>
@@ -88,6 +91,52 @@ export function table(columns, rows, options = {}) {
     ),
   );
 }
+
+const ROWS_MAX = 200;
+
+/** Renders a table with a search box. The search text survives redraws. */
+export function searchable(view, name, columns, rows, text) {
+  const wanted = (view.search ?? "").toLowerCase();
+  const found = rows.filter((row) => text(row).toLowerCase().includes(wanted));
+  const shown = view.all ? found : found.slice(0, ROWS_MAX);
+  const search = el("input", {
+    type: "search",
+    id: "search",
+    placeholder: "press /",
+    autocomplete: "off",
+    value: view.search ?? "",
+    oninput: (event) => {
+      view.search = event.target.value;
+      view.draw();
+    },
+  });
+  const more = found.length - shown.length;
+  return [
+    el("div", { class: "tools" }, el("label", {}, `Find among ${count(rows.length)} ${name}`, search)),
+    found.length === 0
+      ? el("p", { class: "quiet" }, rows.length === 0 ? `There are no ${name}.` : `No ${name} match.`)
+      : table(columns, shown, { name }),
+    more > 0
+      ? el(
+          "p",
+          {},
+          el(
+            "button",
+            {
+              class: "plain",
+              onclick: () => {
+                view.all = true;
+                view.draw();
+              },
+            },
+            `Show ${count(more)} more`,
+          ),
+        )
+      : null,
+  ];
+}
+
+export const topicLink = (name) => el("a", { href: `#/topic/${encodeURIComponent(name)}` }, name);
 
 export const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
 

@@ -1,60 +1,67 @@
 // The web console. User-supplied strings are only ever inserted as text nodes, which prevents script injection.
 
-import { UNKNOWN, ago, bytes, count, el, getJson, query, rate, seconds, sleep, table } from "/common.js";
+import {
+  UNKNOWN,
+  ago,
+  bytes,
+  count,
+  el,
+  getJson,
+  query,
+  rate,
+  searchable,
+  seconds,
+  sleep,
+  table,
+  topicLink,
+} from "/common.js";
+import { transactionName } from "/incidents.js";
 import { overview, watch } from "/overview.js";
+import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
 import { records } from "/records.js";
+import { acls, users } from "/security.js";
 
 const content = document.getElementById("content");
 const status = document.getElementById("status");
 
 // --- Pages ---
 
-const ROWS_MAX = 200;
+const LAG_SCOPE = "The lag counts only the topics on which you have the permission Describe.";
 
-/** Renders a table with a search box. The search text survives redraws. */
-function searchable(view, name, columns, rows, text) {
-  const wanted = (view.search ?? "").toLowerCase();
-  const found = rows.filter((row) => text(row).toLowerCase().includes(wanted));
-  const shown = view.all ? found : found.slice(0, ROWS_MAX);
-  const search = el("input", {
-    type: "search",
-    id: "search",
-    placeholder: "press /",
-    autocomplete: "off",
-    value: view.search ?? "",
-    oninput: (event) => {
-      view.search = event.target.value;
-      view.draw();
-    },
-  });
-  const more = found.length - shown.length;
-  return [
-    el("div", { class: "tools" }, el("label", {}, `Find among ${count(rows.length)} ${name}`, search)),
-    found.length === 0
-      ? el("p", { class: "quiet" }, rows.length === 0 ? `There are no ${name}.` : `No ${name} match.`)
-      : table(columns, shown, { name }),
-    more > 0
-      ? el(
-          "p",
-          {},
-          el(
-            "button",
-            {
-              class: "plain",
-              onclick: () => {
-                view.all = true;
-                view.draw();
-              },
-            },
-            `Show ${count(more)} more`,
-          ),
-        )
-      : null,
+/** Lists the partitions in which an open transaction stops a group's read_committed consumers. */
+function heldBack(partitions) {
+  if (partitions.length === 0) return null;
+  const columns = [
+    { name: "Topic", kind: "name", value: (it) => topicLink(it.topic) },
+    { name: "Partition", kind: "number", value: (it) => count(it.partition) },
+    { name: "Transaction", kind: "name", value: transactionName },
+    { name: "Open for", kind: "number", value: (it) => (it.open_ms === null ? null : seconds(it.open_ms / 1000)) },
+    { name: "From offset", kind: "number wide", value: (it) => count(it.stable_offset) },
+    { name: "Held back", kind: "number", value: (it) => count(it.held) },
   ];
+  return [
+    el("h2", {}, "Open transactions"),
+    el("p", { class: "quiet" }, "Consumers with read_committed cannot read past the start of these."),
+    session.restricted && partitions.some((it) => it.transactional_id === null)
+      ? needs("the name of a transaction", "Describe on its transactional ID")
+      : null,
+    table(columns, partitions, { name: "Open transactions" }),
+  ];
+}
+
+/** Formats the partitions of a transaction, such as "orders: 0, 2". */
+function partitionsOf(transaction) {
+  const topics = new Map();
+  for (const { topic, partition } of transaction.partitions) {
+    topics.set(topic, [...(topics.get(topic) ?? []), partition]);
+  }
+  return [...topics].map(([topic, indexes]) => el("div", {}, topicLink(topic), `: ${indexes.join(", ")}`));
 }
 
 const pages = {
   overview,
+  acls,
+  users,
 
   topics: {
     path: () => "topics",
@@ -80,11 +87,7 @@ const pages = {
         return el("span", { class: "good" }, "ok");
       };
       const columns = [
-        {
-          name: "Topic",
-          kind: "name",
-          value: (it) => el("a", { href: `#/topic/${encodeURIComponent(it.name)}` }, it.name),
-        },
+        { name: "Topic", kind: "name", value: (it) => topicLink(it.name) },
         { name: "State", value: state },
         { name: "Partitions", kind: "number wide", value: (it) => count(it.partitions) },
         { name: "Replicas", kind: "number wide", value: (it) => count(it.replication) },
@@ -93,7 +96,12 @@ const pages = {
         { name: "Size", kind: "number", value: (it) => bytes(it.size_bytes) },
       ];
       const rows = [...view.data].sort((one, other) => one.internal - other.internal);
-      return [el("h1", {}, "Topics"), searchable(view, "topics", columns, rows, (it) => it.name)];
+      return [
+        el("h1", {}, "Topics"),
+        ifRestricted("Only the topics on which you have the permission Describe are listed."),
+        missing(rows, { sizes: "sizes" }),
+        searchable(view, "topics", columns, rows, (it) => it.name),
+      ];
     },
   },
 
@@ -120,18 +128,23 @@ const pages = {
       ];
       return [
         el("h1", {}, view.name),
-        el(
-          "p",
-          { class: "quiet" },
-          own.length === 0
-            ? "All settings have their defaults."
-            : [
-                "Set for this topic: ",
-                el("span", { class: "mono" }, own.map(([key, it]) => `${key}=${it.value}`).join("  ")),
-              ],
-        ),
+        missing([view.data], { configs: "its settings", sizes: "sizes" }),
+        view.data.missing?.configs
+          ? null
+          : el(
+              "p",
+              { class: "quiet" },
+              own.length === 0
+                ? "All settings have their defaults."
+                : [
+                    "Set for this topic: ",
+                    el("span", { class: "mono" }, own.map(([key, it]) => `${key}=${it.value}`).join("  ")),
+                  ],
+            ),
         table(columns, view.data.partitions, { name: "Partitions" }),
-        records(view),
+        view.data.missing?.records
+          ? [el("h2", {}, "Records"), needs("the records", view.data.missing.records)]
+          : records(view),
       ];
     },
   },
@@ -148,10 +161,19 @@ const pages = {
         { name: "State", value: (it) => it.state },
         { name: "Type", kind: "wide", value: (it) => it.type || null },
         { name: "Records to read", kind: "number", value: (it) => count(it.lag) },
-        { name: "Topics", kind: "name wide", value: (it) => it.topics?.join(", ") },
+        { name: "Topics", kind: "name wide", value: (it) => it.topics?.join(", ") || null },
       ];
       const rows = [...view.data].sort((one, other) => (other.lag ?? 0) - (one.lag ?? 0));
-      return [el("h1", {}, "Groups"), searchable(view, "groups", columns, rows, (it) => it.group)];
+      return [
+        el("h1", {}, "Groups"),
+        ifRestricted(
+          session.describes_cluster
+            ? LAG_SCOPE
+            : `Only the groups on which you have the permission Describe are listed. ${LAG_SCOPE}`,
+        ),
+        missing(rows, { lag: "the lag of every group" }),
+        searchable(view, "groups", columns, rows, (it) => it.group),
+      ];
     },
   },
 
@@ -160,11 +182,7 @@ const pages = {
     draw(view) {
       const { data } = view;
       const columns = [
-        {
-          name: "Topic",
-          kind: "name",
-          value: (it) => el("a", { href: `#/topic/${encodeURIComponent(it.topic)}` }, it.topic),
-        },
+        { name: "Topic", kind: "name", value: (it) => topicLink(it.topic) },
         { name: "Partition", kind: "number", value: (it) => count(it.partition) },
         { name: "Committed", kind: "number wide", value: (it) => count(it.committed) },
         { name: "Next offset", kind: "number wide", value: (it) => count(it.next_offset) },
@@ -172,15 +190,19 @@ const pages = {
         { name: "Oldest", kind: "number", value: (it) => (it.lag === 0 ? UNKNOWN : seconds(it.lag_seconds)) },
         { name: "Client", kind: "name wide", value: (it) => it.client_id },
       ];
-      const lag =
-        data.lag === 0
-          ? "has read everything"
-          : `has ${count(data.lag)} records to read${data.lag_seconds === null ? "" : `, the oldest is ${seconds(data.lag_seconds)} old`}`;
-      const members = data.members ?? [];
+      const oldest = data.lag_seconds === null ? "" : `, the oldest is ${seconds(data.lag_seconds)} old`;
+      let lag = data.lag === 0 ? "has read everything" : `has ${count(data.lag)} records to read${oldest}`;
+      if (data.lag === null) lag = "its lag is unknown";
+      const number = data.members?.length;
+      const members = data.members ? ` ${count(number)} ${number === 1 ? "member" : "members"}.` : "";
       return [
         el("h1", {}, view.name),
-        el("p", {}, `${data.state}; ${lag}. ${count(members.length)} ${members.length === 1 ? "member" : "members"}.`),
+        el("p", {}, `${data.state}; ${lag}.${members}`),
+        ifRestricted(LAG_SCOPE),
+        data.members_hidden ? needs("its members", "Describe on every topic that they read") : null,
+        missing(data.partitions, { lag: "the whole lag", age: "the age of unread records" }),
         data.partitions.length > 0 ? table(columns, data.partitions, { name: "Partitions" }) : null,
+        heldBack(data.held_back),
       ];
     },
   },
@@ -192,6 +214,8 @@ const pages = {
         { name: "Transactional ID", kind: "name", value: (it) => it.transactional_id },
         { name: "State", value: (it) => it.state },
         { name: "Open for", kind: "number", value: (it) => (it.open_ms === null ? null : seconds(it.open_ms / 1000)) },
+        { name: "Timeout", kind: "number wide", value: (it) => seconds(it.timeout_ms / 1000) },
+        { name: "Partitions", kind: "name wide", value: partitionsOf },
         { name: "Producer ID", kind: "number wide", value: (it) => String(it.producer_id) },
       ];
       const rows = [...view.data].sort((one, other) => (other.open_ms ?? 0) - (one.open_ms ?? 0));
@@ -204,27 +228,38 @@ const pages = {
           el("span", { class: "mono" }, "riverrun txn abort ID"),
           ".",
         ),
-        searchable(view, "open transactions", columns, rows, (it) => it.transactional_id),
+        ifRestricted("Only the transactional IDs and topics on which you have the permission Describe are listed."),
+        searchable(view, "open transactions", columns, rows, (it) =>
+          [it.transactional_id, ...it.partitions.map(({ topic }) => topic)].join(" "),
+        ),
       ];
     },
   },
 
   nodes: {
-    path: () => "cluster",
+    async load(signal) {
+      // The page is of use without the metrics.
+      const metrics = session.describes_cluster ? getJson("nodes", signal).catch(() => []) : [];
+      return { ...(await getJson("cluster", signal)), metrics: await metrics };
+    },
     draw(view) {
       const { data } = view;
+      const backEnd = (it) => data.metrics.find(({ node }) => node === it.id)?.io_backend ?? "";
       const member = (id) => data.quorum?.members.find((it) => it.node === id);
       const state = (it) => {
         if (it.fenced) return el("span", { class: "bad" }, "down");
         return el("span", { class: "good" }, it.drained ? "up, drained" : "up");
       };
-      const role = (it) => (it.id === data.controller ? "active controller" : member(it.id)?.role);
+      // Without the quorum, a broker names itself in place of a dedicated controller.
+      const role = (it) =>
+        it.id === data.controller && !data.missing?.details ? "active controller" : member(it.id)?.role;
       const brokers = [
         { name: "Node", kind: "number", value: (it) => String(it.id) },
         { name: "State", value: state },
         { name: "Address", kind: "mono name", value: (it) => `${it.host}:${it.port}` },
         { name: "Rack", kind: "wide", value: (it) => it.rack },
         { name: "Quorum", value: role },
+        ...(data.brokers.some(backEnd) ? [{ name: "I/O back end", value: backEnd }] : []),
         {
           name: "Console",
           kind: "mono wide",
@@ -261,14 +296,20 @@ const pages = {
           el("span", { class: "mono" }, data.id),
           data.quorum ? `, epoch ${data.quorum.epoch} of the controller` : "",
         ),
+        missing([data], {
+          details: "the quorum, the consoles and the data directories",
+          drained: "which nodes are drained",
+        }),
         table(brokers, data.brokers, { name: "Nodes" }),
-        el("h2", {}, "Data directories"),
-        table(directories, data.log_directories, { name: "Data directories" }),
+        data.missing?.details
+          ? null
+          : [el("h2", {}, "Data directories"), table(directories, data.log_directories, { name: "Data directories" })],
       ];
     },
   },
 
   settings: {
+    title: "Non-default settings",
     path: () => "configs",
     prepare({ brokers, configs }) {
       // Merge nodes with the same value and source into one row.
@@ -332,7 +373,8 @@ function draw() {
   let parts;
   const alert = (...text) => el("div", { class: "banner bad", role: "alert" }, ...text);
   const hint = el("a", { href: "#/" }, "See the overview.");
-  if (view.error && view.data === null) parts = [alert(`${view.error}. `, hint)];
+  if (view.permission) parts = [el("h1", {}, view.page.title ?? view.name), needs("this page", view.permission)];
+  else if (view.error && view.data === null) parts = [alert(`${view.error}. `, hint)];
   else if (view.error)
     parts = [alert(`This data is from ${ago(view.updated)}: ${view.error}. `, hint), view.page.draw(view)];
   else if (view.data === null && !view.page.live) parts = [el("p", { class: "quiet" }, "Loading…")];
@@ -353,17 +395,18 @@ async function refresh(here) {
   while (here === view) {
     const begun = performance.now();
     try {
-      const data = await getJson(here.page.path(here), here.stop.signal);
+      const data = await (here.page.load?.(here.stop.signal) ?? getJson(here.page.path(here), here.stop.signal));
       here.data = here.page.prepare ? here.page.prepare(data, here, performance.now()) : data;
-      here.error = null;
+      [here.error, here.permission] = [null, null];
       here.updated = Date.now();
     } catch (error) {
       if (error.name === "AbortError") return;
-      here.error = error.message;
+      [here.error, here.permission] = [error.message, error.permission];
     }
     if (!isBusy()) here.draw();
     const took = performance.now() - begun;
-    await sleep(Math.min(30_000, Math.max(5000, here.error ? 0 : took * 150)));
+    // Each refusal is a line in the audit log.
+    await sleep(here.permission ? 30_000 : Math.min(30_000, Math.max(5000, here.error ? 0 : took * 150)));
     while (document.hidden) await sleep(1000);
   }
 }
@@ -374,6 +417,8 @@ function isBusy() {
   return activeElement?.tagName === "SELECT" || String(getSelection()) !== "";
 }
 
+// If this fails, `watch` reports why.
+await loadSession().catch(() => {});
 addEventListener("hashchange", () => {
   route();
   scrollTo(0, 0);

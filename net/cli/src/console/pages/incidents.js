@@ -13,28 +13,119 @@ const LAG_RECORDS = 1000;
 const isLagging = (it) =>
   it.lag_seconds >= LAG_SECONDS || (it.lag_seconds >= LAG_SECONDS / 10 && it.lag >= LAG_RECORDS);
 
-const restart = (where) => [
-  [`See why it stopped, on ${where}`, "journalctl -u riverrun -n 50"],
-  ["Start it again", "systemctl restart riverrun"],
-];
+/** A consumer that has read up to an open transaction may be this far before it, because markers take offsets too. */
+const MARKERS_MAX = 10;
+
+/**
+ * Returns the commands that read the log of the node on `host` and start it. They assume that it runs as this node does,
+ * and are missing if that is not known.
+ */
+export function service(manager, host) {
+  if (manager === "systemd") return { log: "journalctl -u riverrun -n 50", start: "systemctl restart riverrun" };
+  if (manager === "container") return { log: "docker logs --tail 50 CONTAINER", start: "docker restart CONTAINER" };
+  if (manager !== "kubernetes") return {};
+  // The host name of a StatefulSet's pod begins with the name of the pod.
+  const pod = host?.match(/^([a-z][a-z0-9-]*-\d+)(\.|$)/)?.[1] ?? "POD";
+  return { log: `kubectl logs ${pod} --previous --tail 50`, start: `kubectl describe pod ${pod}` };
+}
+
+const startAdvice = (manager, what) =>
+  manager === "kubernetes" ? `See why Kubernetes has not started ${what}` : `Start ${what}`;
 
 /** The title and the first step for each fault that a running node reports. */
 const FAULTS = {
-  hung_shard: ["has a hung shard", "It exits by itself; read its log", "journalctl -u riverrun -n 50"],
+  hung_shard: ["has a hung shard", "It exits by itself; read its log"],
   hung_disk: ["has a hung disk", "Look for disk errors", "dmesg --level err,warn"],
   slow_disk: ["has a slow disk", "Check the latency of its disks", "iostat -x 1"],
   no_metadata: ["cannot be reached by other nodes", "Check the firewall for cluster.listen", "nft list ruleset"],
 };
 
+/** Names the transaction of a partition in a group's `held_back`. Only its producer identifies it for certain. */
+export function transactionName({ transactional_id: id, producer_id: producer }) {
+  if (id === null) return producer === null ? "unknown" : `of producer ${producer}`;
+  return producer === null ? `${id} (probably)` : id;
+}
+
+/** Returns the incident of a group, or nothing if it keeps up. */
+function groupIncident(group, run, isRestricted) {
+  // Transactions come and go ahead of a group that is slow for another reason.
+  const held = group.held_back.filter((it) => it.readable <= MARKERS_MAX || it.open_ms / 1000 >= LAG_SECONDS / 10);
+  const [oldest] = held.sort((one, other) => other.open_ms - one.open_ms);
+  const heldRecords = held.reduce((sum, it) => sum + it.held, 0);
+  const lag = group.lag ?? heldRecords;
+  const seconds = Math.max(group.lag_seconds, (oldest?.open_ms ?? 0) / 1000);
+  if (!isLagging({ lag, lag_seconds: seconds })) return [];
+  const isIdle = group.members?.length === 0;
+  const incident = {
+    id: `group ${group.group}`,
+    isWarning: true,
+    title: `Group ${group.group} lags by ${plural(lag, "record")}`,
+    seconds,
+    steps: [
+      [
+        isIdle ? "Start the group's consumers, and watch the lag" : "Find the slow partitions",
+        run(`group lag ${quoted(group.group)}`),
+      ],
+      ...(isIdle ? [["If it is no longer used", run(`group delete ${quoted(group.group)}`)]] : []),
+    ],
+  };
+  const risk = ["Retention may delete records before the group has read them."];
+  const isSlow = heldRecords < lag / 2;
+  if (isIdle || isSlow)
+    risk.unshift(isIdle ? "The group has no running consumer." : "The group's consumers do not keep up.");
+  if (oldest) {
+    const name =
+      oldest.transactional_id === null && oldest.producer_id === null
+        ? "a transaction"
+        : `the transaction ${transactionName(oldest)}`;
+    const hidden = oldest.transactional_id === null && isRestricted;
+    incident.title += `, held back by ${name}`;
+    risk.unshift(
+      `Consumers with read_committed cannot read ${oldest.topic} partition ${oldest.partition} from offset ${oldest.stable_offset} on while that transaction is open.`,
+      ...(hidden ? ["To see its name, you need the permission Describe on its transactional ID."] : []),
+    );
+    incident.steps = [...transactionSteps(oldest, run), ...(isIdle || isSlow ? incident.steps.slice(0, 1) : [])];
+  }
+  return [{ ...incident, risk: risk.join(" ") }];
+}
+
+function transactionSteps({ topic, transactional_id: id, producer_id: producer, state }, run) {
+  const find = ["Find the transaction", run(`txn list --topic ${quoted(topic)}`)];
+  if (id === null || producer === null) return [find];
+  if (state !== "Ongoing")
+    return [["Its outcome is decided, so find the partition that lacks its marker", run("cluster health")]];
+  // A transactional ID may look like an option.
+  const on = (verb) =>
+    id.startsWith("-") ? `${run(`txn ${verb}`)} -- ${quoted(id)}` : run(`txn ${verb} ${quoted(id)}`);
+  return [
+    ["Restart the transaction's producer, or wait for its timeout", on("describe")],
+    ["Only if its records may be discarded", on("abort")],
+  ];
+}
+
+/** Builds what `incidents` needs of `/api/live` from `/api/cluster`, for a user who may not read the former. */
+export function liveOf(node, { brokers, health }) {
+  const number = (kind) => health.problems.filter((it) => it.kind === kind).length;
+  const cluster = {
+    stale_seconds: null,
+    nodes: brokers.map(({ id, host, fenced }) => ({ id, host, fenced, broker: true })),
+    offline_partitions: number("leaderless"),
+    under_replicated_partitions: number("under_replicated"),
+    low_disk_seconds: {},
+  };
+  return { node, cluster, disks: [], faults: [] };
+}
+
 /**
  * Returns the incidents, most urgent first. Each has a stable `id`, a `title`, a `risk`, `steps` as pairs of advice and
- * command, and the `seconds` that it has lasted if a node knows them.
+ * an optional command, and the `seconds` that it has lasted if a node knows them.
  *
  * `live` is the document of the node that serves the page. The others may be old or missing.
  */
-export function incidents({ live, problems, nodes, groups, broker }) {
-  const { cluster } = live;
-  const run = (command) => `riverrun ${command}${broker ? ` -b ${quoted(broker)}` : ""}`;
+export function incidents({ live, problems, nodes, groups, broker, session }) {
+  const { cluster, service_manager: manager } = live;
+  const login = session.user === null ? "" : " --command-config FILE";
+  const run = (command) => `riverrun ${command}${broker ? ` -b ${quoted(broker)}` : ""}${login}`;
   const ofKind = (...kinds) => problems.filter((it) => kinds.includes(it.kind));
   const topics = (...kinds) => [...new Set(ofKind(...kinds).map((it) => it.topic))];
   const named = (names) => (names.length > 0 ? ` (${list(names)})` : "");
@@ -43,7 +134,7 @@ export function incidents({ live, problems, nodes, groups, broker }) {
   const isStale = cluster.stale_seconds !== null;
   const unreachable = new Set(ofKind("broker_unreachable").map((it) => it.broker));
   if (isStale) {
-    const silent = (id) => unreachable.has(id) || nodes.find((it) => it.node === id)?.isDown;
+    const silent = (id) => unreachable.has(id) || nodes.find((it) => it.node === id)?.down;
     const missing = cluster.voters.filter((id) => id !== live.node && silent(id));
     const needed = Math.floor(cluster.voters.length / 2) + 1;
     const voters = `It needs ${needed} of the voters ${cluster.voters.join(", ")}`;
@@ -53,15 +144,18 @@ export function incidents({ live, problems, nodes, groups, broker }) {
       seconds: cluster.stale_seconds,
       risk: `${voters}${missing.length > 0 ? `; no response from ${list(missing)}` : ""}. No leader can be elected, and writes with acks=all fail wherever an in-sync replica is down. Acknowledged records remain on the disks.`,
       steps: [
-        [`Start ${missing.length > 0 ? `nodes ${list(missing)}` : "the other voters"}`, "systemctl restart riverrun"],
-        ["If they are running, check the network", "riverrun doctor --config /etc/riverrun/node.toml"],
+        [
+          startAdvice(manager, missing.length > 0 ? `nodes ${list(missing)}` : "the other voters"),
+          service(manager).start,
+        ],
+        ["If they are running, check the network", "riverrun doctor --config FILE"],
         ["Only if a majority is lost for good", "riverrun recover-quorum --help"],
       ],
     });
   }
 
   const down = cluster.nodes.filter((it) => it.fenced);
-  const downSeconds = down.length > 0 ? Math.max(...down.map((it) => it.fenced_seconds ?? 0)) : undefined;
+  const downSeconds = down.length > 0 ? Math.max(...down.map((it) => it.fenced_seconds ?? 0)) || undefined : undefined;
   if (cluster.offline_partitions > 0) {
     const names = topics("leaderless");
     found.push({
@@ -110,8 +204,9 @@ export function incidents({ live, problems, nodes, groups, broker }) {
     .filter(Boolean)
     .join(" ");
   for (const node of cluster.nodes) {
+    const { log, start } = service(manager, node.host);
     if (Object.hasOwn(FAULTS, node.fault?.cause)) {
-      const [title, advice, command] = FAULTS[node.fault.cause];
+      const [title, advice, command = log] = FAULTS[node.fault.cause];
       found.push({
         id: `node ${node.id}`,
         title: `Node ${node.id} ${title}`,
@@ -129,7 +224,8 @@ export function incidents({ live, problems, nodes, groups, broker }) {
       seconds: node.fenced_seconds ?? undefined,
       risk: `${node.fault ? `Cause: ${node.fault.reason}. ` : ""}${redundancy || "The cluster has less redundancy."} Do not stop another node until this one is back.`,
       steps: [
-        ...restart(node.host ?? "its machine"),
+        [`Read its log to see why it stopped, on ${node.host ?? "its machine"}`, log],
+        [startAdvice(manager, "it again"), start],
         ["If it is lost for good", run(`cluster ${node.broker ? "drain" : "remove"} ${node.id}`)],
       ],
     });
@@ -165,22 +261,6 @@ export function incidents({ live, problems, nodes, groups, broker }) {
       steps: [["Add replicas", run(`topic reassign ${it.topic} --replication ${it.wanted}`)]],
     });
   }
-  for (const it of groups.filter(isLagging)) {
-    const isIdle = (it.members ?? []).length === 0;
-    found.push({
-      id: `group ${it.group}`,
-      isWarning: true,
-      title: `Group ${it.group} lags by ${plural(it.lag, "record")}`,
-      seconds: it.lag_seconds,
-      risk: `${isIdle ? "It has no running consumer." : "Its consumers do not keep up."} Retention may delete records before the group has read them.`,
-      steps: [
-        [
-          isIdle ? "Start its consumers, and watch the lag" : "Find the slow partitions",
-          run(`group lag ${quoted(it.group)}`),
-        ],
-        ...(isIdle ? [["If it is no longer used", run(`group delete ${quoted(it.group)}`)]] : []),
-      ],
-    });
-  }
+  found.push(...groups.flatMap((it) => groupIncident(it, run, session.restricted)));
   return found.sort((one, other) => Boolean(one.isWarning) - Boolean(other.isWarning));
 }

@@ -3,7 +3,8 @@
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
 import { UNKNOWN, ago, bytes, count, el, getJson, query, rate, seconds, sleep, svg, table } from "/common.js";
-import { incidents } from "/incidents.js";
+import { incidents, liveOf, service } from "/incidents.js";
+import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
 
 // --- This node ---
 
@@ -61,24 +62,45 @@ function observe(now) {
   if (history.length > HISTORY_MAX) history.shift();
 }
 
-/** The time of the last response of this node, and the reason if the latest request failed. */
+/** The time of the last response of this node, and the reason if the latest request failed or was refused. */
 let heardAt = null;
 let silence = null;
+let refusal = null;
+
+/** Reads this node's figures. For a user who may not see them, the session shows that the node responds. */
+async function loadLive() {
+  if (session.node === undefined || !session.describes_cluster || refusal) await loadSession();
+  try {
+    if (session.describes_cluster) return observe(await getJson("live", undefined, 6000));
+  } catch (error) {
+    if (error.isRefusal) await loadSession();
+    if (session.describes_cluster) throw error;
+  }
+  [last, history.length] = [null, 0];
+}
+
+function statusLine() {
+  const user = session.user === null ? "" : `, user ${session.user}`;
+  if (!last) return [`node ${session.node}${user}`, false];
+  const { stale_seconds: stale, nodes, offline_partitions: offline } = last.cluster;
+  const isBad = stale !== null || offline > 0 || last.disk_full || nodes.some((it) => it.fenced);
+  return [`${isBad ? "incident in the cluster; " : ""}node ${last.node}, version ${last.version}${user}`, isBad];
+}
 
 /** Polls this node for as long as the console is open, and reports a status line after each attempt. */
 export async function watch(report) {
   for (;;) {
     try {
-      observe(await getJson("live", undefined, 6000));
-      [heardAt, silence] = [Date.now(), null];
-      const { stale_seconds: stale, nodes, offline_partitions: offline } = last.cluster;
-      const isBad = stale !== null || offline > 0 || last.disk_full || nodes.some((it) => it.fenced);
-      report(`${isBad ? "incident in the cluster; " : ""}node ${last.node}, version ${last.version}`, isBad);
+      await loadLive();
+      [heardAt, silence, refusal] = [Date.now(), null, null];
+      report(...statusLine());
     } catch (error) {
-      silence = error.message;
-      report("the node is not responding", true);
+      [silence, refusal] = error.isRefusal ? [null, error.message] : [error.message, null];
+      report(refusal ? "the node refuses your login" : "the node is not responding", true);
     }
-    await sleep(history.length === 0 && !silence ? 500 : INTERVAL);
+    // Failed logins slow down the other clients at this address.
+    if (refusal) await sleep(30_000);
+    await sleep(last && history.length === 0 && !silence ? 500 : INTERVAL);
     while (document.hidden) await sleep(1000);
   }
 }
@@ -100,12 +122,10 @@ function p99(now, before) {
 }
 
 async function loadNodes(signal) {
-  const nodes = await getJson("nodes", signal);
+  const nodes = session.describes_cluster ? await getJson("nodes", signal) : [];
   const point = {};
   for (const now of nodes) {
     const before = sources.nodes.data?.find((it) => it.node === now.node);
-    // A node that denies access to its metrics, or has no admin port, may be running.
-    now.isDown = /refused|timed out|unreachable|temporarily unavailable/i.test(now.error ?? "");
     if (now.error || !before || before.error || now.cpu_seconds < before.cpu_seconds) continue;
     for (const key of ["received_bytes", "sent_bytes", "requests", "cpu_seconds"]) {
       point[`${key} ${now.node}`] = Math.max(0, ((now[key] - before[key]) * 1000) / (now.time_ms - before.time_ms));
@@ -119,7 +139,11 @@ async function loadNodes(signal) {
 
 /** Returns the details of the groups with the most records to read. */
 async function loadGroups(signal) {
-  const behind = (await getJson("groups", signal)).filter((it) => it.lag > 0).sort((one, other) => other.lag - one.lag);
+  const all = await getJson("groups", signal);
+  // A transaction can hold back a running group before its first commit.
+  const mayLag = (it) =>
+    it.lag > 0 || (it.state === "Stable" && it.protocol_type === "consumer" && it.topics?.length === 0);
+  const behind = all.filter(mayLag).sort((one, other) => other.lag - one.lag);
   const groups = [];
   for (const { group } of behind.slice(0, LAGGING_GROUPS_MAX)) {
     groups.push(await getJson(`group?${query({ name: group })}`, signal));
@@ -226,7 +250,7 @@ function card(incident) {
     incident.seconds === undefined
       ? `seen since ${ago(firstSeen.get(incident.id))}`
       : `since ${ago(heardAt - incident.seconds * 1000)}`;
-  const step = ([advice, command]) => el("li", {}, `${advice}: `, el("code", {}, command));
+  const step = ([advice, command]) => el("li", {}, command ? [`${advice}: `, el("code", {}, command)] : `${advice}.`);
   return el(
     "section",
     { class: `banner incident ${incident.isWarning ? "warning" : "bad"}` },
@@ -239,10 +263,12 @@ function card(incident) {
 function summary() {
   const { cluster, nodes, groups } = sources;
   const current = (source) => (source.error ? undefined : source.data);
-  const own = cluster.data?.brokers.find((it) => it.id === last?.node);
-  const found = last
+  const own = cluster.data?.brokers.find((it) => it.id === session.node);
+  const live = session.describes_cluster ? last : heardAt && cluster.data && liveOf(session.node, cluster.data);
+  const found = live
     ? incidents({
-        live: last,
+        live,
+        session,
         problems: current(cluster)?.health.problems ?? [],
         nodes: current(nodes) ?? [],
         // The ages of all incidents count from the last response of this node.
@@ -261,8 +287,16 @@ function summary() {
       risk: `Everything below is old, and the state of the cluster is unknown (${silence}).`,
       steps: [
         ["Open the console of another node, or ask one", "riverrun cluster health -b HOST:PORT"],
-        ["See whether this node has stopped", "journalctl -u riverrun -n 50"],
+        ["Read this node's log to see whether it has stopped", service(last?.service_manager).log],
       ],
+    });
+  }
+  if (refusal) {
+    found.unshift({
+      id: "refusal",
+      title: "This node refuses your login",
+      risk: `Everything below is old (${refusal}).`,
+      steps: [["Reload the page, and log in again"]],
     });
   }
   const isBroker = last?.cluster.nodes.find((it) => it.id === last.node)?.broker ?? true;
@@ -279,12 +313,13 @@ function summary() {
   document.title = found.length > 0 ? `(${found.length}) riverrun` : "riverrun";
   if (found.length > 0) return el("div", { role: "alert", "aria-live": "off" }, found.map(card));
   if (!isBroker) return el("div", { class: "banner" }, "This controller has a quorum. Brokers show the rest.");
-  if (!last || !cluster.data) return el("div", { class: "banner" }, "Loading…");
+  if (!live || !cluster.data) return el("div", { class: "banner" }, "Loading…");
+  const verdict = session.describes_cluster ? "✓ All is well" : "✓ No problem in what you may see";
   const words = ["broker", "topic", "partition"].map((word) => {
     const number = cluster.data.health[`${word}s`];
     return `${count(number)} ${word}${number === 1 ? "" : "s"}`;
   });
-  return el("div", { class: "banner" }, el("strong", { class: "good" }, "✓ All is well"), words.join(", "));
+  return el("div", { class: "banner" }, el("strong", { class: "good" }, verdict), words.join(", "));
 }
 
 /** Says which parts of the page are old. */
@@ -302,21 +337,21 @@ const COLORS = ["one", "two", "three", "four", "five", "six"];
 function charts() {
   const nodes = sources.nodes.data ?? [];
   const lines = (figure) =>
-    nodes.map(({ node, error, isDown }, index) => ({
+    nodes.map(({ node, error, down }, index) => ({
       key: `${figure} ${node}`,
       name: `node ${node}:`,
       color: COLORS[index % COLORS.length],
-      note: error && (isDown ? "no response" : "no metrics"),
+      note: error && (down ? "no response" : "no metrics"),
     }));
   const data = { history: nodesHistory, interval: NODES_INTERVAL };
   const perSecond = (format) => (value) => `${format(value)}/s`;
   const percent = (value) => (value === undefined ? UNKNOWN : `${Math.round(value * 100)} %`);
-  const missing = nodes.filter((it) => it.error && !it.isDown);
+  const failed = nodes.filter((it) => it.error && !it.down);
   return [
     el("h2", {}, "All nodes"),
     el(
       "div",
-      { class: silence || sources.nodes.error ? "charts old" : "charts" },
+      { class: silence || refusal || sources.nodes.error ? "charts old" : "charts" },
       chart("Written", perSecond(bytes), data, lines("received_bytes")),
       chart("Read", perSecond(bytes), data, lines("sent_bytes")),
       chart("Produce requests, p99", seconds, data, lines("produce")),
@@ -324,11 +359,25 @@ function charts() {
       chart("Requests", perSecond(rate), data, lines("requests")),
       chart("CPU", percent, data, lines("cpu_seconds")),
     ),
-    missing.map((it) => el("p", { class: "quiet" }, `There are no metrics of node ${it.node}: ${it.error}`)),
+    failed.map((it) => el("p", { class: "quiet" }, `There are no metrics of node ${it.node}: ${it.error}`)),
   ];
 }
 
 function drawOverview() {
+  const partitions = (sources.groups.data ?? []).flatMap((it) => it.partitions);
+  return [
+    el("h1", {}, "Overview"),
+    summary(),
+    staleness(),
+    ifRestricted("Only the topics and groups on which you have the permission Describe are named and checked for lag."),
+    missing(partitions, { age: "how long groups have lagged" }),
+    session.describes_cluster
+      ? figures()
+      : needs("the quorum, the disks, this node's figures and the charts", "Describe on the cluster"),
+  ];
+}
+
+function figures() {
   const now = history.at(-1);
   const recent = (key) => history.reduce((sum, it) => sum + it[key], 0);
   const errors = {};
@@ -338,14 +387,12 @@ function drawOverview() {
   const connections = last?.shards.reduce((sum, shard) => sum + shard.connections, 0);
   const disk = last?.disks.reduce((least, it) => (least && least.free_bytes < it.free_bytes ? least : it), null);
   const cores = last?.shards.length;
+  const backEnd = sources.nodes.data?.find((it) => it.node === last?.node)?.io_backend;
   return [
-    el("h1", {}, "Overview"),
-    summary(),
-    staleness(),
     el("h2", {}, last ? `Node ${last.node}${silence ? `, as of ${ago(heardAt)}` : ""}` : "This node"),
     el(
       "dl",
-      { class: silence ? "tiles old" : "tiles" },
+      { class: silence || refusal ? "tiles old" : "tiles" },
       tile("Written", `${bytes(now?.received)}/s`),
       tile("Read", `${bytes(now?.sent)}/s`),
       tile("Requests", `${rate(now?.requests)}/s`),
@@ -360,6 +407,7 @@ function drawOverview() {
       ),
       tile("Memory", bytes(last?.memory_bytes)),
       tile("Free disk", bytes(disk?.free_bytes), disk ? `of ${bytes(disk.size_bytes)}` : null),
+      backEnd ? tile("I/O back end", backEnd) : null,
     ),
     charts(),
     Object.keys(errors).length > 0

@@ -113,6 +113,24 @@ function headerPart(header, field) {
   return `0x${[...decoded(base64)].map((byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
+/** The class, the label and the explanation for each state of a record's transaction. */
+const MARKS = {
+  committed: ["good", "committed", "Its transaction was committed."],
+  aborted: ["bad", "aborted", "Consumers with read_committed never receive it."],
+  open: ["warn", "open transaction", "Consumers with read_committed receive it only if it is committed."],
+  unknown: ["warn", "outcome unknown", "The end of its transaction was not found in time."],
+  held: ["warn", "held back", "Consumers with read_committed wait for an earlier transaction."],
+};
+
+function marks({ transaction, held_back: isHeld }) {
+  const isWaiting = isHeld && transaction !== "aborted" && transaction !== "open";
+  const names = [transaction, isWaiting && "held"].filter(Boolean);
+  return names.flatMap((name) => {
+    const [kind, label, title] = MARKS[name];
+    return [el("span", { class: `mark ${kind}`, title }, label), " "];
+  });
+}
+
 export function records(view) {
   view.wanted ??= { partition: "", from: "", count: "50", format: "text", key: "", value: "", header: "" };
   const { wanted } = view;
@@ -154,6 +172,7 @@ export function records(view) {
       el(
         "div",
         { class: "position" },
+        marks(record),
         `partition ${record.partition}, offset ${record.offset_text}, ${time}`,
         headers.length > 0 ? `, ${headers.join(", ")}` : "",
       ),
@@ -209,9 +228,18 @@ export function records(view) {
       el("button", { class: "plain", id: "reload", onclick: load }, "Search"),
     ),
     view.found ? progress(view, view.found) : null,
+    list?.some((it) => it.held_back || (it.transaction && it.transaction !== "committed"))
+      ? el(
+          "p",
+          { class: "quiet" },
+          "Consumers with read_committed skip the records of a transaction that fails, and stop at the first one that has not ended.",
+        )
+      : null,
     view.recordsError ? el("p", { class: "bad" }, view.recordsError) : null,
     list === null
-      ? el("p", { class: "quiet" }, "Reading…")
+      ? view.recordsError
+        ? null
+        : el("p", { class: "quiet" }, "Reading…")
       : list.length === 0
         ? newest
           ? el("p", { class: "quiet" }, "There are no records.")
