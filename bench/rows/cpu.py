@@ -52,6 +52,29 @@ def tls(session):
     show_fetches(session, "fetched over TLS", results, floor)
 
 
+def fallback(session):
+    def produced(cluster):
+        return per_gib(session.load(cluster, "produce"))
+
+    def single(cluster):
+        return session.load(cluster, "unbatched")["broker"]["cpu_us_per_request"]
+
+    def fetched(cluster):
+        cache_history(session, cluster, ())
+        return per_gib(read_history(session, cluster, ()))
+
+    for title, load in [
+        ("CPU-s per GiB produced in 64 KiB batches", produced),
+        ("CPU-us per single record on 64 connections", single),
+        ("CPU-s per GiB fetched from the page cache", fetched),
+    ]:
+        sides = (session.on_new_node(load, "--set", f"io.backend={it}") for it in ("threads", "uring"))
+        threads, uring = session.alternate(*sides)
+        session.show(f"{title}: without io_uring", threads)
+        session.show("the same with io_uring", uring)
+        session.show("without against with", threads / uring)
+
+
 def kafka(session):
     with processes.kafka(session.options.bench, session.scratch) as peer:
         against_kafka(session, peer, "produced in 64 KiB batches", lambda cluster: session.load(cluster, "produce"))

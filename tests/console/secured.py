@@ -127,14 +127,14 @@ def check_super_user(admin):
 
 
 def check_back_ends(admin):
-    """A node shows its back end if it reports one, which an older release does not."""
+    """A node shows its backend if it reports one, which an older release does not."""
 
     def report(route):
         nodes = route.fetch().json()
         route.fulfill(json=[{**it, "io_backend": {1: "uring", 2: "threads"}.get(it["node"])} for it in nodes])
 
     admin.page.route("**/api/nodes", report)
-    admin.sees("nodes", "I/O back end", "in use")
+    admin.sees("nodes", "I/O backend", "in use")
     cells = admin.page.get_by_role("region", name="Nodes").locator("td:nth-child(6)")
     expect(cells).to_have_text(["uring", "threads", ""])
     admin.page.unroute_all(behavior="wait")

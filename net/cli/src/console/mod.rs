@@ -1,4 +1,4 @@
-//! The web console: its pages, and the back end that executes their queries. The queries run as a
+//! The web console: its pages, and the backend that executes their queries. The queries run as a
 //! Kafka client on dedicated threads, so a slow broker delays only the console. The broker's admin
 //! port routes and authorizes the requests.
 

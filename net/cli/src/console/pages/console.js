@@ -244,7 +244,7 @@ const pages = {
     },
     draw(view) {
       const { data } = view;
-      const backEnd = (it) => data.metrics.find(({ node }) => node === it.id)?.io_backend ?? "";
+      const backend = (it) => data.metrics.find(({ node }) => node === it.id)?.io_backend ?? "";
       const member = (id) => data.quorum?.members.find((it) => it.node === id);
       const state = (it) => {
         if (it.fenced) return el("span", { class: "bad" }, "down");
@@ -259,7 +259,7 @@ const pages = {
         { name: "Address", kind: "mono name", value: (it) => `${it.host}:${it.port}` },
         { name: "Rack", kind: "wide", value: (it) => it.rack },
         { name: "Quorum", value: role },
-        ...(data.brokers.some(backEnd) ? [{ name: "I/O back end", value: backEnd }] : []),
+        ...(data.brokers.some(backend) ? [{ name: "I/O backend", value: backend }] : []),
         {
           name: "Console",
           kind: "mono wide",

@@ -387,7 +387,7 @@ function figures() {
   const connections = last?.shards.reduce((sum, shard) => sum + shard.connections, 0);
   const disk = last?.disks.reduce((least, it) => (least && least.free_bytes < it.free_bytes ? least : it), null);
   const cores = last?.shards.length;
-  const backEnd = sources.nodes.data?.find((it) => it.node === last?.node)?.io_backend;
+  const backend = sources.nodes.data?.find((it) => it.node === last?.node)?.io_backend;
   return [
     el("h2", {}, last ? `Node ${last.node}${silence ? `, as of ${ago(heardAt)}` : ""}` : "This node"),
     el(
@@ -407,7 +407,7 @@ function figures() {
       ),
       tile("Memory", bytes(last?.memory_bytes)),
       tile("Free disk", bytes(disk?.free_bytes), disk ? `of ${bytes(disk.size_bytes)}` : null),
-      backEnd ? tile("I/O back end", backEnd) : null,
+      backend ? tile("I/O backend", backend) : null,
     ),
     charts(),
     Object.keys(errors).length > 0
