@@ -228,6 +228,11 @@ impl Log {
             return self.scan_again(Some(end), segment).await;
         }
         let reopened = summary_at(&self.shared, &self.core, segment).await?;
+        let damaged_until = self.core.state.borrow().summaries.damaged_until;
+        if reopened.is_some() && damaged_until > Some(self.positions().start) {
+            // The summary may depend on damage that it does not list, and a snapshot would keep it.
+            return self.scan_again(Some(end), segment).await;
+        }
         transactions.truncate(end, reopened.as_deref());
         Ok(transactions)
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use record::Batch;
 use types::{ByteCount, Offset};
 
-use super::flush::flush_summaries;
+use super::flush::{flush_summaries, write_base_snapshot};
 use super::open::{OpenSegment, is_on_disk, open_at, version};
 use super::scan::ScanError;
 
@@ -159,9 +159,11 @@ pub(crate) async fn forget_transactions(
     // Wait for the writes that have begun.
     drop(core.io.acquire(1).await);
     drop(core.indexing.acquire(1).await);
+    let base = write_base_snapshot(shared, core).await?;
     let directory = shared.layout.log(&core.id);
     let is_outdated = |name: &str| match any_segment_of(name) {
         Some(segment) => segment >= range.end && name == aborted_name(segment),
+        None if base.is_some_and(|base| name == snapshot_name(base)) => false,
         None => name == snapshot_name(0) || name == snapshot_name(1),
     };
     let remove = async || {

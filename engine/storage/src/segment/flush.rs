@@ -18,6 +18,7 @@ use crate::error::Offline;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
 use crate::shared::Shared;
 use crate::state::{LoadState, LogCore, LogState, SegmentPosition, Snapshot, WaitingSnapshot};
+use crate::transactions::Transactions;
 
 /// The index and the snapshot are written once they lag this many bytes behind the log, which
 /// bounds the scan when the log is loaded.
@@ -370,6 +371,50 @@ pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<()
         snapshot_of(state)
     };
     write_snapshot(shared, core, &snapshot).await
+}
+
+/// Durably writes a snapshot at the start of the first segment, and returns its sequence number.
+/// It keeps the producers of deleted segments, and makes the next load scan all other batches.
+///
+/// The caller must hold the segments lock exclusively, and no other snapshot may be due.
+pub(super) async fn write_base_snapshot(
+    shared: &Shared,
+    core: &LogCore,
+) -> Result<Option<u64>, Offline> {
+    let snapshot = {
+        let state = &mut *core.state.borrow_mut();
+        let first = state.offsets.first_segment();
+        if first == Offset::ZERO {
+            return Ok(None);
+        }
+        state.snapshots.sequence += 1;
+        let mut transactions = Transactions::default();
+        transactions.inherit(&state.transactions, first, first);
+        let mut snapshot = Snapshot {
+            sequence: state.snapshots.sequence,
+            truncations: state.truncations,
+            segment: first,
+            position: 0,
+            next: first,
+            epochs: state.epochs.clone(),
+            producers: state.producers.clone(),
+            transactions,
+        };
+        snapshot.epochs.truncate(first);
+        snapshot.producers.truncate(first);
+        snapshot
+    };
+    let name = snapshot_name(snapshot.sequence);
+    let path = shared.layout.log(&core.id).join(name);
+    let write = async || {
+        let file = File::open(&path, OpenMode::Create).await?;
+        file.write_at(fs::padded(&snapshot.to_bytes()), 0).await?;
+        file.sync_data().await?;
+        file.close().await
+    };
+    let written = shared.write_optional(write).await;
+    let is_written = written.map_err(|error| shared.fail("snapshot write", &error))?;
+    Ok(is_written.then_some(snapshot.sequence))
 }
 
 async fn write_snapshot(

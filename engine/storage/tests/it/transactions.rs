@@ -634,6 +634,69 @@ both_backends!(
     }
 );
 
+/// Gives both replicas `plain` batches of producer 9, two to a segment, and then three segments:
+/// an aborted record and a plain one, the marker between two plain ones, and a last one. Log 0
+/// starts after producer 9's batches. It lacks its `.aborted` files, and nothing has noticed that
+/// the batch after the aborted record is damaged.
+async fn with_unnoticed_damage(dir: &Path, plain: i32) -> Node {
+    let node = open(dir, small_segments(ByteCount(1_000))).await;
+    for log in [node.log(0), node.log(1)] {
+        for sequence in 0..plain {
+            append_durably(&log, &data(9, 0, sequence, "p", false)).await;
+        }
+        write(&log, 1, "b").await;
+        for (sequence, key) in (0..).zip(["w", "x", "y", "z"]) {
+            if key == "y" {
+                end(&log, 1, 0, Abort).await;
+            }
+            append_durably(&log, &data(2, 0, sequence, key, false)).await;
+        }
+    }
+    let position = 61 + read_all(&node.log(0)).await[0].body.len();
+    let start = offset(plain.into());
+    node.log(0).delete_prefix(start).await.unwrap();
+    node.close().await;
+    remove_files(dir, |name| name.contains("aborted")).await;
+    let segment = only_segment(dir, 0).with_file_name(format!("{plain:020}.log"));
+    flip(&segment, ByteCount::from(position + 68).0).await;
+    let node = open(dir, small_segments(ByteCount(1_000))).await;
+    node.log(0).load_transactions().await.unwrap();
+    node
+}
+
+both_backends!(
+    a_crash_after_a_repair_keeps_the_producers_of_deleted_segments,
+    |dir| async move {
+        let node = with_unnoticed_damage(&dir, 2).await;
+        assert!(consume(&node.log(0), 2, 2_000).await.is_err());
+        let other = node.log(1);
+        let find = async |from, until| found_in(&other, from, until).await;
+        node.log(0).repair(offset(2), find).await.unwrap();
+        drop(other);
+        node.kill();
+        let node = open(&dir, config()).await;
+        assert_eq!(keys(&node.log(0), 2).await, ["w", "x", "y", "z"]);
+        let retry = append(&node.log(0), &data(9, 0, 1, "p", false)).await;
+        assert_eq!(retry.unwrap().duplicate, Duplicate::Yes);
+        node.close().await;
+    }
+);
+
+both_backends!(
+    a_truncation_past_unnoticed_damage_does_not_expose_an_aborted_record,
+    |dir| async move {
+        let node = with_unnoticed_damage(&dir, 0).await;
+        node.log(0).truncate(offset(4)).await.unwrap();
+        append_durably(&node.log(0), &data(3, 0, 0, "n", false)).await;
+        node.close().await;
+        let node = open(&dir, config()).await;
+        node.log(0).load_transactions().await.unwrap();
+        repair_first_segment(&node).await;
+        assert_eq!(keys(&node.log(0), 0).await, ["w", "x", "n"]);
+        node.close().await;
+    }
+);
+
 both_backends!(
     only_logs_with_transactions_get_aborted_files,
     |dir| async move {
