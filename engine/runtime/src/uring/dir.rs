@@ -18,7 +18,7 @@ pub(crate) fn isolate_directory(path: &Path) {
     context::with(|context| {
         context.files.add_directory(path);
         let directories = context.files.directory_count();
-        context.disk.isolate(directories);
+        context.disk.isolate(path, directories);
     });
 }
 

@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::context;
 use super::descriptor::Descriptor;
 use super::disk::Disk;
+use super::sys;
 use crate::gather::WriteBuffer;
 
 /// An `O_DIRECT` descriptor, or a buffered one if the file system has no direct I/O. Clones share
@@ -32,7 +33,11 @@ impl DirectFile {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let mut options = fs::OpenOptions::new();
         options.read(true).write(writable);
-        let (opened, _) = open_direct(&mut options, flags, Path::new(&path))?;
+        let (opened, is_direct) = open_direct(&mut options, flags, Path::new(&path))?;
+        if !is_direct {
+            // `sendfile` would block the shard on pages that are still being read ahead.
+            sys::disable_readahead(opened.as_fd())?;
+        }
         let pool = Arc::clone(file.pool());
         Ok(Self(Arc::new(Descriptor::new(opened, pool, writable))))
     }
@@ -87,8 +92,7 @@ impl DirectFile {
     }
 }
 
-/// Opens a file with `O_DIRECT` if its file system accepts that, and returns whether it did. Syncs
-/// make buffered writes just as durable.
+/// Opens a file with `O_DIRECT` if its file system accepts that, and returns whether it did.
 pub(super) fn open_direct(
     options: &mut fs::OpenOptions,
     flags: libc::c_int,

@@ -9,6 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,12 +104,13 @@ impl Disk {
     }
 
     /// Keeps a hung directory from stopping the operations of the others.
-    pub(super) fn isolate(&self, directories: usize) {
+    pub(super) fn isolate(&self, directory: &Path, directories: usize) {
         if directories > 1 {
             self.offload();
         }
-        if let Driver::Ring(ring) = &self.driver {
-            ring.allow_workers(directories);
+        match &self.driver {
+            Driver::Ring(ring) => ring.allow_workers(directories),
+            Driver::Threads(threads) => threads.reserve(directory),
         }
     }
 

@@ -1,8 +1,8 @@
 //! Runs disk operations as blocking system calls on threads, for a shard without io_uring.
 //!
-//! Each shard has a pool for each data directory, so a hung disk only blocks its own operations.
-//! The pools are separate from those of `file_threads`, so that a commit round never waits for the
-//! removal of a file.
+//! Each shard has two pools for each data directory, so a hung disk only blocks its own operations.
+//! One is for reads, and both are separate from those of `file_threads`, so that a commit round
+//! never waits for a slow read or the removal of a file.
 
 #![expect(
     unsafe_code,
@@ -21,14 +21,21 @@ use super::file_threads::Pool;
 use super::sys;
 
 /// The threads of one pool, which start on demand. This covers a shard's concurrent checkpoint
-/// syncs, large appends and cold reads, so that a commit round does not wait for a thread.
+/// syncs and large appends, so that a commit round does not wait for a thread.
 pub(super) const THREADS_MAX: usize = 32;
 
 /// The key of an operation, and its result.
 type Completion = (usize, io::Result<usize>);
 
+/// The pools of one directory.
+#[derive(Clone)]
+pub(super) struct Pools {
+    pub(super) reads: Arc<Pool>,
+    pub(super) writes: Arc<Pool>,
+}
+
 pub(super) struct DiskThreads {
-    pools: RefCell<Vec<Arc<Pool>>>,
+    pools: RefCell<Vec<Pools>>,
     outbox: Arc<Outbox>,
     /// Holds at most one item for each operation in flight.
     completions: mpsc::Receiver<Completion>,
@@ -63,7 +70,12 @@ impl DiskThreads {
     /// [`DiskThreads::collect`] has reported `key`.
     pub(super) unsafe fn begin(&self, key: usize, file: &Descriptor, call: Call) {
         let (outbox, number) = (Arc::clone(&self.outbox), file.as_raw_fd());
-        self.pool_of(file.pool().directory()).run_detached(move || {
+        let pools = self.pools_of(file.pool().directory());
+        let pool = match call {
+            Call::Read { .. } => pools.reads,
+            Call::Write { .. } | Call::SyncData | Call::Allocate { .. } => pools.writes,
+        };
+        pool.run_detached(move || {
             // SAFETY: the caller keeps the file and the memory until the completion is sent.
             let result = unsafe { call.run(number) };
             let sent = outbox.completions.send((key, result));
@@ -85,13 +97,25 @@ impl DiskThreads {
         finish(key, result);
     }
 
-    pub(super) fn pool_of(&self, directory: Option<&Path>) -> Arc<Pool> {
-        let mut pools = self.pools.borrow_mut();
-        if let Some(pool) = pools.iter().find(|it| it.directory() == directory) {
-            return Arc::clone(pool);
+    /// Starts the first threads of a directory, before a hung disk can have used up the process's
+    /// limit on threads.
+    pub(super) fn reserve(&self, directory: &Path) {
+        let Pools { reads, writes } = self.pools_of(Some(directory));
+        for pool in [reads, writes] {
+            pool.run_detached(|| ());
         }
-        let pool = Pool::new("disk", directory, THREADS_MAX);
-        pools.push(Arc::clone(&pool));
-        pool
+    }
+
+    pub(super) fn pools_of(&self, directory: Option<&Path>) -> Pools {
+        let mut all = self.pools.borrow_mut();
+        if let Some(pools) = all.iter().find(|it| it.reads.directory() == directory) {
+            return pools.clone();
+        }
+        let pools = Pools {
+            reads: Pool::new("disk-read", directory, THREADS_MAX),
+            writes: Pool::new("disk", directory, THREADS_MAX),
+        };
+        all.push(pools.clone());
+        pools
     }
 }

@@ -1,8 +1,8 @@
 //! The helper threads for blocking file operations.
 //!
 //! A thread that is blocked on a hung disk cannot be interrupted, so each data directory has its
-//! own threads and queue. One more pool serves all other paths. Threads start on demand and end
-//! when they are idle.
+//! own threads and queue. One more pool serves all other paths. Threads start on demand, and
+//! all but the last of a pool end when they are idle.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -63,6 +63,7 @@ struct PoolState {
     jobs: VecDeque<(Option<Caller>, Job)>,
     threads: usize,
     idle: usize,
+    has_warned: bool,
 }
 
 /// Identifies a waiting future by the address of its shard's [`Finished`] and its number there.
@@ -246,8 +247,15 @@ impl Pool {
                 Ok(_) => state.threads += 1,
                 Err(_) if state.threads > 0 => {}
                 Err(error) => {
+                    let has_warned = std::mem::replace(&mut state.has_warned, true);
                     drop(state);
-                    tracing::debug!(%error, "no thread can be started for a file operation");
+                    if !has_warned {
+                        tracing::warn!(
+                            %error,
+                            "no helper thread can be started, so a slow disk will block the \
+                             shard; raise the limit on processes"
+                        );
+                    }
                     return job();
                 }
             }
@@ -258,7 +266,7 @@ impl Pool {
     }
 
     /// The body of a thread.
-    fn work(&self) {
+    fn work(self: &Arc<Self>) {
         // The thread has inherited the affinity of its shard, with which it must not compete.
         if let Err(error) = sys::unpin() {
             tracing::debug!(%error, "a helper thread stays on the core of its shard");
@@ -272,6 +280,10 @@ impl Pool {
             (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             state.idle -= 1;
             let Some((_, job)) = state.jobs.pop_front() else {
+                // The process may be at its limit on threads when the next job arrives.
+                if state.threads == 1 && Arc::strong_count(self) > 1 {
+                    continue;
+                }
                 state.threads -= 1;
                 return;
             };

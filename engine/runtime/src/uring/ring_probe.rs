@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::AsRawFd;
 
-use io_uring::IoUring;
+use io_uring::{IoUring, Probe};
 use types::ByteCount;
 
 use super::sys;
@@ -29,6 +29,8 @@ pub(super) fn probe() -> Result<(), Refusal> {
     let ring = IoUring::new(2).map_err(|error| Refusal::of("io_uring_setup", &error))?;
     let entered = ring.submit();
     entered.map_err(|error| Refusal::of("io_uring_enter", &error))?;
+    let probed = ring.submitter().register_probe(&mut Probe::new());
+    probed.map_err(|error| Refusal::of("io_uring_register", &error))?;
     // This is the newest feature that is needed, so a kernel with it has all of glommio's
     // operations too.
     let registered = sys::ring_workers_max(ring.as_raw_fd(), [0, 0]);

@@ -33,6 +33,7 @@ use crate::cipher::unaligned_buffer;
 use crate::contract::Queue;
 use crate::descriptors;
 use crate::file::FileReaderBackend;
+use crate::oneshot::oneshot;
 use crate::semaphore::Permit;
 
 /// The number of bytes checked for residency and passed to sendfile at a time.
@@ -387,8 +388,15 @@ impl ColdRead {
         // Use a separate task, so that the permit is released when the read completes even if the
         // socket is blocked.
         let reading = spawn(Queue::Throughput, async move {
-            let _permit = permit.await;
-            file.read_at(position, len).await
+            let permit = permit.await;
+            // A read cannot be cancelled, so it keeps its permit if the connection closes.
+            let (done, result) = oneshot();
+            let read = async move {
+                let _permit = permit;
+                done.send(file.read_at(position, len).await).ok();
+            };
+            spawn(Queue::Throughput, read).detach();
+            result.await.expect("a detached task runs to its end")
         });
         Some(Self {
             until,

@@ -224,7 +224,9 @@ where
     let report = |event| events.send((shard, event)).ok();
     // Notify the other shards however this thread exits.
     let _exit_guard = port.exit_guard();
-    let (executor, driver) = match prepare(&options, shard, backend) {
+    let prepared = catch_unwind(AssertUnwindSafe(|| prepare(&options, shard, backend)));
+    let panicked = |panic: Box<_>| Err(Event::Panicked(panic_message(&*panic)));
+    let (executor, driver) = match prepared.unwrap_or_else(panicked) {
         Ok(prepared) => prepared,
         Err(event) => {
             report(event);

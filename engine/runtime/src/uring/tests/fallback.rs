@@ -2,11 +2,13 @@
 
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use super::super::direct::open_direct;
 use super::super::disk::Driver;
+use super::super::disk_threads::Pools;
+use super::super::file_threads::Pool;
 use super::super::{context, disk_threads, sys};
 use super::support::{any_port, in_child, is_child, on_backend, on_shard, pattern, write_pattern};
 use crate::{
@@ -126,7 +128,7 @@ fn blocked_disk_threads_of_one_directory_delay_nothing_else() {
             crate::create_dir_all(directory).await.unwrap();
         }
         let file = write_pattern(&hung.join("file"), 4096).await;
-        let releases = block_disk_threads(&hung);
+        let releases = block_disk_threads(&hung, |pools| pools.writes);
         let mut write = Box::pin(file.write_at_synced(AlignedBuffer::zeroed(4096), 0));
         let others = async {
             let file = write_pattern(&healthy.join("file"), 8192).await;
@@ -142,10 +144,30 @@ fn blocked_disk_threads_of_one_directory_delay_nothing_else() {
     });
 }
 
-/// Occupies all disk threads of a directory, as a hung disk would, until the result is dropped.
-fn block_disk_threads(directory: &Path) -> Vec<mpsc::Sender<()>> {
+#[test]
+fn blocked_reads_delay_no_write_in_their_directory() {
+    on_backend(IoBackend::Threads, |dir| async move {
+        crate::isolate_directory(&dir);
+        let file = write_pattern(&dir.join("read"), 4096).await;
+        let releases = block_disk_threads(&dir, |pools| pools.reads);
+        let mut read = Box::pin(file.read_at(0, 4096));
+        let write = async {
+            let file = write_pattern(&dir.join("written"), 8192).await;
+            file.sync_data().await.unwrap();
+        };
+        let write = crate::timeout(Duration::from_secs(20), Box::pin(write));
+        let first = crate::race(&mut read, write).await;
+        assert!(matches!(first, Either::Right(Ok(()))));
+        drop(releases);
+        assert_eq!(*read.await.unwrap(), pattern(0, 4096));
+    });
+}
+
+/// Occupies all threads of one of a directory's pools, as a hung disk would, until the result is
+/// dropped.
+fn block_disk_threads(directory: &Path, choose: fn(Pools) -> Arc<Pool>) -> Vec<mpsc::Sender<()>> {
     let pool = context::with(|context| match &context.disk.driver {
-        Driver::Threads(threads) => threads.pool_of(Some(directory)),
+        Driver::Threads(threads) => choose(threads.pools_of(Some(directory))),
         Driver::Ring(_) => panic!("the shard has no disk threads"),
     });
     let block = |_| {
