@@ -15,7 +15,7 @@ from pathlib import Path
 
 from container import SECCOMP_PROFILE, prepare_host
 from control_plane import ControlPlane, Json, Refused, until
-from pods import MACHINES, PUBLIC_NAME, fetch, selects
+from pods import MACHINES, MISSING_TAG, PUBLIC_NAME, fetch, selects
 from release import Release, await_service, create_namespace
 
 ROLLING_ORDER = ["riverrun-2", "riverrun-1", "riverrun-0"]
@@ -71,12 +71,18 @@ def admission(plane: ControlPlane) -> None:
     for reason, values in mistakes.items():
         assert_refused(reason, plane.helm, "upgrade", "--namespace", "admission", "default", values=values)
 
+    secret = f"{api}/secrets/default-riverrun-cluster"
+    generated = plane.call("GET", secret)["data"]
+    for values in ({"clusterSecretName": "own"}, {"clusterSecretName": ""}):
+        plane.helm("upgrade", "--namespace", "admission", "default", values=values)
+        assert plane.call("GET", secret)["data"] == generated, "the cluster secret has changed"
+
 
 def plain(plane: ControlPlane) -> None:
     """A cluster starts, and is updated, repaired and scaled under load."""
     release = Release(plane, "plain")
     release.pods.down.add("riverrun-0")
-    release.apply()
+    correct_first_install(release)
     until("a node to wait", lambda: "waiting for other nodes" in release.container(2).log.read_text())
     release.pods.down.clear()
     release.await_rollout()
@@ -113,6 +119,18 @@ def plain(plane: ControlPlane) -> None:
         replace_volume(release)
         scale_up_and_down(release)
     release.uninstall()
+
+
+def correct_first_install(release: Release) -> None:
+    """Follows the manual after an install whose image cannot be pulled."""
+    release.apply(image={"tag": MISSING_TAG})
+    until("three pods", lambda: len(release.pods.current()) == 3)
+    release.apply(image={})
+    release.container(2)
+    stale = [pod for pod in release.pods.current() if pod.lacks_image()]
+    assert [pod.name for pod in stale] == ["riverrun-0", "riverrun-1"]
+    for pod in stale:
+        release.plane.call("DELETE", pod.path)
 
 
 def uses_io_uring(pid: int) -> bool:

@@ -23,6 +23,8 @@ DNS_LAG = 4
 SYNC_SECONDS = 3
 # The annotation of a Service by which ExternalDNS gives it a public name.
 PUBLIC_NAME = "external-dns.alpha.kubernetes.io/hostname"
+# Pods with this image tag never start.
+MISSING_TAG = "missing"
 
 numbers = itertools.count(2)
 
@@ -75,11 +77,14 @@ class Pod:
         self.plane.call("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": machine})
         self.manifest = self.plane.call("GET", self.path)
         while not self.is_deleted:
-            if self.name in self.pods.down:
+            if self.name in self.pods.down or self.lacks_image():
                 time.sleep(POLL_SECONDS)
             else:
                 self._run_container()
         self.plane.call("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
+
+    def lacks_image(self) -> bool:
+        return self.manifest["spec"]["containers"][0]["image"].endswith(f":{MISSING_TAG}")
 
     def _run_container(self) -> None:
         number = next(numbers)

@@ -63,7 +63,8 @@ external:
   enabled: false
   # LoadBalancer or NodePort.
   type: LoadBalancer
-  # The client networks that a load balancer admits. If empty, it admits all.
+  # The client networks that a load balancer admits. If empty, it admits all. This does not restrict the node ports,
+  # which a load balancer's Service also has.
   sourceRanges: []
   # One entry per node, from node 0 on:
   #   - advertised: kafka-0.example.com:9094   # $(HOST_IP) stands for the address of the pod's machine
