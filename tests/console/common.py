@@ -20,12 +20,14 @@ SCREENSHOTS = sys.argv[2] if len(sys.argv) > 2 else None
 def dev(data, *arguments, variables="", log=subprocess.DEVNULL):
     """Runs `riverrun dev`, and yields a function that runs commands against it and its first console's address.
 
-    `variables` are assignments in the syntax of the shell. The function has the attributes `broker` and `process`.
+    `variables` are assignments in the syntax of the shell. The function has the attributes `broker`, `process` and
+    `start`, which runs a command in the background.
     """
     command = [RIVERRUN, "dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cores", "1", "--data", data]
     shell = ["sh", "-c", f'exec env -u KUBERNETES_SERVICE_HOST {variables} "$@"', "sh"]
     process = subprocess.Popen([*shell, *command, *arguments], stdout=subprocess.PIPE, stderr=log, text=True)
     login = ["--command-config", f"{data}/client.properties"] if "--secure" in arguments else []
+    started = [process]
     try:
         banner = ""
         while not (broker := re.search(r"listening on ([^\s,]+)", banner)):
@@ -38,9 +40,17 @@ def dev(data, *arguments, variables="", log=subprocess.DEVNULL):
             command = [RIVERRUN, *shlex.split(words), "-b", broker[1], *login]
             return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
 
-        run.broker, run.process = broker[1], process
+        def start(words):
+            command = [RIVERRUN, *shlex.split(words), "-b", broker[1], *login]
+            started.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+            return started[-1]
+
+        run.broker, run.process, run.start = broker[1], process, start
         yield run, re.search(r"admin (http://[^\s,]+)", banner)[1]
     finally:
+        for command in started[1:]:
+            command.kill()
+            command.wait()
         process.terminate()
         process.wait()
 

@@ -9,20 +9,38 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import subprocess
 import tempfile
 import time
 
 from common import CHROMIUM, dev, incident, kill, screenshot
+from kafka import KafkaProducer
 from playwright.sync_api import expect, sync_playwright
 
 EXACT = '{"id":9007199254740993,"2":1.10,"1":"\\u00e9 , : [","id":1e400,"e":[ ]}'
+# The name of a transaction, whose white space must survive in the commands on the page.
+SPACED = "two  spaces"
 
 
 def shows(page, title, *texts):
     """Waits for an incident, and checks that the rest of the page is still there."""
     incident(page, title, *texts)
     expect(page.locator("dl")).to_contain_text("Produce, p99")
+
+
+def check_restart_commands(page):
+    """The nodes of `riverrun dev` are its children, so none of them can find that systemd has started it."""
+    for manager, *commands in [
+        ("container", "docker logs", "docker restart"),
+        ("systemd", "journalctl -u riverrun", "systemctl restart riverrun"),
+    ]:
+        page.route(
+            "**/api/live", lambda route: route.fulfill(json={**route.fetch().json(), "service_manager": manager})
+        )
+        shows(page, "Node 3 is down", *commands)
+        screenshot(page, f"node-killed-{manager}")
+        page.unroute_all(behavior="wait")
 
 
 def check_cluster(page, data):
@@ -48,6 +66,7 @@ def check_cluster(page, data):
         expect(page.locator("main")).not_to_contain_text(re.compile("systemctl|journalctl"))
         expect(page.locator(".chart").first).to_contain_text("node 3: no response")
         screenshot(page, "node-killed")
+        check_restart_commands(page)
 
         kill(data, 2)
         for _ in ["open", "new"]:
@@ -102,6 +121,62 @@ def check_records(page, run, admin):
     expect(records.last).to_contain_text("kept")
 
 
+def open_transaction(run):
+    """Leaves a transaction open in more partitions than the console looks up, and returns its producer."""
+    run("topic create wide -p 50")
+    producer = KafkaProducer(bootstrap_servers=run.broker, transactional_id=SPACED, transaction_timeout_ms=900_000)
+    producer.init_transactions()
+    producer.begin_transaction()
+    for partition in [*range(50)] * 2:
+        producer.send("wide", b"v", partition=partition, timestamp_ms=int(time.time() - 3600) * 1000)
+    producer.flush(30)
+    return producer
+
+
+def check_held_group(page, run, admin):
+    # The last stable offset is then after the start of the transaction.
+    run("topic trim wide --before 1 --execute")
+    run("group reset stuck --topic wide --to-earliest --execute")
+    page.goto(admin)
+    card = incident(page, "Group stuck lags by 50 records", "no running", f"the transaction {SPACED} is open")
+    expect(card).not_to_contain_text(re.compile("held back|txn abort"))
+    run.start("consume wide --group stuck --isolation read-committed")
+    card = incident(page, f"Group stuck lags by 50 records, held back by the transaction {SPACED}", "txn abort")
+    expect(card).not_to_contain_text("do not keep up")
+    abort = shlex.split(card.locator("code", has_text="txn abort").inner_text())
+    assert abort[:4] == ["riverrun", "txn", "abort", SPACED], abort
+    page.goto(f"{admin}/#/group/stuck")
+    expect(page.locator("main")).to_contain_text("the 20 largest of 50 partitions, in which 50 records are held back")
+
+
+def check_blame(page):
+    """A transaction is the cause only if it has lasted, and holds most of what a running group has to read."""
+    script = """async (group) => {
+      const { incidents, liveOf } = await import("/incidents.js");
+      const live = liveOf(1, { brokers: [], health: { problems: [] } });
+      return incidents({ live, problems: [], nodes: [], groups: [group], session: { user: null } });
+    }"""
+    for members, readable, held, open_ms, is_cause, is_slow in [
+        (1, 0, 5, 31_000, True, False),
+        (1, 0, 5, 20, False, False),
+        (1, 1_000_000, 1, 31_000, False, True),
+        (0, 1_000_000, 1, 31_000, False, False),
+        (0, 5, 1, 20, False, False),
+    ]:
+        transaction = {"transactional_id": "-t", "producer_id": 1, "state": "Ongoing", "open_ms": open_ms}
+        group = {
+            "group": "g",
+            "members": [{}] * members,
+            "lag_seconds": 86_400,
+            "partitions": [{"lag": readable + held}, {"lag": None}],
+            "held_back": [{"topic": "t", "readable": readable, "held": held, **transaction}],
+            "held_back_records": held,
+        }
+        [found] = page.evaluate(script, group)
+        assert ("held back" in found["title"]) == ("txn abort -- '-t'" in str(found["steps"])) == is_cause, found
+        assert ("do not keep up" in found["risk"]) == is_slow, found
+
+
 def check_full_disk(page, data, admin):
     page.goto(admin)
     expect(page.get_by_text("All is well")).to_be_visible()
@@ -126,8 +201,13 @@ def main():
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=192m", "tmpfs", small], check=True)
         try:
             with dev(f"{small}/data", "--set", "log.cleaner.backoff.ms=200") as (run, admin):
+                # The transaction ages during the other checks.
+                producer = open_transaction(run)
                 check_records(page, run, admin)
                 check_full_disk(page, small, admin)
+                check_held_group(page, run, admin)
+                check_blame(page)
+                producer.close()
             check_cluster(page, f"{folder}/cluster")
         finally:
             print(*faults, sep="\n", end="")

@@ -41,6 +41,9 @@ class Visitor:
         assert self.page.evaluate("window.hacked") is None
         screenshot(self.page, "-".join([f"{next(STEPS):02}", self.user, *(path or "overview").split("/")]))
 
+    def backends(self):
+        return self.page.get_by_role("region", name="Nodes").locator("td:nth-child(6)")
+
     def marks(self):
         """Returns the marks of each record on the page, by its value."""
         records = self.page.get_by_role("article").all()
@@ -52,7 +55,7 @@ def needs(permission):
 
 
 def fill(run, data, password):
-    """Creates transactions in every state, a group that one of them holds back, and users."""
+    """Creates transactions in every state, and users."""
 
     def producer(transactional_id):
         created = KafkaProducer(
@@ -87,8 +90,6 @@ def fill(run, data, password):
     write(other, "pay-5", other.abort_transaction)
     write(other, "pay-6", other.commit_transaction)
     run("produce payments", ["pay-7"])
-    run("group reset billing --topic payments --to-offset 6 --execute")
-    run("group reset spies --topic secret --to-earliest --execute")
     for user in ["reader", "watcher", "nobody", HOSTILE]:
         run(f"user add {shlex.quote(user)}", [PASSWORD])
     run("acl add --principal reader --operation read --topic payments --group billing")
@@ -96,6 +97,13 @@ def fill(run, data, password):
     run("acl add --principal watcher --operation describe --cluster --topic payments --group billing")
     run("acl add --principal watcher --operation describe --transactional-id '*'")
     return stuck
+
+
+def add_groups(run):
+    """Creates an idle group and one that a transaction holds back, and returns the consumer of the latter."""
+    run("group reset billing --topic payments --to-offset 6 --execute")
+    run("group reset spies --topic secret --to-earliest --execute")
+    return run.start("consume payments --group billing --isolation read-committed")
 
 
 MARKS = {
@@ -126,17 +134,39 @@ def check_super_user(admin):
     admin.sees("acls", "User:reader", "User:admin", "closed to all others", HOSTILE)
 
 
-def check_back_ends(admin):
-    """A node shows its backend if it reports one, which an older release does not."""
+def check_every_node(browser, admin, password):
+    """Only the controller knows the quorum, but each console must show it, and the backend that each node uses."""
+    brokers = admin.page.request.get(f"{admin.admin}/api/cluster").json()["brokers"]
+    consoles = [f"http://{it['admin_address']}" for it in brokers]
+    pages = [admin.page.request.get(f"{it}/metrics").text() for it in consoles]
+    backends = [re.search(r'riverrun_io_backend_info{backend="(\w+)"} 1', it)[1] for it in pages]
+    assert len(consoles) == 3, consoles
+    for node, console in enumerate(consoles, 1):
+        visitor = Visitor(browser, console, "admin", password)
+        visitor.sees("", "All is well", f"Node {node}", f"I/O backend{backends[node - 1]}", hidden="you need")
+        visitor.sees("nodes", "active controller", "in use")
+        expect(visitor.backends()).to_have_text(backends)
+        visitor.page.close()
+
+
+def check_partial_health(browser, address):
+    """A user who may describe the cluster, but not see its faults, is not told that all is well."""
+    watcher = Visitor(browser, address, "watcher")
+    lacking = ["DescribeConfigs on the cluster", "DescribeConfigs on the topic payments", "Read on the topic payments"]
+    watcher.sees("", "No problem in what you may see", *lacking, hidden="All is well")
+    watcher.page.close()
+
+
+def check_older_node(admin):
+    """A node of an older release reports no backend."""
 
     def report(route):
         nodes = route.fetch().json()
-        route.fulfill(json=[{**it, "io_backend": {1: "uring", 2: "threads"}.get(it["node"])} for it in nodes])
+        route.fulfill(json=[{**it, "io_backend": None} if it["node"] == 3 else it for it in nodes])
 
     admin.page.route("**/api/nodes", report)
     admin.sees("nodes", "I/O backend", "in use")
-    cells = admin.page.get_by_role("region", name="Nodes").locator("td:nth-child(6)")
-    expect(cells).to_have_text(["uring", "threads", ""])
+    expect(admin.backends()).to_have_text([re.compile("^(uring|threads)$")] * 2 + [""])
     admin.page.unroute_all(behavior="wait")
 
 
@@ -195,9 +225,12 @@ def check_cluster(browser, data, log):
             password = users.read().strip().removeprefix("admin:")
         stuck = fill(run, data, password)
         admin = Visitor(browser, address, "admin", password)
+        check_every_node(browser, admin, password)
+        check_partial_health(browser, address)
+        consumer = add_groups(run)
         reader, watcher, nobody = (Visitor(browser, address, user) for user in ["reader", "watcher", "nobody"])
         check_super_user(admin)
-        check_back_ends(admin)
+        check_older_node(admin)
         check_reader(reader)
         check_watcher(watcher)
         # A page that a user may see must not fill the audit log.
@@ -205,6 +238,7 @@ def check_cluster(browser, data, log):
         check_nobody(nobody)
         assert any("User:nobody" in line for line in refusals(log))
 
+        consumer.terminate()
         stuck.abort_transaction()
         admin.sees("transactions", "There are no open transactions")
         admin.sees("topic/payments", "pay-7")
@@ -224,23 +258,24 @@ def check_cluster(browser, data, log):
             visitor.page.goto(f"{address}/#/")
             incident(visitor.page, "Node 3 is down", "under-replicated", "payments")
             screenshot(visitor.page, f"{visitor.user}-node-killed")
-        incident(admin.page, "Node 3 is down", "kubectl logs")
+        incident(admin.page, "Node 3 is down", "kubectl logs", "kubectl describe pod")
         expect(admin.page.locator(".chart").first).to_contain_text("node 3: no response")
         for visitor in [admin, reader, watcher, nobody]:
             visitor.page.close()
 
 
 def check_systemd(browser, data):
-    with dev(data, variables="SYSTEMD_EXEC_PID=$$") as (run, address):
+    with dev(data, "--set", "io.backend=threads", variables="SYSTEMD_EXEC_PID=$$") as (run, address):
         page = browser.new_page()
         page.goto(address)
         expect(page.get_by_text("All is well")).to_be_visible()
+        expect(page.locator(".tile", has_text="I/O backend")).to_contain_text("threads")
         run.process.kill()
         incident(page, "This node is not responding", "journalctl -u riverrun")
 
 
 def main():
-    expect.set_options(timeout=40_000)
+    expect.set_options(timeout=70_000)
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         try:

@@ -98,7 +98,7 @@ pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
 }
 
 fn query_json(cluster: Cluster, query: &ConsoleQuery) -> Result<String, Failure> {
-    let document = console::execute_query(cluster, query, None)?;
+    let document = console::execute_query(cluster, query)?;
     Ok(serde_json::to_string_pretty(&document)?)
 }
 

@@ -1,5 +1,6 @@
 //! What the user of a report may see. The console leaves out the parts that its user may not see,
-//! and names the missing permissions. A command sends every request, and reports a refusal.
+//! and names the missing permissions. A command, and a query without `partial=true`, sends every
+//! request and reports a refusal.
 
 use broker::http::{Permission, Relay};
 use serde_json::Value;

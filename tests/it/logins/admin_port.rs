@@ -75,8 +75,11 @@ fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
         ("/api/users", Some(&alice), 403),
         ("/api/configs", Some(&alice), 403),
         ("/api/topic?name=closed", Some(&alice), 403),
-        ("/api/topic?name=open", Some(&alice), 200),
-        ("/api/cluster", Some(&alice), 200),
+        ("/api/topic?name=closed&partial=true", Some(&alice), 403),
+        ("/api/topic?name=open", Some(&alice), 403),
+        ("/api/topic?name=open&partial=true", Some(&alice), 200),
+        ("/api/cluster", Some(&alice), 403),
+        ("/api/cluster?partial=true", Some(&alice), 200),
         ("/", Some(&alice), 200),
         ("/metrics", Some(&admin), 200),
         ("/api/cluster", Some(&admin), 200),
@@ -92,6 +95,7 @@ fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
         topics.contains("\"open\"") && !topics.contains("closed"),
         "{topics}"
     );
+    assert!(topics.contains("\"size_bytes\":0"), "{topics}");
     let (_, records) = cluster.get("/api/records?topic=open", Some(&alice));
     for partition in 0..3 {
         assert!(
@@ -101,6 +105,28 @@ fn the_console_of_a_cluster_shows_only_what_its_user_may_read() {
     }
     let top = cluster.run_ok(&format!("top --once --interval 100ms {login}"), b"");
     assert!(!top.contains("HTTP") && !top.contains("TLS"), "{top}");
+}
+
+/// Returns the JSON document of a node's console for a user.
+fn document(cluster: &Secured, id: usize, path: &str, user: &str) -> serde_json::Value {
+    let login = basic_authorization(user, &format!("{PASSWORD}{user}"));
+    let (_, response) = cluster.get_from(id, "", path, Some(&login));
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    serde_json::from_str(body).unwrap()
+}
+
+#[test]
+fn the_console_of_every_node_has_the_controllers_view_of_the_quorum() {
+    let mut cluster = Secured::reserve("login-quorum", 3);
+    cluster.start_all();
+    for id in 1..=3 {
+        let described = document(&cluster, id, "/api/cluster", "admin");
+        let problems = described["health"]["problems"].as_array().unwrap();
+        let has_controller = problems.iter().all(|it| it["kind"] != "no_controller");
+        let members = described["quorum"]["members"].as_array().unwrap();
+        let has_progress = members.iter().any(|it| it["behind"] == 0);
+        assert!(has_controller && has_progress, "node {id}: {described}");
+    }
 }
 
 #[test]
@@ -118,12 +144,7 @@ fn each_node_decides_whether_the_user_of_another_nodes_console_sees_its_metrics(
     for id in 1..=3 {
         cluster.await_log(id, " ready");
     }
-    let get = |path, user| {
-        let login = basic_authorization(user, &format!("{PASSWORD}{user}"));
-        let (_, response) = cluster.get(path, Some(&login));
-        let (_, body) = response.split_once("\r\n\r\n").unwrap();
-        serde_json::from_str::<serde_json::Value>(body).unwrap()
-    };
+    let get = |path, user| document(&cluster, 1, path, user);
     let assert_charts = |user, refusing| {
         let nodes = get("/api/nodes", user);
         for id in 1..=3 {

@@ -158,10 +158,21 @@ impl Secured {
         path: &str,
         authorization: Option<&Secret>,
     ) -> (u16, String) {
+        self.get_from(1, settings, path, authorization)
+    }
+
+    /// Like [`Self::get_with`], from any node.
+    pub(super) fn get_from(
+        &self,
+        id: usize,
+        settings: &str,
+        path: &str,
+        authorization: Option<&Secret>,
+    ) -> (u16, String) {
         let properties = self.properties("", "PLAIN") + settings;
         let properties = client::properties::Properties::parse(&properties);
         let security = Security::from_properties(&properties).unwrap();
-        let address = self.admin_ports[0].address().to_string();
+        let address = self.admin_ports[id - 1].address().to_string();
         let mut socket = Socket::connect(&address, &security, Duration::from_secs(30)).unwrap();
         let header = authorization.map(|it| format!("authorization: {}\r\n", it.expose()));
         let request = format!("GET {path} HTTP/1.1\r\n{}\r\n", header.unwrap_or_default());

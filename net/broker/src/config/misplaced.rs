@@ -8,7 +8,6 @@ use super::topic_keys;
 
 /// The prefixes of the node keys that only brokers read, in addition to the topic defaults.
 const BROKER_PREFIXES: &[&str] = &[
-    "allow.everyone.",
     "auto.create.topics.",
     "group.",
     "log.",
@@ -16,7 +15,6 @@ const BROKER_PREFIXES: &[&str] = &[
     "offsets.topic.num.",
     "producer.id",
     "replica.",
-    "super.users",
     "transaction.max.",
     "transaction.state.log.num.",
     "transactional.",
@@ -94,6 +92,8 @@ mod tests {
             "auto.create.topics.enable=false",
             "auto.leader.rebalance.enable=false",
             "min.insync.replicas=2",
+            "super.users=User:admin",
+            "allow.everyone.if.no.acl.found=true",
             "durability=group",
             "logging.level=debug",
         ]);

@@ -77,6 +77,8 @@ pub struct RecordSearch {
 /// A console query, with the means to execute it and to respond.
 pub struct ConsoleRequest {
     pub query: ConsoleQuery,
+    /// Whether the response may leave out what the user may not see, instead of refusing the query.
+    pub is_partial: bool,
     /// The Kafka address of this node.
     pub broker: SocketAddr,
     pub relay: Relay,
@@ -158,6 +160,12 @@ impl ConsoleQuery {
             ),
         })
     }
+}
+
+/// Returns whether the parameters of a URL accept a partial response. The console's pages do. Another
+/// program would take it for the whole, and report a cluster as healthy that it cannot check.
+pub(super) fn accepts_partial(query: &str) -> bool {
+    form_urlencoded::parse(query.as_bytes()).any(|(key, value)| key == "partial" && value == "true")
 }
 
 /// Returns the response that refuses a query, or else writes its audit line if it reads records.

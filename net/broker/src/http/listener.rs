@@ -14,6 +14,7 @@ use runtime::{
 use server::{Encryption, Ticket, Unauthenticated};
 use types::ByteCount;
 
+use super::console::accepts_partial;
 use super::login::{Peer, is_login_required};
 use super::pages::{Page, Pages, Visit};
 use super::protocol::{HttpRequest, Parsed, Part, REQUEST_SIZE_MAX, Response, parse};
@@ -78,7 +79,9 @@ impl Site {
                 // A query must not outlive its token.
                 let left = visitor.expires.map(|end| end.since(runtime::now()));
                 let limit = left.map_or(QUERY_TIMEOUT, |it| it.min(QUERY_TIMEOUT));
-                let served = within(limit, self.pages.serve_console(query, &visitor.caller));
+                let is_partial = accepts_partial(&request.query);
+                let served = self.pages.serve_console(query, is_partial, &visitor.caller);
+                let served = within(limit, served);
                 let (response, written) = served.await?.ok_or(io::ErrorKind::BrokenPipe)?;
                 Ok((response, (None, Some(written))))
             }

@@ -13,6 +13,7 @@ use crate::replication::write_replication_metrics;
 use crate::security::write_security_metrics;
 use crate::shard::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
+    write_topic_metrics,
 };
 use crate::transactions::{TransactionReport, write_transaction_metrics};
 
@@ -27,6 +28,20 @@ pub(super) async fn render(
     transactions: &TransactionReport,
     acceptor: AcceptorMetrics,
 ) -> String {
+    let mut page = totals(node, reports, acceptor);
+    write_log_metrics(&mut page, reports).await;
+    write_transaction_metrics(&mut page, transactions);
+    write_coordinator_metrics(&mut page, groups);
+    write_group_metrics(&mut page, lags).await;
+    page.finish()
+}
+
+/// Starts a page with the families that have no samples for each partition or group.
+pub(super) fn totals(
+    node: &NodeReport,
+    reports: &[ShardReport],
+    acceptor: AcceptorMetrics,
+) -> Exposition {
     let mut page = Exposition::default();
     write_process_metrics(&mut page, node, reports);
     write_controller_metrics(&mut page, node);
@@ -40,11 +55,8 @@ pub(super) async fn render(
     write_store_metrics(&mut page, reports);
     write_partition_metrics(&mut page, reports);
     write_replication_metrics(&mut page, reports);
-    write_log_metrics(&mut page, reports).await;
-    write_transaction_metrics(&mut page, transactions);
-    write_coordinator_metrics(&mut page, groups);
-    write_group_metrics(&mut page, lags).await;
-    page.finish()
+    write_topic_metrics(&mut page, reports);
+    page
 }
 
 /// Returns the lines of a page that are samples with one of these names.

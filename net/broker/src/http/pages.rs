@@ -24,13 +24,13 @@ use super::console::{
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
 use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
-use super::metrics::{render, select};
+use super::metrics::{render, select, totals};
 use super::protocol::{HttpRequest, Response};
 use super::relay::{Query, Written};
 use crate::api::{Access, Caller, on, op};
 use crate::config::ConsoleAccess;
 use crate::controller::{LocalController, PeerBackend};
-use crate::groups::{self, Coordinators, GroupLag, GroupReport, LagMonitor};
+use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::security::Logins;
 use crate::shard::{Cause, Shard, hung_shard_reason};
@@ -216,6 +216,7 @@ impl Pages {
     pub(super) async fn serve_console(
         &self,
         query: ConsoleQuery,
+        is_partial: bool,
         caller: &Caller,
     ) -> Option<(Response, Written)> {
         let config = &self.shard.config;
@@ -224,6 +225,7 @@ impl Pages {
         let (running, relay, reply) = Query::new(caller);
         (self.console.submit)(ConsoleRequest {
             query,
+            is_partial,
             broker: self.acceptor.local_addrs()[0],
             relay,
             is_relayed,
@@ -233,24 +235,22 @@ impl Pages {
     }
 
     /// Returns some of this node's metrics to the user of a console, if `/metrics` would. It omits
-    /// those of groups and transactions, which are costly to collect.
+    /// those of partitions, groups and transactions, which are costly to collect.
     pub(crate) async fn read_metrics(&self, call: ReadMetrics) -> FoundMetrics {
         let (shard, config) = (&self.shard, &self.shard.config);
         let caller = Caller::of_forwarded(config, &call.request);
         // The console of a node that needs no login must not be a way around this node's.
         let is_known = !is_login_required(config)
             || (shard.is_ready() && caller.principal != Principal::ANONYMOUS);
-        let access = Access::of_caller(shard, caller, ApiKey::DescribeCluster);
+        // A refusal is not audited, because an open page asks every few seconds.
         let is_allowed = config.has_public_metrics
-            || (is_known && access.authorize(op::Describe, on::Cluster).is_ok());
+            || (is_known && caller.permits(&shard.image(), op::Describe, on::Cluster));
         if !is_allowed {
             return FoundMetrics::default();
         }
         let _permit = self.chart_builds.acquire(1).await;
         let (reports, node) = (self.reports().await, self.report().await);
-        let (groups, transactions) = (GroupReport::default(), TransactionReport::default());
-        let acceptor = self.acceptor.metrics();
-        let page = render(&node, &reports, &[], &groups, &transactions, acceptor).await;
+        let page = totals(&node, &reports, self.acceptor.metrics()).finish();
         let page = select(&page, &call.names).await.into();
         FoundMetrics { is_allowed, page }
     }

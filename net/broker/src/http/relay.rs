@@ -56,7 +56,7 @@ enum Message {
 #[derive(Debug, thiserror::Error)]
 pub enum MetricsError {
     #[error(
-        "it requires a login with the permission {}",
+        "it requires a login with the permission {}, and applies its own super.users",
         Permission::DescribeCluster
     )]
     Forbidden,
@@ -258,6 +258,8 @@ async fn execute(
     }
     let client_id = header.client_id.as_deref().unwrap_or_default();
     let request = caller.forward(header.key, header.version, client_id, body);
+    // Only the controller knows the quorum, and another node would not pass the request on to it.
+    let remote = remote.filter(|_| header.key != ApiKey::DescribeQuorum);
     let body = if let Some((node, nodes)) = remote {
         let call = ForwardToLeader { request };
         let response = nodes.call(node, &call, REQUEST_TIMEOUT).await;

@@ -7,7 +7,7 @@ use server::{Authenticator, Reply, Request, Service, Session};
 use wire::api::ApiKey;
 
 use super::services::Services;
-use crate::api::{Access, Caller, HandlerResult, RequestContext, cost};
+use crate::api::{Access, Caller, HandlerResult, RequestContext, cost, is_read_only};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
@@ -15,6 +15,15 @@ use crate::{admin, controller, fetch, groups, metadata, produce, security, trans
 /// A node that turns clients away leaves connections of this age open, so that the commands of an
 /// operator can finish and a client with no other node does not reconnect in a loop.
 const YOUNG_CONNECTION: Duration = Duration::from_millis(500);
+
+/// The sender of a request that did not arrive on a client's connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// Another node. The request is never forwarded again.
+    Node,
+    /// This node's console. The request goes to the controller if a client's would.
+    Console,
+}
 
 /// The request handlers of one shard.
 pub(super) struct Handlers {
@@ -107,17 +116,30 @@ impl Handlers {
         result.unwrap_or_else(Reply::Close)
     }
 
-    /// Executes a request that another node or the console has forwarded, and never forwards it
-    /// again.
+    /// Executes a request that did not arrive on a client's connection.
     pub(super) async fn execute_forwarded(
         &self,
         session: &Rc<Session>,
         caller: Caller,
         request: Request,
+        origin: Origin,
     ) -> Reply {
+        // Like a client, the user of a console waits for the metadata and ACLs of a starting node.
+        // The controller describes the quorum before its node is ready.
+        let is_user = origin == Origin::Console || !caller.is_trusted();
+        let is_early = matches!(request.key, ApiKey::ApiVersions | ApiKey::DescribeQuorum);
+        if is_user && is_read_only(request.key) && !is_early {
+            self.shard.ready().await;
+        }
         let access = Access::of_caller(&self.shard, caller, request.key);
         let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
-        let transactions = &self.services.transactions;
+        let (controller, transactions) = (&self.services.controller, &self.services.transactions);
+        if origin == Origin::Console
+            && let Some(result) =
+                Box::pin(controller::forward(&context, controller, &request)).await
+        {
+            return result.unwrap_or_else(Reply::Close);
+        }
         let result = match request.key {
             ApiKey::Produce => Box::pin(produce::produce(&context, transactions, request)).await,
             ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, None, request),

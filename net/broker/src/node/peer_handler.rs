@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use runtime::Queue;
 use server::{DeferredReply, Reply, Request, Response, ResponseBudget, Session};
 use types::{ByteCount, ClientId, LeaderEpoch, Offset, TopicPartition};
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
+use super::dispatch::Origin;
 use super::worker::Worker;
 use crate::api::{Caller, partition_id};
 use crate::controller::{BackendFuture, PeerBackend, offset_from_wire, offset_to_wire};
@@ -24,26 +26,32 @@ pub(super) struct PeerHandler {
     worker: Weak<Worker>,
     /// The address that forwarded requests appear to have arrived at.
     local: SocketAddr,
+    origin: Origin,
 }
 
 impl PeerHandler {
     pub(super) fn of(worker: &Rc<Worker>) -> Self {
-        Self::at(worker, None)
+        Self::new(worker, None, Origin::Node)
     }
 
-    /// Returns a handler whose responses advertise the listener at `local`.
-    pub(super) fn at(worker: &Rc<Worker>, local: Option<SocketAddr>) -> Self {
+    /// Returns a handler for this node's console, whose responses advertise the listener at `local`.
+    pub(super) fn for_console(worker: &Rc<Worker>, local: Option<SocketAddr>) -> Self {
+        Self::new(worker, local, Origin::Console)
+    }
+
+    fn new(worker: &Rc<Worker>, local: Option<SocketAddr>, origin: Origin) -> Self {
         Self {
             worker: Rc::downgrade(worker),
             local: local.unwrap_or_else(|| ([0, 0, 0, 0], 0).into()),
+            origin,
         }
     }
 }
 
 impl PeerBackend for PeerHandler {
     fn execute(&self, request: Forward) -> BackendFuture<Forwarded> {
-        let (worker, local) = (self.worker.upgrade(), self.local);
-        Box::pin(async move { execute_forwarded(&worker?, request, local).await })
+        let (worker, local, origin) = (self.worker.upgrade(), self.local, self.origin);
+        Box::pin(async move { execute_forwarded(&worker?, request, local, origin).await })
     }
 
     fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches> {
@@ -54,7 +62,9 @@ impl PeerBackend for PeerHandler {
     fn read_metrics(&self, request: calls::ReadMetrics) -> BackendFuture<calls::FoundMetrics> {
         let worker = self.worker.upgrade();
         let pages = worker.and_then(|it| it.pages.get()?.upgrade());
-        Box::pin(async move { Some(pages?.read_metrics(request).await) })
+        let read = async move { Some(pages?.read_metrics(request).await) };
+        // Calls between nodes run in the queue of heartbeats and clients.
+        Box::pin(runtime::spawn(Queue::Background, read))
     }
 
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
@@ -113,11 +123,12 @@ async fn read_local_batches(
     })
 }
 
-/// Executes a client request that another node has forwarded.
+/// Executes a client request that another node or the console has forwarded.
 async fn execute_forwarded(
     worker: &Rc<Worker>,
     request: Forward,
     local: SocketAddr,
+    origin: Origin,
 ) -> Option<Forwarded> {
     let shard = &worker.shard;
     let key = ApiKey::from_wire(request.api_key)?;
@@ -146,7 +157,7 @@ async fn execute_forwarded(
     };
     let response = match worker
         .handlers
-        .execute_forwarded(&session, caller, request)
+        .execute_forwarded(&session, caller, request, origin)
         .await
     {
         Reply::Now(response) => response,

@@ -269,7 +269,7 @@ async fn listen_admin(
     let console = Console {
         files: plan.console_files,
         submit: Box::new(move |request| (shared.serve_console)(request)),
-        backend: Box::new(PeerHandler::at(
+        backend: Box::new(PeerHandler::for_console(
             node,
             acceptor.local_addrs().first().copied(),
         )),

@@ -193,13 +193,16 @@ pub(crate) fn write_store_metrics(page: &mut Exposition, reports: &[ShardReport]
     }
 }
 
-/// Writes the traffic of each topic, and the offsets of each partition.
+/// Writes the offsets of each partition.
 pub(crate) async fn write_log_metrics(page: &mut Exposition, reports: &[ShardReport]) {
-    traffic(page, reports, &TOPIC_RECEIVED, &TOPIC_SENT);
     let all = || reports.iter().flat_map(|report| &report.partitions);
     by_partition(page, &LOG_START, all(), |it| Some(it.start)).await;
     by_partition(page, &HIGH_WATERMARK, all(), |it| Some(it.high_watermark)).await;
     by_partition(page, &LOG_END, all(), |it| Some(it.end)).await;
     let lag = |it: &PartitionReport| it.high_watermark.since(it.last_stable?);
     by_partition(page, &LAST_STABLE_LAG, all(), lag).await;
+}
+
+pub(crate) fn write_topic_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    traffic(page, reports, &TOPIC_RECEIVED, &TOPIC_SENT);
 }

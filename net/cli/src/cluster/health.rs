@@ -15,7 +15,7 @@ use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
 use crate::output::{Report, counted};
-use crate::permissions::Permissions;
+use crate::permissions::{Permissions, note_missing};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -50,6 +50,8 @@ pub(crate) struct Health {
     may_describe: bool,
     /// Whether the user may see the brokers' configs.
     has_configs: bool,
+    /// The checks that were skipped at least in part, each with a permission that it lacks.
+    skipped: Vec<(&'static str, Permission)>,
     /// Empty if the cluster is healthy.
     pub(crate) problems: Vec<Problem>,
 }
@@ -71,6 +73,9 @@ impl Health {
             has_configs: permissions.has(&Permission::DescribeClusterConfigs),
             ..Self::default()
         };
+        if !health.has_configs {
+            (health.skipped).push(("node_faults", Permission::DescribeClusterConfigs));
+        }
         let responsive = health.check_brokers(cluster)?;
         let members = health.check_quorum(cluster)?;
         // Use a broker that responded, because one that is down stays listed while there is no
@@ -212,15 +217,21 @@ impl Health {
         let caps_min_isr = !self.has_configs || broker.iter().any(|it| it.name == DURABILITY);
         let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let described = permissions.filter(names.clone(), Permission::DescribeTopicConfigs);
+        let mut permitted = |check, permission: fn(String) -> Permission| {
+            let permitted = permissions.filter(names.clone(), permission);
+            let lacking = names.iter().find(|it| permitted.binary_search(it).is_err());
+            (self.skipped).extend(lacking.map(|&it| (check, permission(it.to_owned()))));
+            permitted
+        };
+        let described = permitted("min_in_sync", Permission::DescribeTopicConfigs);
+        let readable = permitted("partition_faults", Permission::ReadTopic);
         let values = Admin::new(cluster).topics_config(&described, MIN_IN_SYNC)?;
         // Skip topics that were deleted in the meantime.
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
             .collect_map();
-        let partitions: Vec<PartitionKey> = permissions
-            .filter(names, Permission::ReadTopic)
+        let partitions: Vec<PartitionKey> = readable
             .iter()
             .flat_map(|it| partitions_of(cluster, it))
             .collect();
@@ -343,6 +354,9 @@ impl Health {
         });
         if let Some(reason) = &self.groups_obstacle {
             json["groups_unavailable"] = reason.as_str().into();
+        }
+        for (check, permission) in &self.skipped {
+            note_missing(&mut json, check, permission);
         }
         Report { text, json }
     }

@@ -79,7 +79,7 @@ pub(super) fn describe(
     name: &str,
     permissions: Permissions<'_>,
 ) -> Result<Value, Failure> {
-    let offsets = GroupOffsets::visible(&mut cluster, name)?;
+    let offsets = GroupOffsets::visible(&mut cluster, name, permissions)?;
     let (members, has_hidden_members) = (offsets.members()?, offsets.has_hidden_members);
     let (unread, all) = (offsets.uncommitted(), offsets.topics());
     let topics = || all.iter().map(String::as_str).collect();
@@ -90,7 +90,9 @@ pub(super) fn describe(
     let mut document = offsets.report(cluster, is_readable)?.json;
     document["members"] = members;
     document["members_hidden"] = has_hidden_members.into();
-    document["held_back"] = held.into();
+    document["held_back"] = held.largest.into();
+    document["held_back_partitions"] = held.partitions.into();
+    document["held_back_records"] = held.records.into();
     if all.is_empty() && permissions.are_restricted() {
         document["lag"] = Value::Null;
     }

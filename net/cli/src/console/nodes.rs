@@ -1,5 +1,6 @@
 //! The console query for the counters of all nodes, from which the browser draws its charts.
 
+use std::thread;
 use std::time::Duration;
 
 use broker::http::{MetricsError, Relay};
@@ -34,24 +35,29 @@ const SAMPLES: &[&str] = &[
 pub(super) fn counters(cluster: &mut Cluster, relay: &Relay) -> Result<Value, Failure> {
     let (nodes, now) = (Vec::from_iter(admin_addresses(cluster)?), cluster.now());
     let client = AdminClient::of(cluster).within(TIMEOUT);
-    // An older release has its metrics only on its admin port, to which no login is sent.
-    let from_admin_port = |address: Option<&AdminPort>| {
-        client.get(address.ok_or("it has no admin.listen")?, "/metrics")
-    };
     let read = |page: &str, time| document(&Counters::read(page, now), time);
     let failed = |error: String, is_down: bool| json!({ "error": error, "down": is_down });
+    // An older release has its metrics only on its admin port, to which no login is sent.
+    let from_admin_port = |address: Option<&AdminPort>| match address
+        .map(|address| client.get(address, "/metrics"))
+    {
+        Some(Ok(page)) => read(&page, wall_clock()),
+        Some(Err(error)) => failed(error.to_string(), false),
+        None => failed("it has no admin.listen".to_owned(), false),
+    };
     let mut rows = Vec::new();
     for nodes in nodes.chunks(NODES_AT_ONCE) {
         let ids: Vec<NodeId> = nodes.iter().map(|it| it.0).collect();
         // The nodes respond at once, but the call also waits for one that hangs.
         let (time, pages) = (wall_clock(), relay.metrics(&ids, SAMPLES));
-        for ((node, address), page) in nodes.iter().zip(pages) {
+        let is_old = |page: &Result<_, _>| matches!(page, Err(MetricsError::Unavailable(_)));
+        let old = nodes.iter().zip(&pages).filter(|(_, page)| is_old(page));
+        let mut old_rows = at_once(old.map(|(it, _)| it.1.as_ref()), from_admin_port).into_iter();
+        for ((node, _), page) in nodes.iter().zip(pages) {
             let mut row = match page {
                 Ok(page) => read(&String::from_utf8_lossy(&page), time),
-                Err(MetricsError::Unavailable(_)) => match from_admin_port(address.as_ref()) {
-                    Ok(page) => read(&page, wall_clock()),
-                    Err(error) => failed(error.to_string(), false),
-                },
+                Err(MetricsError::Unavailable(_)) => (old_rows.next().flatten())
+                    .unwrap_or_else(|| failed("cannot start a thread".to_owned(), false)),
                 Err(MetricsError::Unreachable(reason)) => failed(reason, true),
                 Err(error @ MetricsError::Forbidden) => failed(error.to_string(), false),
             };
@@ -60,6 +66,20 @@ pub(super) fn counters(cluster: &mut Cluster, relay: &Relay) -> Result<Value, Fa
         }
     }
     Ok(rows.into())
+}
+
+/// Runs `work` for each item on a thread of its own, so that their timeouts do not add up. A result
+/// is `None` if its thread could not be started.
+fn at_once<T: Send>(
+    items: impl Iterator<Item = T>,
+    work: impl Fn(T) -> Value + Sync,
+) -> Vec<Option<Value>> {
+    let work = &work;
+    thread::scope(|scope| {
+        let spawn = |item| thread::Builder::new().spawn_scoped(scope, move || work(item));
+        let threads: Vec<_> = items.map(spawn).collect();
+        threads.into_iter().map(|it| it.ok()?.join().ok()).collect()
+    })
 }
 
 fn document(counters: &Counters, time: TimestampMs) -> Value {
@@ -77,4 +97,21 @@ fn document(counters: &Counters, time: TimestampMs) -> Value {
         "produce": buckets(&counters.produce),
         "syncs": buckets(&counters.syncs),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn all_items_are_worked_on_at_once_and_keep_their_order() {
+        let barrier = Barrier::new(3);
+        let results = at_once(1..=3, |item| {
+            barrier.wait();
+            json!(item)
+        });
+        assert_eq!(results, [1, 2, 3].map(|it| Some(json!(it))));
+    }
 }

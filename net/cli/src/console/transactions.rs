@@ -52,14 +52,22 @@ struct HeldPartition<'a> {
     producer_id: Option<i64>,
 }
 
-/// Lists the partitions in which a `read_committed` consumer cannot read all of `unread`, each with
+/// What open transactions keep from a group.
+pub(super) struct HeldBack {
+    pub(super) partitions: usize,
+    pub(super) records: u64,
+    /// The partitions with the most such records, up to [`HELD_PARTITIONS_MAX`].
+    pub(super) largest: Vec<Value>,
+}
+
+/// Finds the partitions in which a `read_committed` consumer cannot read all of `unread`, each with
 /// the transaction that stops it. What cannot be looked up is left out, since the lag is of use
 /// without it.
 pub(super) fn holding_back(
     cluster: &mut Cluster,
     unread: &BTreeMap<PartitionKey, OffsetRange>,
     is_readable: impl Fn(&str) -> bool,
-) -> Vec<Value> {
+) -> HeldBack {
     let stable = stable_ends(cluster, &unread.keys().cloned().collect::<Vec<_>>());
     // A group that is past the last stable offset does not wait for transactions.
     let held = unread.iter().filter_map(|(key, &unread)| {
@@ -73,16 +81,24 @@ pub(super) fn holding_back(
         })
     });
     let mut held: Vec<_> = held.collect();
-    held.sort_by_key(|it| Reverse(it.unread.end.since(it.stable_end)));
-    held.truncate(HELD_PARTITIONS_MAX);
+    held.sort_by_key(|it| Reverse(it.records()));
+    let others = held.split_off(held.len().min(HELD_PARTITIONS_MAX));
     for it in held.iter_mut().filter(|it| is_readable(&it.key.0)) {
-        let mut producers = Admin::new(cluster).producers(it.key).into_iter().flatten();
-        let first = producers.find(|found| found.current_txn_start_offset == it.stable_end.get());
+        // A transaction starts before the last stable offset if its first records were deleted.
+        let starts = 0..=it.stable_end.get();
+        let producers = Admin::new(cluster).producers(it.key).into_iter().flatten();
+        let open = producers.filter(|found| starts.contains(&found.current_txn_start_offset));
+        let first = open.min_by_key(|found| found.current_txn_start_offset);
         it.producer_id = first.map(|found| found.producer_id);
     }
     held.retain(|it| it.producer_id.is_some() || !is_readable(&it.key.0));
     let candidates = candidates(cluster, &held);
-    held.iter().map(|it| it.to_json(&candidates)).collect()
+    let records = held.iter().chain(&others).map(HeldPartition::records);
+    HeldBack {
+        partitions: held.len() + others.len(),
+        records: records.fold(0, u64::saturating_add),
+        largest: held.iter().map(|it| it.to_json(&candidates)).collect(),
+    }
 }
 
 /// Describes the open transactions that may be those of the partitions.
@@ -105,6 +121,10 @@ fn candidates(cluster: &mut Cluster, held: &[HeldPartition<'_>]) -> Vec<Transact
 }
 
 impl HeldPartition<'_> {
+    fn records(&self) -> u64 {
+        self.unread.end.since(self.stable_end).unwrap_or(0)
+    }
+
     fn to_json(&self, candidates: &[Transaction]) -> Value {
         let (topic, partition) = self.key;
         // Without the producer, the oldest transaction of the partition is the likely one.
@@ -122,7 +142,7 @@ impl HeldPartition<'_> {
             "partition": partition,
             "stable_offset": self.stable_end.get(),
             "readable": self.stable_end.since(self.unread.start),
-            "held": self.unread.end.since(self.stable_end),
+            "held": self.records(),
             "producer_id": self.producer_id,
             "transactional_id": described["transactional_id"],
             "state": described["state"],

@@ -97,16 +97,26 @@ fn connect_and_execute(request: &ConsoleRequest) -> Result<Value, Failure> {
     };
     let broker = reachable(request.broker).to_string();
     let cluster = Cluster::connect(&[&broker], options)?;
-    execute_query(cluster, &request.query, Some(&request.relay))
+    let permissions = if request.is_partial {
+        Permissions::of(&request.relay)
+    } else {
+        Permissions::ALL
+    };
+    execute(cluster, &request.query, Some(&request.relay), permissions)
+}
+
+/// Executes a query for a command.
+pub(crate) fn execute_query(cluster: Cluster, query: &ConsoleQuery) -> Result<Value, Failure> {
+    execute(cluster, query, None, Permissions::ALL)
 }
 
 /// Executes a query. `relay` stands for the console's user, and is `None` for a command.
-pub(crate) fn execute_query(
+fn execute(
     mut cluster: Cluster,
     query: &ConsoleQuery,
     relay: Option<&broker::http::Relay>,
+    permissions: Permissions<'_>,
 ) -> Result<Value, Failure> {
-    let permissions = relay.map_or(Permissions::ALL, Permissions::of);
     match query {
         ConsoleQuery::Cluster => describe_cluster(&mut cluster, permissions),
         ConsoleQuery::Configs => non_default_configs(&mut cluster),

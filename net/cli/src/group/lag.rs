@@ -21,6 +21,7 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
 use crate::output::{Report, counted};
+use crate::permissions::Permissions;
 use crate::table::{Align, Table, or_dash};
 use crate::timestamp::age;
 
@@ -66,9 +67,16 @@ pub(crate) struct GroupOffsets<'a> {
 
 impl<'a> GroupOffsets<'a> {
     /// Looks up the offsets of a group, and also its members if the user may see them.
-    pub(crate) fn visible(cluster: &mut Cluster, name: &'a str) -> Result<Self, Failure> {
+    pub(crate) fn visible(
+        cluster: &mut Cluster,
+        name: &'a str,
+        permissions: Permissions<'_>,
+    ) -> Result<Self, Failure> {
         match GroupStatus::of(cluster, name) {
-            Err(error) if refusal_code(&error) == Some(ErrorCode::TopicAuthorizationFailed) => {
+            Err(error)
+                if permissions.are_restricted()
+                    && refusal_code(&error) == Some(ErrorCode::TopicAuthorizationFailed) =>
+            {
                 let status = GroupStatus::listed(cluster, name)?;
                 Ok(Self {
                     has_hidden_members: true,

@@ -69,6 +69,9 @@ export async function getJson(path, signal, timeout = 30_000) {
 export const query = (values) =>
   new URLSearchParams(Object.entries(values).filter(([, value]) => value !== "")).toString();
 
+/** Returns the path of a query whose response leaves out what the user may not see, instead of refusing it. */
+export const partial = (path, values = {}) => `${path}?${query({ ...values, partial: true })}`;
+
 export function table(columns, rows, options = {}) {
   const head = columns.map((column) => el("th", { class: column.kind, scope: "col" }, column.name));
   const cells = (row) =>

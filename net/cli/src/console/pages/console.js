@@ -7,7 +7,7 @@ import {
   count,
   el,
   getJson,
-  query,
+  partial,
   rate,
   searchable,
   seconds,
@@ -29,7 +29,7 @@ const status = document.getElementById("status");
 const LAG_SCOPE = "The lag counts only the topics on which you have the permission Describe.";
 
 /** Lists the partitions in which an open transaction stops a group's read_committed consumers. */
-function heldBack(partitions) {
+function heldBack({ held_back: partitions, held_back_partitions: total, held_back_records: records }) {
   if (partitions.length === 0) return null;
   const columns = [
     { name: "Topic", kind: "name", value: (it) => topicLink(it.topic) },
@@ -46,6 +46,13 @@ function heldBack(partitions) {
       ? needs("the name of a transaction", "Describe on its transactional ID")
       : null,
     table(columns, partitions, { name: "Open transactions" }),
+    total > partitions.length
+      ? el(
+          "p",
+          { class: "quiet" },
+          `These are the ${partitions.length} largest of ${count(total)} partitions, in which ${count(records)} records are held back.`,
+        )
+      : null,
   ];
 }
 
@@ -64,7 +71,7 @@ const pages = {
   users,
 
   topics: {
-    path: () => "topics",
+    path: () => partial("topics"),
     prepare(data, view, time) {
       // Compute records per second from the change in end offsets since the previous refresh.
       const ends = new Map(data.map((topic) => [topic.name, topic.next_offsets]));
@@ -106,7 +113,7 @@ const pages = {
   },
 
   topic: {
-    path: (view) => `topic?${query({ name: view.name })}`,
+    path: (view) => partial("topic", { name: view.name }),
     draw(view) {
       const own = Object.entries(view.data.configs).filter(([, config]) => config.own);
       const columns = [
@@ -150,7 +157,7 @@ const pages = {
   },
 
   groups: {
-    path: () => "groups",
+    path: () => partial("groups"),
     draw(view) {
       const columns = [
         {
@@ -178,7 +185,7 @@ const pages = {
   },
 
   group: {
-    path: (view) => `group?${query({ name: view.name })}`,
+    path: (view) => partial("group", { name: view.name }),
     draw(view) {
       const { data } = view;
       const columns = [
@@ -202,7 +209,7 @@ const pages = {
         data.members_hidden ? needs("its members", "Describe on every topic that they read") : null,
         missing(data.partitions, { lag: "the whole lag", age: "the age of unread records" }),
         data.partitions.length > 0 ? table(columns, data.partitions, { name: "Partitions" }) : null,
-        heldBack(data.held_back),
+        heldBack(data),
       ];
     },
   },
@@ -240,7 +247,7 @@ const pages = {
     async load(signal) {
       // The page is of use without the metrics.
       const metrics = session.describes_cluster ? getJson("nodes", signal).catch(() => []) : [];
-      return { ...(await getJson("cluster", signal)), metrics: await metrics };
+      return { ...(await getJson(partial("cluster"), signal)), metrics: await metrics };
     },
     draw(view) {
       const { data } = view;

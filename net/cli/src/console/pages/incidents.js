@@ -46,16 +46,22 @@ export function transactionName({ transactional_id: id, producer_id: producer })
   return producer === null ? `${id} (probably)` : id;
 }
 
+/** Returns a command that ends with a name, which may look like an option. */
+const withName = (run, command, name) =>
+  name.startsWith("-") ? `${run(command)} -- ${quoted(name)}` : run(`${command} ${quoted(name)}`);
+
 /** Returns the incident of a group, or nothing if it keeps up. */
 function groupIncident(group, run, isRestricted) {
-  // Transactions come and go ahead of a group that is slow for another reason.
-  const held = group.held_back.filter((it) => it.readable <= MARKERS_MAX || it.open_ms / 1000 >= LAG_SECONDS / 10);
-  const [oldest] = held.sort((one, other) => other.open_ms - one.open_ms);
-  const heldRecords = held.reduce((sum, it) => sum + it.held, 0);
-  const lag = group.lag ?? heldRecords;
+  // Young transactions come and go. One of unknown age counts only if the group has reached it.
+  const isLasting = (it) => (it.open_ms === null ? it.readable <= MARKERS_MAX : it.open_ms / 1000 >= LAG_SECONDS / 10);
+  const [oldest] = group.held_back.filter(isLasting).sort((one, other) => other.open_ms - one.open_ms);
+  // The lag of a partition without a committed offset is unknown.
+  const known = group.partitions.reduce((sum, it) => sum + it.lag, 0);
+  const lag = Math.max(known, oldest ? group.held_back_records : 0);
   const seconds = Math.max(group.lag_seconds, (oldest?.open_ms ?? 0) / 1000);
   if (!isLagging({ lag, lag_seconds: seconds })) return [];
   const isIdle = group.members?.length === 0;
+  const isSlow = group.held_back_records < lag / 2;
   const incident = {
     id: `group ${group.group}`,
     isWarning: true,
@@ -64,42 +70,43 @@ function groupIncident(group, run, isRestricted) {
     steps: [
       [
         isIdle ? "Start the group's consumers, and watch the lag" : "Find the slow partitions",
-        run(`group lag ${quoted(group.group)}`),
+        withName(run, "group lag", group.group),
       ],
-      ...(isIdle ? [["If it is no longer used", run(`group delete ${quoted(group.group)}`)]] : []),
+      ...(isIdle ? [["If it is no longer used", withName(run, "group delete", group.group)]] : []),
     ],
   };
-  const risk = ["Retention may delete records before the group has read them."];
-  const isSlow = heldRecords < lag / 2;
+  const risk = [];
   if (isIdle || isSlow)
-    risk.unshift(isIdle ? "The group has no running consumer." : "The group's consumers do not keep up.");
+    risk.push(isIdle ? "The group has no running consumer." : "The group's consumers do not keep up.");
   if (oldest) {
     const name =
       oldest.transactional_id === null && oldest.producer_id === null
         ? "a transaction"
         : `the transaction ${transactionName(oldest)}`;
-    const hidden = oldest.transactional_id === null && isRestricted;
-    incident.title += `, held back by ${name}`;
-    risk.unshift(
-      `Consumers with read_committed cannot read ${oldest.topic} partition ${oldest.partition} from offset ${oldest.stable_offset} on while that transaction is open.`,
-      ...(hidden ? ["To see its name, you need the permission Describe on its transactional ID."] : []),
+    // An abort discards records, so it is advised only if the transaction is the cause.
+    const isCause = !isIdle && !isSlow;
+    if (isCause) {
+      incident.title += `, held back by ${name}`;
+      incident.steps = transactionSteps(oldest, run);
+    }
+    risk.push(
+      `${isCause ? "Consumers" : "Also, consumers"} with read_committed cannot read ${oldest.topic} partition ${oldest.partition} from offset ${oldest.stable_offset} on while ${isCause ? "that transaction" : name} is open.`,
     );
-    incident.steps = [...transactionSteps(oldest, run), ...(isIdle || isSlow ? incident.steps.slice(0, 1) : [])];
+    if (oldest.transactional_id === null && isRestricted)
+      risk.push("To see its name, you need the permission Describe on its transactional ID.");
   }
+  risk.push("Retention may delete records before the group has read them.");
   return [{ ...incident, risk: risk.join(" ") }];
 }
 
 function transactionSteps({ topic, transactional_id: id, producer_id: producer, state }, run) {
-  const find = ["Find the transaction", run(`txn list --topic ${quoted(topic)}`)];
+  const find = ["Find the transaction", run(`txn list --topic${topic.startsWith("-") ? "=" : " "}${quoted(topic)}`)];
   if (id === null || producer === null) return [find];
   if (state !== "Ongoing")
     return [["Its outcome is decided, so find the partition that lacks its marker", run("cluster health")]];
-  // A transactional ID may look like an option.
-  const on = (verb) =>
-    id.startsWith("-") ? `${run(`txn ${verb}`)} -- ${quoted(id)}` : run(`txn ${verb} ${quoted(id)}`);
   return [
-    ["Restart the transaction's producer, or wait for its timeout", on("describe")],
-    ["Only if its records may be discarded", on("abort")],
+    ["Restart the transaction's producer, or wait for its timeout", withName(run, "txn describe", id)],
+    ["Only if its records may be discarded", withName(run, "txn abort", id)],
   ];
 }
 
@@ -164,7 +171,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       seconds: downSeconds,
       risk: "They can be neither read nor written until one of their in-sync replicas returns.",
       steps: [
-        ["Find the nodes that hold them, and start one", run(`topic describe ${names[0] ?? "TOPIC"}`)],
+        ["Find the nodes that hold them, and start one", withName(run, "topic describe", names[0] ?? "TOPIC")],
         ["Only if those disks are lost for good", "riverrun topic recover --help"],
       ],
     });

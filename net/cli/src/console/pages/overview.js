@@ -2,7 +2,7 @@
 //
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
-import { UNKNOWN, ago, bytes, count, el, getJson, query, rate, seconds, sleep, svg, table } from "/common.js";
+import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, seconds, sleep, svg, table } from "/common.js";
 import { incidents, liveOf, service } from "/incidents.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
 
@@ -139,14 +139,14 @@ async function loadNodes(signal) {
 
 /** Returns the details of the groups with the most records to read. */
 async function loadGroups(signal) {
-  const all = await getJson("groups", signal);
+  const all = await getJson(partial("groups"), signal);
   // A transaction can hold back a running group before its first commit.
   const mayLag = (it) =>
     it.lag > 0 || (it.state === "Stable" && it.protocol_type === "consumer" && it.topics?.length === 0);
   const behind = all.filter(mayLag).sort((one, other) => other.lag - one.lag);
   const groups = [];
   for (const { group } of behind.slice(0, LAGGING_GROUPS_MAX)) {
-    groups.push(await getJson(`group?${query({ name: group })}`, signal));
+    groups.push(await getJson(partial("group", { name: group }), signal));
   }
   return groups;
 }
@@ -314,7 +314,8 @@ function summary() {
   if (found.length > 0) return el("div", { role: "alert", "aria-live": "off" }, found.map(card));
   if (!isBroker) return el("div", { class: "banner" }, "This controller has a quorum. Brokers show the rest.");
   if (!live || !cluster.data) return el("div", { class: "banner" }, "Loading…");
-  const verdict = session.describes_cluster ? "✓ All is well" : "✓ No problem in what you may see";
+  // The check cannot tell whether ACLs have hidden a topic from it.
+  const verdict = session.restricted ? "✓ No problem in what you may see" : "✓ All is well";
   const words = ["broker", "topic", "partition"].map((word) => {
     const number = cluster.data.health[`${word}s`];
     return `${count(number)} ${word}${number === 1 ? "" : "s"}`;
@@ -365,11 +366,13 @@ function charts() {
 
 function drawOverview() {
   const partitions = (sources.groups.data ?? []).flatMap((it) => it.partitions);
+  const unchecked = Object.values(sources.cluster.data?.health.missing ?? {});
   return [
     el("h1", {}, "Overview"),
     summary(),
     staleness(),
     ifRestricted("Only the topics and groups on which you have the permission Describe are named and checked for lag."),
+    unchecked.length > 0 ? needs("every kind of fault", ...unchecked) : null,
     missing(partitions, { age: "how long groups have lagged" }),
     session.describes_cluster
       ? figures()
@@ -432,7 +435,7 @@ export const overview = {
   open(view) {
     // What was true when the page was last open may not be now.
     for (const source of Object.values(sources)) Object.assign(source, { data: undefined, error: null });
-    poll(view, sources.cluster, (signal) => getJson("cluster", signal), [5000, 10_000]);
+    poll(view, sources.cluster, (signal) => getJson(partial("cluster"), signal), [5000, 10_000]);
     poll(view, sources.nodes, loadNodes, [NODES_INTERVAL, NODES_INTERVAL]);
     poll(view, sources.groups, loadGroups, [10_000, 20_000]);
   },

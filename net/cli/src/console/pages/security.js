@@ -1,6 +1,6 @@
 // The pages of ACLs and users.
 
-import { count, el, searchable } from "/common.js";
+import { count, el, partial, searchable } from "/common.js";
 import { missing, note } from "/permissions.js";
 
 const code = (text) => el("span", { class: "mono" }, text);
@@ -22,7 +22,7 @@ function rules({ super_users: users, allows_without_acls: isOpen }) {
 
 export const acls = {
   title: "ACLs",
-  path: () => "acls",
+  path: () => partial("acls"),
   draw(view) {
     const { data } = view;
     if (!data.enabled) {
