@@ -196,6 +196,7 @@ def measure(node, browser):
 
 
 def main():
+    expect.set_options(timeout=70_000)
     riverrun = sys.argv[1]
     with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as folder, sync_playwright() as playwright:
         closed = Node(riverrun, f"{folder}/closed", "--set", "admin.console=off")

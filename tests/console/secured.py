@@ -184,7 +184,7 @@ def check_reader(reader):
     assert reader.marks() == MARKS, reader.marks()
     reader.sees("groups", "billing", "Only the groups", hidden="spies")
     reader.sees("group/billing", "of producer", needs("Describe on its transactional ID"), hidden="<img")
-    reader.sees("transactions", "Only the transactional IDs", "There are no open transactions")
+    reader.sees("transactions", "Only the transactional IDs", "There are no open transactions that you may see")
     reader.sees("nodes", "127.0.0.1", needs("Describe on the cluster"), hidden="Data directories|active controller")
 
 

@@ -97,8 +97,8 @@ export function table(columns, rows, options = {}) {
 
 const ROWS_MAX = 200;
 
-/** Renders a table with a search box. The search text survives redraws. */
-export function searchable(view, name, columns, rows, text) {
+/** Renders a table with a search box. The search text survives redraws. With `isFiltered`, ACLs may hide rows. */
+export function searchable(view, name, columns, rows, text, isFiltered = false) {
   const wanted = (view.search ?? "").toLowerCase();
   const found = rows.filter((row) => text(row).toLowerCase().includes(wanted));
   const shown = view.all ? found : found.slice(0, ROWS_MAX);
@@ -114,10 +114,12 @@ export function searchable(view, name, columns, rows, text) {
     },
   });
   const more = found.length - shown.length;
+  const all = `${count(rows.length)} ${rows.length === 1 ? name.slice(0, -1) : name}`;
+  const none = `There are no ${name}${isFiltered ? " that you may see" : ""}.`;
   return [
-    el("div", { class: "tools" }, el("label", {}, `Find among ${count(rows.length)} ${name}`, search)),
+    el("div", { class: "tools" }, el("label", {}, `Find among ${all}`, search)),
     found.length === 0
-      ? el("p", { class: "quiet" }, rows.length === 0 ? `There are no ${name}.` : `No ${name} match.`)
+      ? el("p", { class: "quiet" }, rows.length === 0 ? none : `No ${name} match.`)
       : table(columns, shown, { name }),
     more > 0
       ? el(

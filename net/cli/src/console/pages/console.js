@@ -107,7 +107,7 @@ const pages = {
         el("h1", {}, "Topics"),
         ifRestricted("Only the topics on which you have the permission Describe are listed."),
         missing(rows, { sizes: "sizes" }),
-        searchable(view, "topics", columns, rows, (it) => it.name),
+        searchable(view, "topics", columns, rows, (it) => it.name, session.restricted),
       ];
     },
   },
@@ -179,7 +179,7 @@ const pages = {
             : `Only the groups on which you have the permission Describe are listed. ${LAG_SCOPE}`,
         ),
         missing(rows, { lag: "the lag of every group" }),
-        searchable(view, "groups", columns, rows, (it) => it.group),
+        searchable(view, "groups", columns, rows, (it) => it.group, !session.describes_cluster),
       ];
     },
   },
@@ -226,6 +226,7 @@ const pages = {
         { name: "Producer ID", kind: "number wide", value: (it) => String(it.producer_id) },
       ];
       const rows = [...view.data].sort((one, other) => (other.open_ms ?? 0) - (one.open_ms ?? 0));
+      const text = (it) => [it.transactional_id, ...it.partitions.map(({ topic }) => topic)].join(" ");
       return [
         el("h1", {}, "Transactions"),
         el(
@@ -236,9 +237,7 @@ const pages = {
           ".",
         ),
         ifRestricted("Only the transactional IDs and topics on which you have the permission Describe are listed."),
-        searchable(view, "open transactions", columns, rows, (it) =>
-          [it.transactional_id, ...it.partitions.map(({ topic }) => topic)].join(" "),
-        ),
+        searchable(view, "open transactions", columns, rows, text, session.restricted),
       ];
     },
   },

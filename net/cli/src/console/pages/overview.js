@@ -366,7 +366,7 @@ function charts() {
 
 function drawOverview() {
   const partitions = (sources.groups.data ?? []).flatMap((it) => it.partitions);
-  const unchecked = Object.values(sources.cluster.data?.health.missing ?? {});
+  const unchecked = Object.values(sources.cluster.data?.health.missing ?? {}).sort();
   return [
     el("h1", {}, "Overview"),
     summary(),
