@@ -226,7 +226,8 @@ fn exit_if_due(log: &LogWriter, milestone: Milestone) {
     };
     log.flush();
     print_stderr(&format!("{reason}; the next start replays the journal"));
-    std::process::exit(1);
+    // `exit` would run this thread's destructors, which on a shard drop tasks and wait for the disk.
+    signal_hook::low_level::exit(1);
 }
 
 /// Runs the node until it stops. Returns `None` after a requested shutdown, and the error
