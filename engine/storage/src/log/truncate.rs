@@ -207,6 +207,7 @@ impl Log {
         self.shared.release_tail(released);
         self.shared.logs.recount_producers(&self.core);
         health::clear_rewritten(&self.shared, &self.core, segment..);
+        health::report_doubts(&self.shared, &self.core);
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);

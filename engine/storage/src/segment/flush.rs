@@ -405,12 +405,14 @@ pub(super) async fn write_base_snapshot(
         snapshot
     };
     let name = snapshot_name(snapshot.sequence);
-    let path = shared.layout.log(&core.id).join(name);
+    let directory = shared.layout.log(&core.id);
+    let path = directory.join(name);
     let write = async || {
         let file = File::open(&path, OpenMode::Create).await?;
         file.write_at(fs::padded(&snapshot.to_bytes()), 0).await?;
         file.sync_data().await?;
-        file.close().await
+        file.close().await?;
+        fs::sync_if_there(&directory).await
     };
     let written = shared.write_optional(write).await;
     let is_written = written.map_err(|error| shared.fail("snapshot write", &error))?;

@@ -698,6 +698,19 @@ both_backends!(
 );
 
 both_backends!(
+    a_replica_reports_the_damage_that_a_truncation_finds,
+    |dir| async move {
+        let node = with_unnoticed_damage(&dir, 0).await;
+        let log = node.log(0);
+        log.set_watermark(Watermark::Replicated);
+        assert_eq!(log.damaged_segments(), []);
+        log.truncate(offset(4)).await.unwrap();
+        assert_eq!(log.damaged_segments(), [offset(0)]);
+        node.close().await;
+    }
+);
+
+both_backends!(
     only_logs_with_transactions_get_aborted_files,
     |dir| async move {
         for (case, is_transactional, expected) in [("a", false, 0), ("b", true, 2)] {
