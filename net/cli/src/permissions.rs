@@ -1,4 +1,4 @@
-//! What the user of a report may see. The console leaves out the parts that its user may not see,
+//! The permissions of a report's user. The console leaves out the parts that its user may not see,
 //! and names the missing permissions. A command, and a query without `partial=true`, sends every
 //! request and reports a refusal.
 

@@ -37,7 +37,7 @@ pub(super) struct Disk {
     is_offloading: Cell<bool>,
 }
 
-/// What carries out the operations.
+/// The ring or the threads that execute the operations.
 pub(super) enum Driver {
     Ring(Box<DiskRing>),
     Threads(DiskThreads),

@@ -35,7 +35,7 @@ enum Outcome {
 /// The producers of the transactional records of one partition whose outcome is not known yet.
 type Pending = BTreeMap<Offset, ProducerId>;
 
-/// What is known about the transactions of some records of one topic.
+/// The known outcomes of the transactions of some records of one topic.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
     stable_ends: BTreeMap<i32, Offset>,

@@ -52,7 +52,7 @@ struct HeldPartition<'a> {
     producer_id: Option<i64>,
 }
 
-/// What open transactions keep from a group.
+/// The records that a group cannot read while transactions are open.
 pub(super) struct HeldBack {
     pub(super) partitions: usize,
     pub(super) records: u64,
