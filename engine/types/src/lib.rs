@@ -13,6 +13,7 @@ pub mod ids;
 pub mod latencies;
 pub mod limits;
 pub mod marker;
+pub mod mirror;
 pub mod mutants;
 pub mod name;
 pub mod offset;

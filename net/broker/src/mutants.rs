@@ -82,5 +82,16 @@ types::mutants! {
         RefusedPlainBatchOvertaken,
         /// A marker waits for a hung directory without a limit, and the later ones wait for it.
         MarkerWaitsWithoutLimit,
+
+        /// A copied batch keeps the producer ID that it has in the source.
+        ProducerIdKept,
+        /// A copied batch keeps the leader epoch that it has in the source.
+        SourceEpochKept,
+        /// A mirror accepts batches although its log does not end where the copier expects.
+        EndNotChecked,
+        /// The sweep for hanging transactions aborts the open transactions of a mirror.
+        SweepAbortsMirror,
+        /// A copier's offset commit is accepted for a topic that has been promoted.
+        LateCommitAccepted,
     }
 }

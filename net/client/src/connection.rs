@@ -254,6 +254,10 @@ impl Versions {
         if ours.min > ours.max {
             return None;
         }
+        if key.is_private() {
+            // No broker advertises it, and one that lacks it closes the connection.
+            return Some(ours.min);
+        }
         ours.highest_common(*self.0.get(&key.wire())?)
     }
 }

@@ -41,7 +41,7 @@ impl ApiMetrics {
 /// The metrics of one shard since startup. [`Metrics::merge`] sums them across shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metrics {
-    /// Has an entry for every supported API.
+    /// Has an entry for every supported API of Kafka, and for a private one once it is used.
     pub apis: BTreeMap<ApiKey, ApiMetrics>,
     /// Currently open connections.
     pub connections: u64,

@@ -5,6 +5,9 @@
 
 use std::fmt;
 
+/// The first API key, and the first tag, of riverrun's extensions. Kafka's are far below it.
+pub const PRIVATE_MIN: i16 = 20_000;
+
 /// An inclusive range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
@@ -183,6 +186,7 @@ apis! {
     DescribeTopicPartitions = 75, 0 - 0, flexible 0, Control;
     AddRaftVoter = 80, 0 - 1, flexible 0, Control;
     RemoveRaftVoter = 81, 0 - 0, flexible 0, Control;
+    MirrorAppend = 20000, 0 - 0, flexible 0, Data;
 }
 
 impl ApiKey {
@@ -190,6 +194,11 @@ impl ApiKey {
     pub const fn wire(self) -> i16 {
         // The enum is `repr(i16)`, which matches the wire format.
         self as i16
+    }
+
+    /// Returns whether the API is riverrun's own. ApiVersions does not list such an API.
+    pub const fn is_private(self) -> bool {
+        self.wire() >= PRIVATE_MIN
     }
 }
 
@@ -200,9 +209,10 @@ impl fmt::Display for ApiKey {
     }
 }
 
-/// Returns all supported APIs, sorted by key.
-pub const fn table() -> &'static [Api] {
-    TABLE
+/// Returns the supported APIs of Kafka, sorted by key.
+pub fn table() -> &'static [Api] {
+    let count = TABLE.partition_point(|api| !api.key.is_private());
+    TABLE.split_at(count).0
 }
 
 #[cfg(test)]
@@ -211,8 +221,8 @@ mod tests {
 
     #[test]
     fn the_table_is_sorted_and_indexed_by_key() {
-        assert!(table().windows(2).all(|pair| pair[0].key < pair[1].key));
-        for api in table() {
+        assert!(TABLE.windows(2).all(|pair| pair[0].key < pair[1].key));
+        for api in TABLE {
             assert_eq!(ApiKey::from_wire(api.key.wire()), Some(api.key));
             assert_eq!(api.key.api(), api);
         }

@@ -93,6 +93,7 @@ schemas! {
     AddRaftVoter = add_raft_voter,
     RemoveRaftVoter = remove_raft_voter,
     DescribeTopicPartitions = describe_topic_partitions,
+    MirrorAppend = mirror_append,
 }
 
 /// An API key and version.

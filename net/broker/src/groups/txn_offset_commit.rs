@@ -123,6 +123,7 @@ fn as_plain(body: &message::Request) -> plain::Request {
         group_instance_id: body.group_instance_id.clone(),
         retention_time_ms: plain::RETENTION_DEFAULT,
         topics: body.topics.iter().map(topic).collect(),
+        only_mirrors: false,
     }
 }
 

@@ -232,9 +232,9 @@ async fn execute(
         ApiKey::ListTransactions => {
             transactions::list_transactions(context, transactions, request).await
         }
-        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(server::Refusal::NoResponse(
-            types::ErrorCode::UnsupportedVersion,
-        )),
+        ApiKey::MirrorAppend | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(
+            server::Refusal::NoResponse(types::ErrorCode::UnsupportedVersion),
+        ),
         ApiKey::FindCoordinator => groups::find_coordinator(context, coordinators, request).await,
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,

@@ -57,6 +57,7 @@ pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
+pub mod mirror_append;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;

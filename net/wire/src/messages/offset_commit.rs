@@ -26,6 +26,9 @@ message! {
         /// The time to retain the offsets, or [`RETENTION_DEFAULT`].
         pub retention_time_ms: i64 [2-4 ignorable] default (-1),
         pub topics: Vec<Topic> [0+],
+        /// Makes the commit fail with `POLICY_VIOLATION` for each topic that is not a mirror, so
+        /// that a late copier cannot move a group after a promotion. This is a riverrun extension.
+        pub only_mirrors: bool [8+ tag 20000],
     }
 }
 

@@ -12,7 +12,7 @@ use wire::schema::{Field, Kind};
 
 use crate::debug_tree::{Tree, hex};
 use crate::sample;
-use crate::served::{self, Served};
+use crate::served::{self, Served, is_extension};
 
 /// A type-erased codec from the `kafka-protocol` crate.
 struct Oracle {
@@ -103,6 +103,7 @@ fn oracle_of(message: &Served) -> Oracle {
         ApiKey::ConsumerGroupDescribe => pair::<theirs::ConsumerGroupDescribeRequest>(),
         ApiKey::ListConfigResources => pair::<theirs::ListConfigResourcesRequest>(),
         ApiKey::DescribeTopicPartitions => pair::<theirs::DescribeTopicPartitionsRequest>(),
+        ApiKey::MirrorAppend => unreachable!("not an API of Kafka"),
     };
     if message.name.ends_with("Request") {
         request
@@ -129,7 +130,7 @@ fn compare(fields: &[Field], version: i16, ours: &Tree, theirs: &Tree, path: &st
         assert_eq!(ours, theirs, "{path}");
         return;
     };
-    let present = |field: &&Field| field.versions.contains(version);
+    let present = |field: &&Field| field.versions.contains(version) && !is_extension(field);
     for field in fields.iter().filter(present) {
         let name = field.name.replace('_', "");
         let path = format!("{path}.{}", field.name);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use wire::consumer_protocol::{Assignment, Subscription, VERSIONS};
 use wire::schema::{Field, Kind, Structure, Versions};
 
-use crate::served::{self, Served};
+use crate::served::{self, Served, is_extension};
 
 const SCHEMA: &str = include_str!("../golden/schema.txt");
 
@@ -173,7 +173,7 @@ fn shown(versions: Versions) -> String {
 }
 
 fn write_ours(fields: &[Field], parent: Versions, path: &str, lines: &mut Vec<String>) {
-    for field in fields {
+    for field in fields.iter().filter(|field| !is_extension(field)) {
         let versions = both(field.versions, parent);
         if versions == Versions::NONE {
             continue;

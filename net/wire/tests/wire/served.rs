@@ -39,6 +39,11 @@ impl Served {
     }
 }
 
+/// Returns whether a field is riverrun's own, which Kafka skips as an unknown tag.
+pub(crate) fn is_extension(field: &Field) -> bool {
+    field.location.tag() >= Some(api::PRIVATE_MIN.unsigned_abs().into())
+}
+
 fn served<M: Message + Debug>() -> Served {
     let api = M::KEY.api();
     let suffix = match M::DIRECTION {
