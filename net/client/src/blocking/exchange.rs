@@ -146,9 +146,21 @@ impl Exchange {
         message: &C,
         version_max: i16,
     ) -> Result<C::Response, Error> {
-        let id = self.send(key, message, version_max)?;
+        let encode = |connection: &mut Connection| connection.request_at_most(message, version_max);
+        self.call_encoded(key, encode)?.decode::<C>()
+    }
+
+    /// Like [`Self::call`], for a request of any type.
+    pub(super) fn call_encoded(
+        &mut self,
+        key: LinkKey,
+        encode: impl FnOnce(&mut Connection) -> Result<Outgoing, Error>,
+    ) -> Result<ClientResponse, Error> {
+        let outgoing = encode(&mut self.authenticated_link(key)?.connection)?;
+        let id = self.transmit(key, &outgoing)?;
+        self.in_flight.insert(id, self.now());
         let until = self.now().after(self.options.request_timeout);
-        self.await_response(id, until)?.decode::<C>()
+        self.await_response(id, until)
     }
 
     fn await_response(&mut self, id: CallId, until: Monotonic) -> Result<ClientResponse, Error> {
@@ -409,7 +421,7 @@ impl Exchange {
 
 /// A monotonic clock that starts at zero when it is created.
 #[derive(Clone, Copy, Debug)]
-struct Clock {
+pub(super) struct Clock {
     start: Instant,
 }
 
@@ -418,13 +430,13 @@ impl Clock {
         clippy::disallowed_methods,
         reason = "the blocking client runs outside the runtime"
     )]
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         Self {
             start: Instant::now(),
         }
     }
 
-    fn now(&self) -> Monotonic {
+    pub(super) fn now(&self) -> Monotonic {
         Monotonic::from_start(self.start.elapsed())
     }
 }

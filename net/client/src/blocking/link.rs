@@ -16,6 +16,9 @@ use crate::error::Error;
 /// The size of the largest response that is accepted.
 const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
+/// The most memory that is reserved for a response before its bytes arrive.
+const RESERVED_SIZE_MAX: ByteCount = ByteCount::mib(8);
+
 /// Identifies a link. A `Cluster` never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LinkId(pub(super) u64);
@@ -157,8 +160,8 @@ fn read_frames(mut stream: Socket, id: LinkId, inbox: &SyncSender<Incoming>) {
     }
 }
 
-/// Reads one frame and strips its length prefix. The buffer grows as data arrives, so a bogus
-/// length cannot force a large allocation.
+/// Reads one frame and strips its length prefix. Beyond [`RESERVED_SIZE_MAX`], the buffer grows as
+/// data arrives, so a bogus length cannot force a large allocation.
 fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
@@ -169,7 +172,8 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
             describe_bad_length(length),
         ));
     };
-    let mut frame = Vec::new();
+    let reserved = usize::try_from(length.min(RESERVED_SIZE_MAX.0)).unwrap_or(0);
+    let mut frame = Vec::with_capacity(reserved);
     let read = stream.take(length).read_to_end(&mut frame)?;
     if ByteCount::from(read).0 < length {
         return Err(io::ErrorKind::UnexpectedEof.into());

@@ -1,0 +1,283 @@
+//! Appends chunks on one node of the target, and asks it where the copies end.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use types::{ErrorCode, Monotonic, NodeId};
+use wire::messages::mirror_append::{self, ANY_END, PartitionResult};
+
+use super::batches;
+use super::machine::{Lane, Side};
+use super::partitions::{Chunk, Copier, Cursor, Partition, Shared};
+use super::reads::{self, Bounds, Sampler};
+use super::remote::{Place, by_topic};
+use super::report::{State, Stop};
+use crate::admin::milliseconds;
+use crate::error::BrokerError;
+use crate::mutants::{Mutant, is_on};
+
+/// The size from which a request takes no further chunk.
+const REQUEST_SIZE_MAX: usize = 8 << 20;
+
+/// One partition of a request.
+struct Job {
+    partition: Shared,
+    attempt: u64,
+    place: Place,
+    work: Work,
+}
+
+enum Work {
+    /// Asks for the bounds, to start from them.
+    Locate,
+    /// Asks for the bounds of an idle copy, which another copier or a restore may have changed.
+    Confirm(Cursor),
+    Append(Chunk),
+}
+
+impl Job {
+    fn is_current(&self) -> bool {
+        self.partition.borrow().attempt == self.attempt
+    }
+
+    fn chunk(&self) -> Option<&Chunk> {
+        match &self.work {
+            Work::Append(chunk) => Some(chunk),
+            Work::Locate | Work::Confirm(_) => None,
+        }
+    }
+
+    /// Ends the partition's attempt, which takes the job out of the request.
+    fn fail(&self, copier: &Copier, stop: Stop) {
+        if !self.is_current() {
+            return;
+        }
+        let partition = &mut self.partition.borrow_mut();
+        if stop.state == State::Unknown {
+            copier.clusters.io.warn(stop.reason);
+            copier.retry(Side::Target, partition);
+        } else {
+            copier.stop(partition, stop);
+        }
+    }
+}
+
+pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
+    let interval = copier.clusters.options.interval;
+    let (mut confirm_at, mut first) = (copier.now().after(interval), 0);
+    while let Some(partitions) = copier.led_by(Side::Target, node) {
+        let confirms = copier.now() >= confirm_at;
+        if confirms {
+            confirm_at = copier.now().after(interval);
+        }
+        let (mut jobs, retry_at) = choose(&partitions, &mut first, copier.now(), confirms);
+        if jobs.is_empty() {
+            let deadline = retry_at.map_or(confirm_at, |it| it.min(confirm_at));
+            copier.await_change(Some(deadline)).await;
+            continue;
+        }
+        // The fetchers can read the next chunks while these are appended.
+        copier.announce_change();
+        compare(&copier, &jobs).await;
+        bridge(&copier, &mut jobs).await;
+        jobs.retain(Job::is_current);
+        if !jobs.is_empty() {
+            append(&copier, node, jobs).await;
+        }
+        copier.announce_change();
+    }
+}
+
+/// Takes the work that is due, and returns the time at which more will be. `first` moves on to the
+/// first partition whose chunk did not fit.
+fn choose(
+    partitions: &[Shared],
+    first: &mut usize,
+    now: Monotonic,
+    confirms: bool,
+) -> (Vec<Job>, Option<Monotonic>) {
+    let (mut jobs, mut size, mut retry_at, mut left_out) = (Vec::new(), 0, None, None);
+    for position in (0..partitions.len()).map(|it| (it + *first) % partitions.len()) {
+        let partition = &mut *partitions[position].borrow_mut();
+        let chunk = partition.chunk.take_if(|_| size < REQUEST_SIZE_MAX);
+        let work = match (chunk, partition.cursor) {
+            (Some(chunk), _) => {
+                size += chunk.charge.size;
+                Work::Append(chunk)
+            }
+            _ if partition.chunk.is_some() => {
+                left_out.get_or_insert(position);
+                continue;
+            }
+            (None, Some(cursor)) if confirms => Work::Confirm(cursor),
+            (None, Some(_)) => continue,
+            (None, None) if partition.retry_at <= now => Work::Locate,
+            (None, None) => {
+                retry_at = retry_at.into_iter().chain([partition.retry_at]).min();
+                continue;
+            }
+        };
+        jobs.push(Job {
+            partition: Rc::clone(&partitions[position]),
+            attempt: partition.attempt,
+            place: partition.target.clone(),
+            work,
+        });
+    }
+    *first = left_out.unwrap_or(0);
+    (jobs, retry_at)
+}
+
+/// Compares the source's batches before the chunks with the last batches of the copies.
+async fn compare(copier: &Copier, jobs: &[Job]) {
+    let (mut lasts, mut wants) = (Vec::new(), Vec::new());
+    for job in jobs {
+        if let Some(chunk) = job.chunk()
+            && let Some(last) = &chunk.last
+        {
+            lasts.push((job, last));
+            wants.push((&job.place, chunk.expected_end - 1));
+        }
+    }
+    let mut sampler = Sampler::new(&copier.clusters.target, &wants);
+    while let Some(samples) = sampler.next().await {
+        for (position, bytes) in samples {
+            let (job, last) = lasts[position];
+            let bytes = bytes.map_err(Stop::from);
+            if let Err(stop) = bytes.and_then(|bytes| batches::compare(last, &bytes)) {
+                job.fail(copier, stop);
+            }
+        }
+    }
+}
+
+/// Puts the batches for skipped offsets before the records of each chunk that has some.
+async fn bridge(copier: &Copier, jobs: &mut [Job]) {
+    let skips = |job: &&mut Job| job.chunk().is_some_and(|it| !it.skipped.is_empty());
+    let jobs: Vec<&mut Job> = jobs.iter_mut().filter(skips).collect();
+    let places: Vec<Place> = jobs.iter().map(|it| it.place.clone()).collect();
+    let open = reads::open_transactions(&copier.clusters.target, &places).await;
+    for (job, open) in jobs.into_iter().zip(open) {
+        let Work::Append(chunk) = &mut job.work else {
+            continue;
+        };
+        let bridged = open.map_err(Stop::from).and_then(|mut open| {
+            // Later transactions come from another copier, whose append makes this one fail.
+            open.retain(|it| it.current_txn_start_offset < chunk.expected_end);
+            if is_on(Mutant::SkippedMarkerLeftOpen) {
+                open.clear();
+            }
+            batches::bridge(chunk.skipped.clone(), &open)
+        });
+        match bridged {
+            Ok(mut bytes) => {
+                bytes.extend_from_slice(&chunk.records);
+                chunk.records = bytes.into();
+            }
+            Err(stop) => job.fail(copier, stop),
+        }
+    }
+}
+
+async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>) {
+    let target = &copier.clusters.target;
+    let partitions = jobs.iter().map(|job| {
+        let chunk = job.chunk();
+        let partition = mirror_append::Partition {
+            partition_index: job.place.key.1,
+            current_leader_epoch: job.place.epoch(),
+            expected_end_offset: chunk.map_or(ANY_END, |it| it.expected_end),
+            log_start_offset: chunk.map_or(-1, |it| it.start),
+            records: chunk.map_or_else(Bytes::new, |it| it.records.clone()),
+        };
+        (&job.place, partition)
+    });
+    let request = mirror_append::Request {
+        timeout_ms: milliseconds(target.timeout / 2),
+        topics: by_topic(partitions, |place, partitions| mirror_append::Topic {
+            topic_id: place.id,
+            partitions,
+        }),
+    };
+    let response = match target
+        .call_on(node, Lane::Records, (request, i16::MAX))
+        .await
+    {
+        Ok(response) => response,
+        Err(error) => return copier.lose_node(Side::Target, node, &target.failure(node, &error)),
+    };
+    let mut results = response.topics.into_iter().flat_map(|it| it.partitions);
+    for job in jobs {
+        let result = results
+            .next()
+            .filter(|it| it.partition_index == job.place.key.1);
+        let outcome = result.map_or_else(|| Err(ErrorCode::UnknownServerError.into()), bounds_of);
+        if let (Ok(bounds), Some(chunk)) = (&outcome, job.chunk()) {
+            count(copier, &job.place, chunk, bounds.end);
+        }
+        if job.is_current() {
+            let partition = &mut job.partition.borrow_mut();
+            match outcome {
+                Ok(bounds) => accept(copier, partition, &job.work, bounds),
+                Err(error) => refuse(copier, partition, &error),
+            }
+        }
+    }
+}
+
+fn bounds_of(result: PartitionResult) -> Result<Bounds, BrokerError> {
+    BrokerError::check(result.error_code, result.error_message)?;
+    Ok(Bounds {
+        start: result.log_start_offset,
+        stable: result.last_stable_offset,
+        end: result.log_end_offset,
+    })
+}
+
+fn count(copier: &Copier, place: &Place, chunk: &Chunk, end: i64) {
+    let (first, next) = (chunk.skipped.start, chunk.skipped.end);
+    let counters = &mut *copier.counters.borrow_mut();
+    counters.copied_bytes += chunk.records.len() as u64;
+    counters.copied_offsets += u64::try_from(end.saturating_sub(next)).unwrap_or(0);
+    if 0 < first && first < next {
+        let ((topic, index), last) = (&place.key, next - 1);
+        copier.clusters.io.warn(format!(
+            "{topic} partition {index}: the source deleted the offsets {first} to {last} before \
+             they were copied"
+        ));
+    }
+}
+
+fn accept(copier: &Copier, partition: &mut Partition, work: &Work, bounds: Bounds) {
+    partition.copy_bounds = Some(bounds);
+    match work {
+        Work::Locate => {
+            partition.cursor = Some(Cursor {
+                start: bounds.start,
+                end: bounds.end,
+                needs_last: bounds.start < bounds.end && !is_on(Mutant::ResumeNotCompared),
+            });
+        }
+        Work::Confirm(cursor) if cursor.end != bounds.end || cursor.start > bounds.start => {
+            partition.restart(copier.now());
+        }
+        Work::Confirm(_) => {}
+        Work::Append(_) => partition.confirm(),
+    }
+}
+
+fn refuse(copier: &Copier, partition: &mut Partition, error: &BrokerError) {
+    let clusters = &copier.clusters;
+    if error.known() == Some(ErrorCode::OffsetOutOfRange) {
+        // Another copier was faster, or an append that seemed to fail was not lost.
+        copier.restart_after(clusters.options.backoff, partition);
+        // The comparison has passed, and a copier that always loses must still copy groups.
+        return partition.confirm();
+    }
+    // A new mirror needs a moment to reach its leaders.
+    if partition.copy_bounds.is_some() || !error.is_retriable() {
+        let action = format!("append to {}", partition.target.key.0);
+        clusters.target.report(&action, error);
+    }
+    copier.retry_after(Side::Target, error, partition);
+}

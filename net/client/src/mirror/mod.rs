@@ -1,0 +1,49 @@
+//! Copies topics and group offsets from one cluster to another with every offset unchanged.
+//!
+//! [`copy`], [`status`], [`promote`] and [`force`] each return a [`Machine`], which does no I/O. It
+//! emits requests and takes responses and the time. [`crate::blocking::Driver`] runs one on sockets,
+//! and the simulator on its network. Nothing is stored: every decision follows from what the two
+//! clusters report, so a machine can be dropped at any moment, and several can run at once.
+//!
+//! ```text
+//!  source node ──► fetcher ──► one chunk per partition ──► appender ──► target node
+//!  (a fetcher for each)                                    (an appender for each)
+//!
+//!  copier: creates topics, copies configs and follows leaders
+//!  groups: commits the source's offsets once the records below them are copied
+//! ```
+//!
+//! Invariants:
+//! 1. The source gets no request that changes it. That rules out FindCoordinator, which creates the
+//!    offsets topic.
+//! 2. An append takes effect only if the copy ends where the copier expects, and it is never
+//!    truncated.
+//! 3. After an error or a change of leader, nothing is appended until the copy's last batch has
+//!    been compared with the source's.
+
+mod appender;
+mod batches;
+mod configs;
+mod copier;
+mod fetcher;
+mod groups;
+mod machine;
+mod offsets;
+mod options;
+mod partitions;
+mod promotion;
+mod readiness;
+mod reads;
+mod remote;
+mod report;
+mod survey;
+mod topics;
+
+pub use copier::{Monitor, copy};
+pub use machine::{Lane, Machine, Notice, Request, Route, Side};
+pub use options::{Filter, Options, Patience};
+pub use promotion::{force, promote};
+pub use report::{
+    Aborted, GroupStatus, Problem, Progress, Promotion, PromotionError, State, TopicStatus,
+};
+pub use survey::status;

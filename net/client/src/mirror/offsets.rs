@@ -1,0 +1,263 @@
+//! Reads and commits the offsets of groups.
+
+use std::collections::BTreeMap;
+
+use types::{ErrorCode, NodeId};
+use wire::messages::find_coordinator::{self, KEY_GROUP};
+use wire::messages::{list_groups, offset_commit, offset_fetch};
+
+use super::machine::{Lane, join_all};
+use super::remote::{Clusters, Key, Name, Place, Remote, View, by_topic};
+use super::report::Problem;
+use crate::admin::NAMES_VERSION_MAX;
+use crate::error::{BrokerError, Error};
+
+/// The most groups in one request.
+pub(super) const GROUPS_MAX: usize = 100;
+
+/// The last version of OffsetFetch that names a single group.
+const SINGLE_GROUP_VERSION_MAX: i16 = 7;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Committed {
+    pub(super) offset: i64,
+    pub(super) metadata: String,
+}
+
+/// One group's offsets in the chosen topics.
+pub(super) type Offsets = BTreeMap<Key, Committed>;
+
+/// The offsets of several groups, as far as they could be read.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    pub(super) offsets: BTreeMap<Name, Offsets>,
+    pub(super) coordinators: BTreeMap<Name, NodeId>,
+    /// The groups that have members, by coordinator. Only the source lists them.
+    pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
+    /// The first reason that a group is missing.
+    pub(super) problem: Option<Problem>,
+}
+
+impl Groups {
+    fn fail(&mut self, problem: Problem) {
+        self.problem.get_or_insert(problem);
+    }
+
+    pub(super) fn complete(mut self) -> Result<Self, Problem> {
+        self.problem.take().map_or(Ok(self), Err)
+    }
+
+    /// Reads the offsets of the groups in `coordinators`.
+    async fn read(&mut self, remote: &Remote, require_stable: bool) {
+        let view = remote.view();
+        let mut nodes: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
+        for (group, &node) in &self.coordinators {
+            nodes.entry(node).or_default().push(Name::clone(group));
+        }
+        let reads = nodes.iter().map(async |(&node, groups)| {
+            let mut found = Self::default();
+            for groups in groups.chunks(GROUPS_MAX) {
+                match fetch(remote, node, groups, require_stable).await {
+                    Ok(results) => results
+                        .into_iter()
+                        .for_each(|it| found.add(remote, &view, it)),
+                    Err(error) => {
+                        found.fail(remote.failure(node, &error));
+                        break;
+                    }
+                }
+            }
+            found
+        });
+        for found in join_all(reads).await {
+            self.offsets.extend(found.offsets);
+            self.problem = self.problem.take().or(found.problem);
+        }
+    }
+
+    fn add(&mut self, remote: &Remote, view: &View, result: offset_fetch::GroupResult) {
+        let mut error = BrokerError::of(result.error_code, None);
+        error.take_if(|it| it.known() == Some(ErrorCode::GroupIdNotFound));
+        let mut offsets = Offsets::new();
+        for topic in result.topics {
+            let Some((name, _)) = view.topics.get_key_value(&*topic.name) else {
+                continue;
+            };
+            for it in topic.partitions {
+                error = error.or_else(|| BrokerError::of(it.error_code, None));
+                let (offset, metadata) = (it.committed_offset, it.metadata.unwrap_or_default());
+                if offset >= 0 {
+                    let key = (Name::clone(name), it.partition_index);
+                    offsets.insert(key, Committed { offset, metadata });
+                }
+            }
+        }
+        if let Some(error) = error {
+            let action = format!("read the offsets of group {}", result.group_id);
+            self.fail(remote.refusal(&action, &error));
+        } else {
+            self.offsets.insert(result.group_id.into(), offsets);
+        }
+    }
+}
+
+/// Reads the source's chosen groups that have offsets in the chosen topics. With `require_stable`,
+/// a commit in an open transaction is a problem.
+pub(super) async fn of_source(clusters: &Clusters, require_stable: bool) -> Groups {
+    let (source, mut groups) = (&clusters.source, Groups::default());
+    let view = source.view();
+    if view.hides_groups {
+        groups.fail(Problem(
+            "some groups have no coordinator on the source".into(),
+        ));
+    }
+    let nodes = view.brokers.keys();
+    let lists = nodes.map(|&node| source.call(node, list_groups::Request::default()));
+    for (&node, listed) in view.brokers.keys().zip(join_all(lists).await) {
+        let listed = listed.unwrap_or_else(|problem| {
+            groups.fail(problem);
+            list_groups::Response::default()
+        });
+        if let Some(error) = BrokerError::of(listed.error_code, None) {
+            groups.fail(source.refusal("list its groups", &error));
+        }
+        for group in listed.groups {
+            if group.group_type == "share" || !clusters.options.groups.matches(&group.group_id) {
+                continue;
+            }
+            groups.coordinators.insert((*group.group_id).into(), node);
+            if !matches!(&*group.group_state, "Empty" | "Dead") {
+                groups.active.entry(node).or_default().push(group);
+            }
+        }
+    }
+    groups.read(source, require_stable).await;
+    groups.offsets.retain(|_, offsets| !offsets.is_empty());
+    groups
+}
+
+/// Reads the named groups on the target. One that does not exist has no offsets.
+pub(super) async fn of_target<'a>(
+    target: &Remote,
+    names: impl Iterator<Item = &'a Name>,
+) -> Groups {
+    let mut groups = Groups::default();
+    let names: Vec<String> = names.map(ToString::to_string).collect();
+    for names in names.chunks(GROUPS_MAX) {
+        let request = find_coordinator::Request {
+            key_type: KEY_GROUP,
+            coordinator_keys: names.to_vec(),
+            ..Default::default()
+        };
+        let found = match target.call_any(request).await {
+            Ok(response) => response.coordinators,
+            Err(problem) => {
+                groups.fail(problem);
+                break;
+            }
+        };
+        for it in found {
+            if let Some(error) = BrokerError::of(it.error_code, it.error_message) {
+                let action = format!("find the coordinator of group {}", it.key);
+                groups.fail(target.refusal(&action, &error));
+            } else {
+                groups
+                    .coordinators
+                    .insert(it.key.into(), NodeId(it.node_id));
+            }
+        }
+    }
+    groups.read(target, false).await;
+    groups
+}
+
+async fn fetch(
+    remote: &Remote,
+    node: NodeId,
+    groups: &[Name],
+    require_stable: bool,
+) -> Result<Vec<offset_fetch::GroupResult>, Error> {
+    if !remote.lacks_batched_groups.get() {
+        let group = |name: &Name| offset_fetch::Group {
+            group_id: name.to_string(),
+            topics: None,
+            ..Default::default()
+        };
+        let request = offset_fetch::Request {
+            groups: groups.iter().map(group).collect(),
+            require_stable,
+            ..Default::default()
+        };
+        let response = remote.call_on(node, Lane::Admin, (request, NAMES_VERSION_MAX));
+        match response.await {
+            Err(Error::Unencodable(_)) => remote.lacks_batched_groups.set(true),
+            response => return Ok(response?.groups),
+        }
+    }
+    let mut results = Vec::new();
+    for group in groups {
+        let request = offset_fetch::Request {
+            group_id: group.to_string(),
+            topics: None,
+            require_stable,
+            ..Default::default()
+        };
+        let response = remote.call_on(node, Lane::Admin, (request, SINGLE_GROUP_VERSION_MAX));
+        results.push(as_batched(group, response.await?));
+    }
+    Ok(results)
+}
+
+fn as_batched(group: &str, response: offset_fetch::Response) -> offset_fetch::GroupResult {
+    let partition = |it: offset_fetch::PartitionResult| offset_fetch::GroupPartitionResult {
+        partition_index: it.partition_index,
+        committed_offset: it.committed_offset,
+        committed_leader_epoch: it.committed_leader_epoch,
+        metadata: it.metadata,
+        error_code: it.error_code,
+    };
+    let topic = |it: offset_fetch::TopicResult| offset_fetch::GroupTopicResult {
+        name: it.name,
+        partitions: it.partitions.into_iter().map(partition).collect(),
+        ..Default::default()
+    };
+    offset_fetch::GroupResult {
+        group_id: group.to_owned(),
+        topics: response.topics.into_iter().map(topic).collect(),
+        error_code: response.error_code,
+    }
+}
+
+/// Commits offsets in mirrors, and returns the error of each.
+pub(super) async fn commit(
+    target: &Remote,
+    node: NodeId,
+    group: &str,
+    offsets: &[(&Place, Committed)],
+) -> Result<Vec<Option<BrokerError>>, Problem> {
+    let partitions = offsets.iter().map(|(place, committed)| {
+        let partition = offset_commit::Partition {
+            partition_index: place.key.1,
+            committed_offset: committed.offset,
+            // The source's epochs mean nothing here, and would make consumers hang or replay.
+            committed_leader_epoch: -1,
+            committed_metadata: Some(committed.metadata.clone()),
+        };
+        (*place, partition)
+    });
+    let request = offset_commit::Request {
+        group_id: group.to_owned(),
+        topics: by_topic(partitions, |place, partitions| offset_commit::Topic {
+            name: place.key.0.to_string(),
+            topic_id: place.id,
+            partitions,
+        }),
+        only_mirrors: true,
+        ..Default::default()
+    };
+    let topics = target.call(node, request).await?.topics.into_iter();
+    let results = topics.flat_map(|it| it.partitions);
+    Ok(results
+        .map(|it| BrokerError::of(it.error_code, None))
+        .collect())
+}

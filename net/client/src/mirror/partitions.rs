@@ -1,0 +1,311 @@
+//! The state that the tasks of a copier share: how far each partition is fetched and appended.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use types::{Monotonic, NodeId, TopicId};
+
+use super::machine::Side;
+use super::reads::Bounds;
+use super::remote::{Clusters, Name, Place};
+use super::report::{Problem, Stop, TopicStatus};
+use crate::error::BrokerError;
+
+/// The most bytes that fetches in flight ask for, shared equally by the source's nodes.
+pub(super) const FETCHING_SIZE_MAX: usize = 32 << 20;
+
+/// The most fetched bytes that wait for the target, shared equally by its nodes, so that one that
+/// hangs holds up only its own partitions.
+const WAITING_SIZE_MAX: usize = 32 << 20;
+
+/// The limit that also holds when fetches in flight take several nodes beyond their shares.
+const BUFFERED_SIZE_MAX: usize = 2 * WAITING_SIZE_MAX + FETCHING_SIZE_MAX;
+
+pub(super) type Shared = Rc<RefCell<Partition>>;
+
+/// The partitions that one node leads.
+pub(super) type Led = Rc<Vec<Shared>>;
+
+/// Where the copy will end once the chunks that were fetched are appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cursor {
+    pub(super) start: i64,
+    pub(super) end: i64,
+    /// Whether the source's batch before `end` has yet to be fetched for a comparison.
+    pub(super) needs_last: bool,
+}
+
+/// The work that one fetch yields for one partition.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    /// Where the copy must end.
+    pub(super) expected_end: i64,
+    /// The source's batch that must match the copy's last one.
+    pub(super) last: Option<Bytes>,
+    /// The offsets before `records` that the source has deleted.
+    pub(super) skipped: Range<i64>,
+    pub(super) records: Bytes,
+    /// The log start offset of the copy after the append.
+    pub(super) start: i64,
+    pub(super) charge: Charge,
+}
+
+/// Counts bytes against a target node's share until it is dropped.
+#[derive(Debug)]
+pub(super) struct Charge {
+    account: Rc<Cell<usize>>,
+    pub(super) size: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.account.update(|total| total - self.size);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Partition {
+    pub(super) source: Place,
+    pub(super) target: Place,
+    /// Rises with each restart. A response to a request of an earlier attempt is ignored.
+    pub(super) attempt: u64,
+    /// `None` until the target has told where the copy ends.
+    pub(super) cursor: Option<Cursor>,
+    /// The next chunk to append. Another may be in flight.
+    pub(super) chunk: Option<Chunk>,
+    /// The time before which the target is not asked for a new cursor.
+    pub(super) retry_at: Monotonic,
+    pub(super) source_bounds: Option<Bounds>,
+    /// What the target has committed.
+    pub(super) copy_bounds: Option<Bounds>,
+    /// The number of the last fetch that brought records. The lowest goes first.
+    pub(super) served: u64,
+    /// Whether this attempt has found that the source continues the copy.
+    pub(super) is_compared: bool,
+    stop: Option<Stop>,
+    /// The number of the topic's partitions that are stopped.
+    stopped: Rc<Cell<usize>>,
+}
+
+impl Partition {
+    /// Forgets what was fetched. The next attempt starts at the copy's end, with a comparison.
+    pub(super) fn restart(&mut self, at: Monotonic) {
+        self.attempt += 1;
+        (self.cursor, self.chunk, self.is_compared) = (None, None, false);
+        self.retry_at = self.retry_at.max(at);
+    }
+
+    /// Records that the source continues the copy.
+    pub(super) fn confirm(&mut self) {
+        self.is_compared = true;
+        self.set_stop(None);
+    }
+
+    fn set_stop(&mut self, stop: Option<Stop>) {
+        let (old, new) = (self.stop.is_some(), stop.is_some());
+        self.stopped
+            .update(|count| count + usize::from(new) - usize::from(old));
+        self.stop = stop;
+    }
+
+    /// Returns whether another partition has stopped the topic. The one that did keeps checking.
+    pub(super) fn is_held(&self) -> bool {
+        self.stop.is_none() && self.stopped.get() > 0
+    }
+}
+
+/// A topic as the copier last saw it.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) status: TopicStatus,
+    /// The source topic of this name that will not be copied, if there is one.
+    pub(super) excluded: Option<TopicId>,
+    /// Empty unless the topic is a mirror of the source's.
+    pub(super) partitions: Vec<Shared>,
+}
+
+impl Entry {
+    pub(super) fn add(&mut self, source: &Place, target: &Place) {
+        let first = self.partitions.first();
+        let stopped = first.map(|it| Rc::clone(&it.borrow().stopped));
+        self.partitions.push(Rc::new(RefCell::new(Partition {
+            source: source.clone(),
+            target: target.clone(),
+            attempt: 0,
+            cursor: None,
+            chunk: None,
+            retry_at: Monotonic::ZERO,
+            source_bounds: None,
+            copy_bounds: None,
+            served: 0,
+            is_compared: false,
+            stop: None,
+            stopped: stopped.unwrap_or_default(),
+        })));
+    }
+
+    /// Returns whether a source topic is copied or soon will be, so that group offsets wait for it.
+    pub(super) fn expects(&self, id: TopicId) -> bool {
+        let first = self.partitions.first().map(|it| it.borrow());
+        let is_stopped = first.is_some_and(|it| it.source.id == id && it.stopped.get() > 0);
+        self.excluded != Some(id) && !is_stopped
+    }
+
+    pub(super) fn current_status(&self) -> TopicStatus {
+        let mut status = self.status.clone();
+        if !self.partitions.is_empty() {
+            status.lag = (self.partitions.len() == status.partitions).then_some(0);
+        }
+        for partition in &self.partitions {
+            let partition = partition.borrow();
+            let bounds = partition.source_bounds.zip(partition.copy_bounds);
+            let lag = bounds.map(|(source, copy)| source.beyond(copy.end));
+            status.lag = status.lag.zip(lag).map(|(sum, it)| sum.saturating_add(it));
+            if let Some(stop) = &partition.stop {
+                status.stop(stop.clone());
+            }
+        }
+        status
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    pub(super) copied_bytes: u64,
+    pub(super) copied_offsets: u64,
+    pub(super) committed_offsets: u64,
+    pub(super) groups_synced_at: Option<Monotonic>,
+}
+
+pub(super) struct Copier {
+    pub(super) clusters: Clusters,
+    /// `None` until the topics have been listed.
+    pub(super) topics: RefCell<Option<BTreeMap<Name, Entry>>>,
+    /// The partitions of each node that has a task. The task ends when there are none.
+    pub(super) led: RefCell<BTreeMap<(Side, NodeId), Led>>,
+    pub(super) counters: RefCell<Counters>,
+    /// The time until which the rate limit is used up.
+    pub(super) throttled_until: Cell<Monotonic>,
+    /// The bytes that wait for each of the target's nodes.
+    accounts: RefCell<BTreeMap<NodeId, Rc<Cell<usize>>>>,
+    /// Rises whenever a fetcher or an appender may have new work.
+    version: Cell<u64>,
+    /// Whether the leaders of the source and of the target should be looked up again.
+    doubts: [Cell<bool>; 2],
+}
+
+impl Copier {
+    pub(super) fn new(clusters: Clusters) -> Self {
+        Self {
+            clusters,
+            topics: RefCell::default(),
+            led: RefCell::default(),
+            counters: RefCell::default(),
+            throttled_until: Cell::default(),
+            accounts: RefCell::default(),
+            version: Cell::default(),
+            doubts: Default::default(),
+        }
+    }
+
+    pub(super) fn now(&self) -> Monotonic {
+        self.clusters.io.now()
+    }
+
+    /// Returns the partitions that a node leads. After `None`, the node's task must end.
+    pub(super) fn led_by(&self, side: Side, node: NodeId) -> Option<Led> {
+        let mut led = self.led.borrow_mut();
+        let partitions = led.get(&(side, node)).filter(|it| !it.is_empty()).cloned();
+        if partitions.is_none() {
+            led.remove(&(side, node));
+        }
+        partitions
+    }
+
+    pub(super) fn node_count(&self, side: Side) -> usize {
+        let led = self.led.borrow();
+        led.keys().filter(|it| it.0 == side).count().max(1)
+    }
+
+    pub(super) fn announce_change(&self) {
+        self.version.update(|it| it + 1);
+        self.clusters.io.wake();
+    }
+
+    pub(super) async fn await_change(&self, deadline: Option<Monotonic>) {
+        let seen = self.version.get();
+        let has_changed = || self.version.get() != seen;
+        self.clusters.io.wait(deadline, has_changed).await;
+    }
+
+    pub(super) fn doubt(&self, side: Side) -> &Cell<bool> {
+        &self.doubts[usize::from(side == Side::Target)]
+    }
+
+    /// Restarts a partition after an error that a change of leader may explain.
+    pub(super) fn retry(&self, side: Side, partition: &mut Partition) {
+        self.doubt(side).set(true);
+        self.restart_after(self.clusters.options.backoff, partition);
+    }
+
+    /// Restarts a partition after a refusal, soon if the cause may pass by itself.
+    pub(super) fn retry_after(&self, side: Side, error: &BrokerError, partition: &mut Partition) {
+        if error.is_retriable() {
+            self.retry(side, partition);
+        } else {
+            self.restart_after(self.clusters.options.interval, partition);
+        }
+    }
+
+    pub(super) fn restart_after(&self, pause: Duration, partition: &mut Partition) {
+        partition.restart(self.now().after(pause));
+        self.announce_change();
+    }
+
+    /// Restarts all partitions of a node whose connection failed, whether or not they were in the
+    /// request. The node may have lost records.
+    pub(super) fn lose_node(&self, side: Side, node: NodeId, problem: &Problem) {
+        self.clusters.io.warn(problem);
+        let partitions = self.led.borrow().get(&(side, node)).cloned();
+        for partition in partitions.iter().flat_map(|it| it.iter()) {
+            self.retry(side, &mut partition.borrow_mut());
+        }
+    }
+
+    /// Stops the partition's topic. Nothing is final: the partition is checked again each interval,
+    /// as it would be by a new copier.
+    pub(super) fn stop(&self, partition: &mut Partition, stop: Stop) {
+        let (topic, index) = &partition.source.key;
+        let stop = stop.in_partition(*index);
+        let (state, reason) = (stop.state.name(), &stop.reason);
+        let warning = format!("{topic} has the state {state}: {reason}");
+        self.clusters.io.warn(warning);
+        partition.set_stop(Some(stop));
+        self.restart_after(self.clusters.options.interval, partition);
+    }
+
+    pub(super) fn charge(&self, node: NodeId, size: usize) -> Charge {
+        let account = Rc::clone(self.accounts.borrow_mut().entry(node).or_default());
+        account.update(|total| total + size);
+        Charge { account, size }
+    }
+
+    pub(super) fn buffered(&self) -> usize {
+        self.accounts.borrow().values().map(|it| it.get()).sum()
+    }
+
+    /// Returns the target's nodes for which no more may be fetched now.
+    pub(super) fn full_nodes(&self) -> Vec<NodeId> {
+        let share = match self.buffered() {
+            ..BUFFERED_SIZE_MAX => WAITING_SIZE_MAX / self.node_count(Side::Target),
+            _ => 0,
+        };
+        let accounts = self.accounts.borrow();
+        let full = accounts.iter().filter(|(_, it)| it.get() >= share);
+        full.map(|(&node, _)| node).collect()
+    }
+}

@@ -1,0 +1,336 @@
+//! Makes mirrors writable, after a complete copy or by force.
+
+use std::time::Duration;
+
+use types::mirror::SOURCE_KEY;
+use types::{Monotonic, ProducerId};
+use wire::messages::describe_producers::Producer;
+use wire::messages::write_txn_markers;
+
+use super::configs::{self, Described, Refused};
+use super::machine::Machine;
+use super::options::{Options, Patience};
+use super::readiness::Snapshot;
+use super::remote::{Clusters, Name, Place, Remote};
+use super::report::{Aborted, Problem, Promotion, PromotionError, State};
+use super::topics::{self, Pair, Relation};
+use super::{reads, survey};
+use crate::error::BrokerError;
+
+/// The longest pause between two looks at the clusters.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Promotes the chosen mirrors once the source has stood still and they have all of it. Topics that
+/// are already promoted are left out.
+pub fn promote(options: Options, patience: Patience) -> Machine<Result<Promotion, PromotionError>> {
+    let clusters = Clusters::new(options);
+    Machine::new(clusters.io.clone(), async move {
+        let mut watch = Watch {
+            clusters: &clusters,
+            patience,
+            refused: Refused::default(),
+            quiet: None,
+            has_inspected: false,
+        };
+        let (names, snapshot, groups_ahead) = watch.run().await.map_err(PromotionError::Refused)?;
+        let limit = clusters.options.request_timeout;
+        release(&clusters, &names, limit).await?;
+        let after = clusters.retry(limit, async || {
+            clusters.source.refresh().await?;
+            Snapshot::take(&clusters, &names).await
+        });
+        let unchanged = after.await.and_then(|it| it.check_unchanged(&snapshot));
+        unchanged.map_err(PromotionError::SourceMoved)?;
+        let ends = snapshot.bounds.iter();
+        Ok(Promotion {
+            topics: names.iter().map(ToString::to_string).collect(),
+            ends: ends
+                .map(|(key, it)| ((key.0.to_string(), key.1), it.end))
+                .collect(),
+            groups_ahead,
+            aborted: Vec::new(),
+        })
+    })
+}
+
+/// The mirrors, the source's state that they equal, and the groups that are ahead.
+type Ready = (Vec<Name>, Snapshot, Vec<String>);
+
+enum Obstacle {
+    /// Waiting may remove it.
+    Passing(Problem),
+    Lasting(Problem),
+}
+
+impl From<Problem> for Obstacle {
+    fn from(problem: Problem) -> Self {
+        Self::Passing(problem)
+    }
+}
+
+struct Watch<'a> {
+    clusters: &'a Clusters,
+    patience: Patience,
+    refused: Refused,
+    /// The state of the source, and the time since which it has had that state.
+    quiet: Option<(Snapshot, Monotonic)>,
+    has_inspected: bool,
+}
+
+impl Watch<'_> {
+    async fn run(&mut self) -> Result<Ready, Problem> {
+        let Clusters { io, options, .. } = self.clusters;
+        let (deadline, mut reported) = (io.now().after(self.patience.wait), None);
+        loop {
+            match self.look().await {
+                Ok(Some(ready)) => return Ok(ready),
+                Ok(None) => {}
+                Err(Obstacle::Passing(problem)) if io.now() < deadline => {
+                    if reported.is_none_or(|at| io.now().since(at) >= options.interval) {
+                        io.note(format!("waiting: {problem}"));
+                        reported = Some(io.now());
+                    }
+                }
+                Err(Obstacle::Passing(problem) | Obstacle::Lasting(problem)) => {
+                    return Err(problem);
+                }
+            }
+            io.sleep(PAUSE_MAX.min(options.interval)).await;
+            // One broker's metadata may be out of date.
+            self.clusters.source.change_broker();
+            self.clusters.target.change_broker();
+        }
+    }
+
+    /// Returns `None` if only the quiet time is missing.
+    async fn look(&mut self) -> Result<Option<Ready>, Obstacle> {
+        let clusters = self.clusters;
+        // Any failure to see the source starts the quiet time again.
+        let before = self.quiet.take();
+        let quiet_time = before.as_ref().map(|it| clusters.io.now().since(it.1));
+        let is_due = quiet_time.is_some_and(|it| it >= self.patience.quiet_for);
+        let pairs = topics::discover(clusters).await?;
+        if pairs.is_empty() {
+            return Err(Obstacle::Lasting(Problem("no topic matches".into())));
+        }
+        // Reading the last batches is expensive, so it happens at the start and at the end.
+        if is_due || !self.has_inspected {
+            inspect(clusters, &pairs).await?;
+            self.has_inspected = true;
+        }
+        let chosen = pairs.iter().filter(|it| it.relation != Relation::Ordinary);
+        let chosen: Vec<&Pair> = chosen.collect();
+        let names: Vec<Name> = chosen.iter().map(|it| Name::clone(&it.name)).collect();
+        let snapshot = Snapshot::take(clusters, &names).await?;
+        if names.is_empty() {
+            return Ok(Some((names, snapshot, Vec::new())));
+        }
+        snapshot.check_unused(&clusters.source).await?;
+        let since = match before {
+            Some((before, since)) => snapshot.check_unchanged(&before).map(|()| since),
+            None => Ok(clusters.io.now()),
+        };
+        // The copy may catch up during the quiet time, which shortens the clients' pause.
+        let ahead = match &since {
+            Ok(_) => {
+                snapshot
+                    .check_copied(&clusters.target, &chosen, &mut self.refused)
+                    .await
+            }
+            Err(problem) => Err(problem.clone()),
+        };
+        match ahead {
+            Ok(ahead) if is_due => Ok(Some((names, snapshot, ahead))),
+            other => {
+                self.quiet = Some((snapshot, since.unwrap_or_else(|_| clusters.io.now())));
+                Ok(other.map(|_| None)?)
+            }
+        }
+    }
+}
+
+/// Fails if a topic has a state other than `mirroring`, `promoted` and `missing`.
+async fn inspect(clusters: &Clusters, pairs: &[Pair]) -> Result<(), Obstacle> {
+    let (statuses, _) = survey::inspect(clusters, &pairs.iter().collect::<Vec<_>>()).await;
+    let mut result = Ok(());
+    for status in statuses {
+        match status.state {
+            State::Mirroring | State::Promoted | State::Missing => {}
+            State::Unknown => result = Err(Problem(status.describe()).into()),
+            State::Conflict | State::SourceGone | State::Diverged | State::OldFormat => {
+                return Err(Obstacle::Lasting(Problem(status.describe())));
+            }
+        }
+    }
+    result
+}
+
+/// Promotes the mirrors in one request, and waits until every leader accepts writes to them.
+async fn release(
+    clusters: &Clusters,
+    names: &[Name],
+    limit: Duration,
+) -> Result<(), PromotionError> {
+    let target = &clusters.target;
+    let promoted = |name| {
+        (
+            Name::clone(name),
+            vec![(SOURCE_KEY.to_owned(), String::new())],
+        )
+    };
+    let topics: Vec<_> = names.iter().map(promoted).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let send = async |validate_only| match configs::set(target, &topics, validate_only).await?.pop()
+    {
+        None => Ok(Ok(())),
+        Some((name, error)) => {
+            let problem = target.refusal(&format!("promote {name}"), &error);
+            if error.is_retriable() {
+                Err(problem)
+            } else {
+                Ok(Err(problem))
+            }
+        }
+    };
+    // Each topic is authorized on its own, so a trial keeps a refusal from splitting them.
+    let trial = clusters.retry(limit, async || send(true).await).await;
+    trial.flatten().map_err(PromotionError::Refused)?;
+    let sent = clusters.retry(limit, async || send(false).await).await;
+    sent.flatten().map_err(PromotionError::Unfinished)?;
+    let applied = clusters.retry(limit, async || {
+        let places = places_of(target, names).await?;
+        reads::check_promoted(target, &places).await
+    });
+    if let Err(problem) = applied.await {
+        target
+            .io
+            .warn(format!("a broker may refuse writes for a while: {problem}"));
+    }
+    Ok(())
+}
+
+fn mirrors(
+    target: &Remote,
+    mut described: Described,
+    names: &[Name],
+) -> Result<Vec<Name>, Problem> {
+    let mut mirrors = Vec::new();
+    for name in names {
+        let refusal = |error| target.refusal(&format!("describe {name}"), &error);
+        if !described
+            .take(name)
+            .map_err(refusal)?
+            .get(SOURCE_KEY)
+            .is_empty()
+        {
+            mirrors.push(Name::clone(name));
+        }
+    }
+    Ok(mirrors)
+}
+
+/// Promotes the chosen mirrors as they are, and aborts their open transactions. It sends nothing to
+/// the source, and retries each step for `wait`.
+pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, PromotionError>> {
+    let clusters = Clusters::new(options);
+    Machine::new(clusters.io.clone(), async move {
+        let target = &clusters.target;
+        let found = clusters.retry(wait, async || {
+            let all: Vec<Name> = target.refresh().await?.topics.keys().cloned().collect();
+            let mut names = Vec::new();
+            for some in all.chunks(configs::TOPICS_MAX) {
+                let described = configs::describe(target, some.iter()).await?;
+                names.extend(mirrors(target, described, some)?);
+            }
+            Ok((all, names))
+        });
+        let (all, names) = found.await.map_err(PromotionError::Refused)?;
+        if all.is_empty() {
+            return Err(PromotionError::Refused(Problem("no topic matches".into())));
+        }
+        release(&clusters, &names, wait).await?;
+        let mut promotion = Promotion {
+            topics: names.iter().map(ToString::to_string).collect(),
+            ..Promotion::default()
+        };
+        let ends = clusters.retry(wait, async || {
+            let places = places_of(target, &names).await?;
+            let ends = places.iter().zip(reads::ends(target, &places).await);
+            ends.map(|(it, end)| Ok(((it.key.0.to_string(), it.key.1), end?)))
+                .collect()
+        });
+        let ends = ends.await;
+        // An earlier attempt may have promoted the other topics and then failed.
+        let aborts = async || abort_copied(target, &all, &mut promotion.aborted).await;
+        let aborts = clusters.retry(wait, aborts).await;
+        promotion.ends = aborts.and(ends).map_err(PromotionError::Unfinished)?;
+        Ok(promotion)
+    })
+}
+
+async fn places_of(target: &Remote, names: &[Name]) -> Result<Vec<Place>, Problem> {
+    let view = target.refresh().await?;
+    let topics = names.iter().filter_map(|name| view.topics.get(name));
+    Ok(topics.flat_map(|it| &it.partitions).cloned().collect())
+}
+
+/// Aborts the transactions that another cluster's producers left open, as far as it can.
+async fn abort_copied(
+    target: &Remote,
+    names: &[Name],
+    aborted: &mut Vec<Aborted>,
+) -> Result<(), Problem> {
+    let places = places_of(target, names).await?;
+    let mut result = Ok(());
+    for (place, open) in places
+        .iter()
+        .zip(reads::open_transactions(target, &places).await)
+    {
+        let open = open
+            .map_err(|problem| result = Err(problem))
+            .unwrap_or_default();
+        for producer in open
+            .iter()
+            .filter(|it| ProducerId(it.producer_id).is_copied())
+        {
+            let entry = Aborted {
+                partition: (place.key.0.to_string(), place.key.1),
+                producer_id: producer.producer_id,
+                first_offset: producer.current_txn_start_offset,
+            };
+            // It is listed first, since a marker whose response is lost has still been written.
+            if !aborted.contains(&entry) {
+                aborted.push(entry);
+            }
+            result = result.and(abort(target, place, producer).await);
+        }
+    }
+    result
+}
+
+async fn abort(target: &Remote, place: &Place, producer: &Producer) -> Result<(), Problem> {
+    let leader = place
+        .leader
+        .ok_or_else(|| reads::leaderless(target, place))?;
+    let (topic, index) = &place.key;
+    let marker = write_txn_markers::Marker {
+        producer_id: producer.producer_id,
+        producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
+        transaction_result: false,
+        topics: vec![write_txn_markers::Topic {
+            name: topic.to_string(),
+            partition_indexes: vec![*index],
+        }],
+        coordinator_epoch: producer.coordinator_epoch.max(0),
+        transaction_version: 0,
+    };
+    let markers = vec![marker];
+    let response = target.call(leader.node, write_txn_markers::Request { markers });
+    let topics = response.await?.markers.into_iter().flat_map(|it| it.topics);
+    let mut partitions = topics.flat_map(|it| it.partitions);
+    let checked = partitions.try_for_each(|it| BrokerError::check(it.error_code, None));
+    let action = format!("abort a transaction in {topic} partition {index}");
+    checked.map_err(|error| target.refusal(&action, &error))
+}

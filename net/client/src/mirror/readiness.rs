@@ -1,0 +1,255 @@
+//! Decides whether mirrors can be promoted without losing anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::{NodeId, TopicId};
+use wire::consumer_protocol::Subscription;
+use wire::messages::{consumer_group_describe, describe_groups, list_groups};
+
+use super::configs::Refused;
+use super::offsets::{self, GROUPS_MAX, Groups};
+use super::reads::Bounds;
+use super::remote::{Clusters, Key, Name, Remote};
+use super::report::Problem;
+use super::survey::{self, AllBounds};
+use super::topics::Pair;
+use crate::admin::assigned_partitions;
+use crate::mutants::{Mutant, is_on};
+
+/// The chosen topics on the source at one moment.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    ids: BTreeMap<Name, TopicId>,
+    pub(super) bounds: BTreeMap<Key, Bounds>,
+    groups: Groups,
+}
+
+impl Snapshot {
+    /// Reads the named topics as the last refresh found them.
+    pub(super) async fn take(clusters: &Clusters, names: &[Name]) -> Result<Self, Problem> {
+        let view = clusters.source.view();
+        let (mut ids, mut topics) = (BTreeMap::new(), Vec::new());
+        for name in names {
+            if let Some(topic) = view.topics.get(name) {
+                ids.insert(Name::clone(name), topic.id);
+                topics.push(&**topic);
+            }
+        }
+        let mut groups = offsets::of_source(clusters, true).await.complete()?;
+        for offsets in groups.offsets.values_mut() {
+            offsets.retain(|key, _| ids.contains_key(&key.0));
+        }
+        groups.offsets.retain(|_, offsets| !offsets.is_empty());
+        let bounds = known(survey::bounds_of(&clusters.source, topics.into_iter()).await)?;
+        Ok(Self {
+            ids,
+            bounds,
+            groups,
+        })
+    }
+
+    /// Fails if the source has not stood still since `before`.
+    pub(super) fn check_unchanged(&self, before: &Self) -> Result<(), Problem> {
+        if self.ids != before.ids || self.bounds.len() != before.bounds.len() {
+            return Err(Problem(
+                "topics or partitions have changed on the source".into(),
+            ));
+        }
+        for (((topic, index), now), then) in self.bounds.iter().zip(before.bounds.values()) {
+            if now.end != then.end {
+                let text = format!("a producer writes to {topic} partition {index} on the source");
+                return Err(Problem(text));
+            }
+        }
+        let mut groups = self.groups.offsets.iter();
+        match groups.find(|&(group, now)| before.groups.offsets.get(group) != Some(now)) {
+            Some((group, _)) => Err(Problem(format!(
+                "group {group} commits offsets on the source"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a transaction is open or a group reads the topics.
+    pub(super) async fn check_unused(&self, source: &Remote) -> Result<(), Problem> {
+        if let Some(((topic, index), bounds)) =
+            self.bounds.iter().find(|(_, it)| it.stable < it.end)
+        {
+            return Err(Problem(format!(
+                "a transaction is open at offset {} of {topic} partition {index} on the source",
+                bounds.stable
+            )));
+        }
+        for (&node, groups) in &self.groups.active {
+            for groups in groups.chunks(GROUPS_MAX) {
+                let mut known = subscriptions(source, node, groups).await?;
+                for group in groups.iter().map(|it| &*it.group_id) {
+                    // A group whose members are not known reads the topics that it has offsets for.
+                    let topics = known.remove(group).unwrap_or_else(|| {
+                        let offsets = self.groups.offsets.get(group).into_iter().flatten();
+                        offsets.map(|(key, _)| key.0.to_string()).collect()
+                    });
+                    if let Some(topic) = topics.iter().find(|it| self.ids.contains_key(&***it)) {
+                        return Err(Problem(format!(
+                            "group {group} reads {topic} on the source"
+                        )));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the mirrors have everything in this snapshot. Returns the groups that are ahead.
+    pub(super) async fn check_copied(
+        &self,
+        target: &Remote,
+        pairs: &[&Pair],
+        refused: &mut Refused,
+    ) -> Result<Vec<String>, Problem> {
+        let mut copies = Vec::new();
+        for pair in pairs {
+            let (source, copy) = pair
+                .mirror()
+                .ok_or_else(|| Problem(pair.status().describe()))?;
+            let (name, want, got) = (&pair.name, source.partitions.len(), copy.partitions.len());
+            if want != got {
+                let text = format!("{name} has {want} partitions, and its mirror has {got}");
+                return Err(Problem(text));
+            }
+            refused.learn(target, name, &pair.changes).await?;
+            if let Some((key, value)) = refused.others(&pair.changes).first() {
+                return Err(Problem(format!("the mirror of {name} lacks {key}={value}")));
+            }
+            copies.push(&**copy);
+        }
+        let copied = known(survey::bounds_of(target, copies.into_iter()).await)?;
+        let mut ends = BTreeMap::new();
+        for (key, source) in &self.bounds {
+            check_partition(key, *source, copied.get(key).copied().unwrap_or_default())?;
+            ends.insert(key.clone(), source.end);
+        }
+        let ours = offsets::of_target(target, self.groups.offsets.keys()).await;
+        let mut ahead = BTreeSet::new();
+        for (topic, groups) in survey::compare_groups(&self.groups, &ours.complete()?, &ends) {
+            for it in groups {
+                if it.behind > 0 {
+                    let text = format!(
+                        "the offsets of group {} in {topic} are not copied yet",
+                        it.group
+                    );
+                    return Err(Problem(text));
+                }
+                ahead.extend((it.ahead > 0).then_some(it.group));
+            }
+        }
+        Ok(ahead.into_iter().collect())
+    }
+}
+
+fn check_partition((topic, index): &Key, source: Bounds, copy: Bounds) -> Result<(), Problem> {
+    let obstacle = if copy.end != source.end && !is_on(Mutant::PromotedWhileBehind) {
+        format!(
+            "ends at offset {}, and the source at {}",
+            copy.end, source.end
+        )
+    } else if copy.start < source.start {
+        // It may be higher, because the replicas of a Kafka partition delete segments on their own.
+        format!(
+            "starts at offset {}, and the source at {}",
+            copy.start, source.start
+        )
+    } else if copy.stable < copy.end {
+        format!("has an open transaction at offset {}", copy.stable)
+    } else {
+        return Ok(());
+    };
+    Err(Problem(format!(
+        "the copy of {topic} partition {index} {obstacle}"
+    )))
+}
+
+fn known(all: AllBounds) -> Result<BTreeMap<Key, Bounds>, Problem> {
+    let mut known = BTreeMap::new();
+    for (key, bounds) in all {
+        known.insert(key, bounds?);
+    }
+    Ok(known)
+}
+
+/// Returns the topics that each group's members read. A group is left out if that is not known, as
+/// during a rebalance.
+async fn subscriptions(
+    source: &Remote,
+    node: NodeId,
+    groups: &[list_groups::Group],
+) -> Result<BTreeMap<String, Vec<String>>, Problem> {
+    let named = |types: &[&str]| -> Vec<String> {
+        let chosen = groups.iter().filter(|it| types.contains(&&*it.group_type));
+        chosen.map(|it| it.group_id.clone()).collect()
+    };
+    let (classic, consumer) = (named(&["", "classic"]), named(&["consumer"]));
+    let mut known = BTreeMap::new();
+    if !classic.is_empty() {
+        let request = describe_groups::Request {
+            groups: classic,
+            ..Default::default()
+        };
+        for group in source.call(node, request).await?.groups {
+            let mut topics = Vec::new();
+            for member in &group.members {
+                topics.extend(
+                    Subscription::decode(&member.member_metadata)
+                        .unwrap_or_default()
+                        .topics,
+                );
+                topics.extend(
+                    assigned_partitions(&member.member_assignment)
+                        .into_iter()
+                        .map(|it| it.0),
+                );
+            }
+            if matches!(&*group.group_state, "Stable" | "Empty") {
+                known.insert(group.group_id, topics);
+            }
+        }
+    }
+    if !consumer.is_empty() {
+        let request = consumer_group_describe::Request {
+            group_ids: consumer,
+            ..Default::default()
+        };
+        for group in source.call(node, request).await?.groups {
+            let mut topics = Vec::new();
+            for member in group.members {
+                topics.extend(member.subscribed_topic_names);
+                let assigned = member.assignment.topic_partitions.into_iter();
+                topics.extend(assigned.map(|it| it.topic_name));
+            }
+            if group.error_code == 0 {
+                known.insert(group.group_id, topics);
+            }
+        }
+    }
+    Ok(known)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_complete_if_it_is_stable_up_to_the_end_and_has_no_deleted_records() {
+        let bounds = |start, stable, end| Bounds { start, stable, end };
+        let check = |copy| check_partition(&("t".into(), 0), bounds(5, 9, 9), copy);
+        assert!(check(bounds(5, 9, 9)).is_ok() && check(bounds(6, 9, 9)).is_ok());
+        for copy in [
+            bounds(5, 8, 8),
+            bounds(5, 10, 10),
+            bounds(4, 9, 9),
+            bounds(5, 7, 9),
+        ] {
+            assert!(check(copy).is_err(), "{copy:?}");
+        }
+    }
+}

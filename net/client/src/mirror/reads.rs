@@ -1,0 +1,361 @@
+//! Asks the leaders of partitions for offsets, open transactions and batches.
+//!
+//! Results are in the order of the places. A node that fails affects only its own partitions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use record::Batches;
+use types::{ErrorCode, NodeId, TopicId};
+use wire::messages::{describe_producers, fetch, list_offsets, mirror_append};
+
+use super::machine::{Lane, join_all};
+use super::remote::{Place, Remote, by_topic};
+use super::report::Problem;
+use crate::admin::milliseconds;
+use crate::error::BrokerError;
+use crate::request::NAMES_VERSION_MAX;
+
+/// The most partitions and bytes in one fetch of a [`Sampler`].
+const SAMPLE_PARTITIONS_MAX: usize = 256;
+const SAMPLE_SIZE_MAX: usize = 2 << 20;
+
+/// The bytes that a [`Sampler`] first asks for in each partition. Most batches are smaller.
+const SAMPLE_SIZE_FIRST: usize = 20 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Bounds {
+    pub(super) start: i64,
+    /// The last stable offset.
+    pub(super) stable: i64,
+    /// The high watermark.
+    pub(super) end: i64,
+}
+
+impl Bounds {
+    /// Returns the number of offsets that a copy lacks if it ends at `copied`.
+    pub(super) fn beyond(self, copied: i64) -> u64 {
+        u64::try_from(self.end.saturating_sub(copied.max(self.start))).unwrap_or(0)
+    }
+}
+
+/// What one node said about each of its partitions, by topic name and index.
+type Answers<T> = BTreeMap<String, BTreeMap<i32, Result<T, BrokerError>>>;
+
+pub(super) async fn bounds(remote: &Remote, places: &[Place]) -> Vec<Result<Bounds, Problem>> {
+    ask_leaders(remote, places, async |node, places| {
+        // In this order, a write in between does not look like an open transaction.
+        let mut ends = list(remote, node, places, list_offsets::LATEST, 0).await?;
+        let mut stables = list(remote, node, places, list_offsets::LATEST, 1).await?;
+        let mut starts = list(remote, node, places, list_offsets::EARLIEST, 0).await?;
+        let mut answers = Answers::new();
+        for place in places {
+            let found = take(&mut ends, place).and_then(|end| {
+                let stable = take(&mut stables, place)?.min(end);
+                let start = take(&mut starts, place)?.min(end);
+                Ok(Bounds { start, stable, end })
+            });
+            let topic = answers.entry(place.key.0.to_string()).or_default();
+            topic.insert(place.key.1, found);
+        }
+        Ok(answers)
+    })
+    .await
+}
+
+/// Returns the high watermarks.
+pub(super) async fn ends(remote: &Remote, places: &[Place]) -> Vec<Result<i64, Problem>> {
+    ask_leaders(remote, places, async |node, places| {
+        list(remote, node, places, list_offsets::LATEST, 0).await
+    })
+    .await
+}
+
+async fn list(
+    remote: &Remote,
+    node: NodeId,
+    places: &[&Place],
+    timestamp: i64,
+    isolation_level: i8,
+) -> Result<Answers<i64>, Problem> {
+    let partitions = places.iter().map(|&place| {
+        let partition = list_offsets::Partition {
+            partition_index: place.key.1,
+            current_leader_epoch: place.epoch(),
+            timestamp,
+        };
+        (place, partition)
+    });
+    let request = list_offsets::Request {
+        replica_id: -1,
+        isolation_level,
+        topics: by_topic(partitions, |place, partitions| list_offsets::Topic {
+            name: place.key.0.to_string(),
+            partitions,
+        }),
+        timeout_ms: milliseconds(remote.timeout / 2),
+    };
+    let mut answers = Answers::new();
+    for topic in remote.call(node, request).await?.topics {
+        let partitions = answers.entry(topic.name).or_default();
+        for it in topic.partitions {
+            let offset = match BrokerError::of(it.error_code, None) {
+                Some(error) => Err(error),
+                None if it.offset < 0 => Err(ErrorCode::OffsetNotAvailable.into()),
+                None => Ok(it.offset),
+            };
+            partitions.insert(it.partition_index, offset);
+        }
+    }
+    Ok(answers)
+}
+
+/// Returns the producers that have an open transaction.
+pub(super) async fn open_transactions(
+    remote: &Remote,
+    places: &[Place],
+) -> Vec<Result<Vec<describe_producers::Producer>, Problem>> {
+    ask_leaders(remote, places, async |node, places| {
+        let indexes = places.iter().map(|&place| (place, place.key.1));
+        let topic = |place: &Place, partition_indexes| describe_producers::Topic {
+            name: place.key.0.to_string(),
+            partition_indexes,
+        };
+        let topics = by_topic(indexes, topic);
+        let response = remote.call(node, describe_producers::Request { topics });
+        let mut answers = Answers::new();
+        for topic in response.await?.topics {
+            let partitions = answers.entry(topic.name).or_default();
+            for it in topic.partitions {
+                let mut open = it.active_producers;
+                open.retain(|producer| producer.current_txn_start_offset >= 0);
+                let checked = BrokerError::check(it.error_code, it.error_message);
+                partitions.insert(it.partition_index, checked.map(|()| open));
+            }
+        }
+        Ok(answers)
+    })
+    .await
+}
+
+/// Fails if a leader still treats its partition as a mirror.
+pub(super) async fn check_promoted(remote: &Remote, places: &[Place]) -> Result<(), Problem> {
+    let results = ask_leaders(remote, places, async |node, places| {
+        let probes = places.iter().map(|&place| {
+            let probe = mirror_append::Partition {
+                partition_index: place.key.1,
+                current_leader_epoch: place.epoch(),
+                ..Default::default()
+            };
+            (place, probe)
+        });
+        let request = mirror_append::Request {
+            timeout_ms: milliseconds(remote.timeout / 2),
+            topics: by_topic(probes, |place, partitions| mirror_append::Topic {
+                topic_id: place.id,
+                partitions,
+            }),
+        };
+        let topics = remote.call(node, request).await?.topics.into_iter();
+        let mut answers = Answers::new();
+        for (place, result) in places.iter().zip(topics.flat_map(|it| it.partitions)) {
+            let answer = match BrokerError::of(result.error_code, result.error_message) {
+                Some(error) if error.is_retriable() => Err(error),
+                refusal => Ok(refusal.is_none()),
+            };
+            let topic = answers.entry(place.key.0.to_string()).or_default();
+            topic.insert(place.key.1, answer);
+        }
+        Ok(answers)
+    });
+    for (Place { key, .. }, is_mirror) in places.iter().zip(results.await) {
+        if is_mirror? {
+            return Err(Problem(format!(
+                "{} partition {} is still a mirror",
+                key.0, key.1
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn ask_leaders<T>(
+    remote: &Remote,
+    places: &[Place],
+    ask: impl AsyncFn(NodeId, &[&Place]) -> Result<Answers<T>, Problem>,
+) -> Vec<Result<T, Problem>> {
+    let mut nodes: BTreeMap<NodeId, Vec<&Place>> = BTreeMap::new();
+    for place in places {
+        if let Some(leader) = place.leader {
+            nodes.entry(leader.node).or_default().push(place);
+        }
+    }
+    let results = join_all(nodes.iter().map(|(&node, places)| ask(node, places))).await;
+    let mut answers = BTreeMap::new();
+    answers.extend(nodes.keys().zip(results));
+    let result = |place: &Place| match place.leader.and_then(|it| answers.get_mut(&it.node)) {
+        Some(Ok(answers)) => take(answers, place).map_err(|error| refusal(remote, place, &error)),
+        Some(Err(problem)) => Err(problem.clone()),
+        None => Err(leaderless(remote, place)),
+    };
+    places.iter().map(result).collect()
+}
+
+fn take<T>(answers: &mut Answers<T>, place: &Place) -> Result<T, BrokerError> {
+    let topic = answers.get_mut(&*place.key.0);
+    let answer = topic.and_then(|it| it.remove(&place.key.1));
+    answer.unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
+}
+
+fn refusal(remote: &Remote, place: &Place, error: &BrokerError) -> Problem {
+    let (topic, index) = &place.key;
+    remote.refusal(&format!("read {topic} partition {index}"), error)
+}
+
+pub(super) fn leaderless(remote: &Remote, place: &Place) -> Problem {
+    let ((topic, index), side) = (&place.key, remote.side);
+    Problem(format!("{topic} partition {index} has no leader on {side}"))
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FetchLimits {
+    pub(super) size_max: usize,
+    pub(super) partition_size_max: usize,
+    pub(super) wait: Duration,
+}
+
+/// Fetches from each place at its offset, with `read_uncommitted`. A broker that throttles the
+/// client leaves partitions out of its response.
+pub(super) async fn fetch(
+    remote: &Remote,
+    (node, lane): (NodeId, Lane),
+    wants: &[(&Place, i64)],
+    limits: FetchLimits,
+) -> Result<Vec<Option<fetch::PartitionResponse>>, Problem> {
+    let size = |size: usize| i32::try_from(size).unwrap_or(i32::MAX);
+    let partitions = wants.iter().map(|&(place, fetch_offset)| {
+        let partition = fetch::Partition {
+            partition: place.key.1,
+            current_leader_epoch: place.epoch(),
+            fetch_offset,
+            partition_max_bytes: size(limits.partition_size_max),
+            ..Default::default()
+        };
+        (place, partition)
+    });
+    let request = fetch::Request {
+        max_wait_ms: milliseconds(limits.wait),
+        min_bytes: 1,
+        max_bytes: size(limits.size_max),
+        topics: by_topic(partitions, |place, partitions| fetch::Topic {
+            topic: place.key.0.to_string(),
+            topic_id: place.id,
+            partitions,
+        }),
+        ..Default::default()
+    };
+    let has_ids = wants.iter().all(|(place, _)| !place.id.is_zero());
+    let version_max = if has_ids { i16::MAX } else { NAMES_VERSION_MAX };
+    let response = remote.call_on(node, lane, (request, version_max)).await;
+    let response = response.map_err(|error| remote.failure(node, &error))?;
+    let checked = BrokerError::check(response.error_code, None);
+    checked.map_err(|error| remote.refusal("serve a fetch", &error))?;
+
+    let has_names = response.responses.iter().any(|it| !it.topic.is_empty());
+    let mut positions = BTreeMap::new();
+    for (position, (place, _)) in wants.iter().enumerate() {
+        let by_name = (TopicId::ZERO, &*place.key.0);
+        let topic = if has_names { by_name } else { (place.id, "") };
+        positions.insert((place.key.1, topic), position);
+    }
+    let mut results = vec![None; wants.len()];
+    for topic in response.responses {
+        for partition in topic.partitions {
+            let key = (partition.partition_index, (topic.topic_id, &*topic.topic));
+            if let Some(&position) = positions.get(&key) {
+                results[position] = Some(partition);
+            }
+        }
+    }
+    Ok(results)
+}
+
+/// Reads at least the first batch at an offset of many partitions, one response at a time.
+pub(super) struct Sampler<'a> {
+    remote: &'a Remote,
+    wants: &'a [(&'a Place, i64)],
+    /// The positions in `wants` that are left, and whether a fetch was too small for each.
+    pending: Vec<(usize, bool)>,
+}
+
+impl<'a> Sampler<'a> {
+    pub(super) fn new(remote: &'a Remote, wants: &'a [(&'a Place, i64)]) -> Self {
+        Self {
+            remote,
+            wants,
+            pending: (0..wants.len()).map(|it| (it, false)).collect(),
+        }
+    }
+
+    /// Returns some positions in `wants` with their bytes, which are empty if the offset is outside
+    /// the log.
+    pub(super) async fn next(&mut self) -> Option<Vec<(usize, Result<Bytes, Problem>)>> {
+        let (remote, wants) = (self.remote, self.wants);
+        let &(first, is_large) = self.pending.first()?;
+        let node_of = |position: usize| wants[position].0.leader.map(|it| it.node);
+        let Some(node) = node_of(first) else {
+            self.pending.remove(0);
+            return Some(vec![(first, Err(leaderless(remote, wants[first].0)))]);
+        };
+        let is_alike = |it: &mut (usize, bool)| node_of(it.0) == Some(node) && it.1 == is_large;
+        let alike = self.pending.extract_if(.., is_alike).map(|it| it.0);
+        let chosen: Vec<usize> = alike.take(SAMPLE_PARTITIONS_MAX).collect();
+        let limits = FetchLimits {
+            size_max: SAMPLE_SIZE_MAX,
+            partition_size_max: [SAMPLE_SIZE_FIRST, SAMPLE_SIZE_MAX][usize::from(is_large)],
+            wait: Duration::ZERO,
+        };
+        let asked: Vec<_> = chosen.iter().map(|&position| wants[position]).collect();
+        let responses = match fetch(remote, (node, Lane::Admin), &asked, limits).await {
+            Ok(responses) => responses,
+            Err(problem) => {
+                let rest = self
+                    .pending
+                    .extract_if(.., |it| node_of(it.0) == Some(node));
+                let failed = chosen.into_iter().chain(rest.map(|it| it.0));
+                return Some(failed.map(|it| (it, Err(problem.clone()))).collect());
+            }
+        };
+        let mut found = Vec::new();
+        for (position, response) in chosen.into_iter().zip(responses) {
+            let (place, offset) = wants[position];
+            match response.and_then(|it| sample(it, offset)) {
+                Some(bytes) => {
+                    found.push((position, bytes.map_err(|it| refusal(remote, place, &it))));
+                }
+                // No size limit applies to the first batch of a response.
+                None if position == first => {
+                    let ((topic, index), side) = (&place.key, remote.side);
+                    let text = format!("{side} sent no records of {topic} partition {index}");
+                    found.push((position, Err(Problem(text))));
+                }
+                None => self.pending.push((position, true)),
+            }
+        }
+        Some(found)
+    }
+}
+
+/// Returns `None` if the response lacks a batch that the log has.
+fn sample(response: fetch::PartitionResponse, offset: i64) -> Option<Result<Bytes, BrokerError>> {
+    match BrokerError::of(response.error_code, None) {
+        Some(error) if error.known() == Some(ErrorCode::OffsetOutOfRange) => Some(Ok(Bytes::new())),
+        Some(error) => Some(Err(error)),
+        None => {
+            let bytes = response.records.unwrap_or_default();
+            let has_batch = Batches::new(&bytes).next().is_some();
+            (has_batch || response.high_watermark <= offset).then_some(Ok(bytes))
+        }
+    }
+}

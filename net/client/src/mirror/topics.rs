@@ -1,0 +1,295 @@
+//! Pairs the topics of the two clusters, and creates mirrors, partitions and configs on the target.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use types::ErrorCode;
+use types::mirror::{SOURCE_KEY, Source};
+use wire::messages::{create_partitions, create_topics};
+
+use super::configs::{self, Configs, Described, POLICY_KEY, Refused, Setting};
+use super::remote::{Clusters, Name, Remote, Topic, View};
+use super::report::{Problem, State, TopicStatus};
+use crate::admin::milliseconds;
+use crate::error::BrokerError;
+use crate::mutants::{Mutant, is_on};
+
+/// The most partitions that one request creates, so that it ends well before its timeout.
+const CREATED_PARTITIONS_MAX: usize = 1_000;
+
+/// What the metadata and the configs tell about a topic name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// Only the source has the topic.
+    Missing,
+    Mirror,
+    /// The target's topic is not a mirror. Its records tell whether it is a promoted one.
+    Ordinary,
+    Gone(String),
+    /// A cluster did not describe the topic this time.
+    Unknown(Problem),
+    /// A cluster refuses to describe or create the topic.
+    Refused(State, Problem),
+}
+
+#[derive(Debug)]
+pub(super) struct Pair {
+    pub(super) name: Name,
+    pub(super) source: Option<Rc<Topic>>,
+    pub(super) copy: Option<Rc<Topic>>,
+    pub(super) relation: Relation,
+    /// The value of `mirror.source` for a mirror of this source topic.
+    origin: String,
+    policy: String,
+    /// The configs that the mirror lacks.
+    pub(super) changes: Vec<Setting>,
+    /// The source topic's configs that the target does not have.
+    pub(super) unknown_configs: Vec<String>,
+}
+
+impl Pair {
+    pub(super) fn mirror(&self) -> Option<(&Rc<Topic>, &Rc<Topic>)> {
+        let both = self.source.as_ref().zip(self.copy.as_ref());
+        both.filter(|_| self.relation == Relation::Mirror)
+    }
+
+    /// Returns the status as far as it is known without reading records.
+    pub(super) fn status(&self) -> TopicStatus {
+        let (state, reason) = match &self.relation {
+            Relation::Mirror => (State::Mirroring, None),
+            Relation::Ordinary => (State::Promoted, None),
+            Relation::Missing => (State::Missing, Some("no copier has created the mirror yet")),
+            Relation::Gone(reason) => (State::SourceGone, Some(&**reason)),
+            Relation::Unknown(problem) => (State::Unknown, Some(&*problem.0)),
+            Relation::Refused(state, problem) => (*state, Some(&*problem.0)),
+        };
+        let topic = self.source.as_ref().or(self.copy.as_ref());
+        TopicStatus {
+            topic: self.name.to_string(),
+            state,
+            reason: reason.map(str::to_owned),
+            partitions: topic.map_or(0, |it| it.partitions.len()),
+            lag: None,
+            is_compacted: self.policy.contains("compact"),
+            groups: Vec::new(),
+        }
+    }
+
+    fn relate(&mut self, source: Option<&Configs>, copy: Option<&Configs>) -> Relation {
+        self.policy = source.map_or("", |it| it.get(POLICY_KEY)).into();
+        let Some(copy) = copy else {
+            return Relation::Missing;
+        };
+        let origin = copy.get(SOURCE_KEY);
+        if origin.is_empty() {
+            return Relation::Ordinary;
+        }
+        let Some(source) = source else {
+            let reason = "the source has no such topic, or does not allow describing it";
+            return Relation::Gone(reason.to_owned());
+        };
+        if origin != self.origin && !is_on(Mutant::SourceIdIgnored) {
+            return Relation::Gone(format!(
+                "the mirror copies {origin}, but the source's topic is {}; delete the mirror to \
+                 start over",
+                self.origin
+            ));
+        }
+        (self.changes, self.unknown_configs) = source.missing_from(copy);
+        Relation::Mirror
+    }
+}
+
+/// Lists the source's chosen topics and the target's chosen mirrors, by name.
+pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> {
+    // In this order, no mirror is newer than the list of the source's topics.
+    let target = clusters.target.refresh().await?;
+    let source = clusters.source.refresh().await?;
+    if source.cluster_id == target.cluster_id {
+        let id = &source.cluster_id;
+        let text = format!("the source and the target are the same cluster, {id}");
+        return Err(Problem(text));
+    }
+    let mut names = BTreeSet::new();
+    names.extend(source.topics.keys().chain(target.topics.keys()));
+    let names: Vec<&Name> = names.into_iter().collect();
+    let mut pairs = Vec::new();
+    for names in names.chunks(configs::TOPICS_MAX) {
+        let theirs = &mut describe(&clusters.source, &source, names).await?;
+        let ours = &mut describe(&clusters.target, &target, names).await?;
+        for &name in names {
+            let topic = source.topics.get(name);
+            let origin = topic.map(|it| Source {
+                cluster_id: source.cluster_id.clone(),
+                topic_id: it.id,
+            });
+            let mut pair = Pair {
+                name: Name::clone(name),
+                source: topic.cloned(),
+                copy: target.topics.get(name).cloned(),
+                relation: Relation::Missing,
+                origin: origin.map(|it| it.to_string()).unwrap_or_default(),
+                policy: String::new(),
+                changes: Vec::new(),
+                unknown_configs: Vec::new(),
+            };
+            let theirs = topic.map(|_| take(&clusters.source, theirs, name));
+            let ours = pair
+                .copy
+                .as_ref()
+                .map(|_| take(&clusters.target, ours, name));
+            pair.relation = match (theirs.transpose(), ours.transpose()) {
+                (Ok(theirs), Ok(ours)) => pair.relate(theirs.as_ref(), ours.as_ref()),
+                (Err(relation), _) | (_, Err(relation)) => relation,
+            };
+            let is_local = matches!(pair.relation, Relation::Ordinary | Relation::Refused(..));
+            if topic.is_some() || !is_local {
+                pairs.push(pair);
+            }
+        }
+    }
+    Ok(pairs)
+}
+
+async fn describe(remote: &Remote, view: &View, names: &[&Name]) -> Result<Described, Problem> {
+    let present = names.iter().filter(|it| view.topics.contains_key(**it));
+    configs::describe(remote, present.copied()).await
+}
+
+fn take(remote: &Remote, described: &mut Described, name: &str) -> Result<Configs, Relation> {
+    described.take(name).map_err(|error| {
+        let problem = remote.refusal("describe the topic's configs", &error);
+        if error.is_retriable() {
+            Relation::Unknown(problem)
+        } else {
+            Relation::Refused(State::Unknown, problem)
+        }
+    })
+}
+
+/// Creates the missing mirrors, and returns whether there are new ones.
+///
+/// The other configs follow once the target has described the topic, which shows the ones it knows.
+pub(super) async fn create(target: &Remote, pairs: &mut [Pair]) -> Result<bool, Problem> {
+    let missing = pairs
+        .iter_mut()
+        .filter(|it| it.relation == Relation::Missing);
+    let (mut missing, mut has_created) = (missing.peekable(), false);
+    while missing.peek().is_some() {
+        let (mut chosen, mut topics, mut room) = (Vec::new(), Vec::new(), CREATED_PARTITIONS_MAX);
+        while let Some(pair) = missing.next_if(|_| room > 0) {
+            let count = pair.status().partitions.min(CREATED_PARTITIONS_MAX);
+            room = room.saturating_sub(count);
+            topics.push(new_topic(pair, count));
+            chosen.push(pair);
+        }
+        let request = create_topics::Request {
+            topics,
+            timeout_ms: milliseconds(target.timeout / 2),
+            validate_only: false,
+        };
+        for result in target.call_any(request).await?.topics {
+            let Some(pair) = chosen.iter_mut().find(|it| *it.name == result.name) else {
+                continue;
+            };
+            let error = BrokerError::of(result.error_code, result.error_message);
+            match error.filter(|it| it.known() != Some(ErrorCode::TopicAlreadyExists)) {
+                None => has_created = true,
+                Some(error) => {
+                    let problem = target.refusal("create the mirror", &error);
+                    if error.is_retriable() {
+                        target.io.warn(problem);
+                    } else {
+                        pair.relation = Relation::Refused(State::Missing, problem);
+                    }
+                }
+            }
+        }
+    }
+    Ok(has_created)
+}
+
+fn new_topic(pair: &Pair, partitions: usize) -> create_topics::Topic {
+    let settings = [(SOURCE_KEY, &pair.origin), (POLICY_KEY, &pair.policy)];
+    let configs = settings.map(|(name, value)| create_topics::Config {
+        name: name.to_owned(),
+        value: Some(value.clone()),
+    });
+    create_topics::Topic {
+        name: pair.name.to_string(),
+        num_partitions: i32::try_from(partitions).unwrap_or(i32::MAX),
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: configs.into(),
+    }
+}
+
+/// Adds the partitions that mirrors lack, and returns whether there are new ones.
+pub(super) async fn grow(target: &Remote, pairs: &[Pair]) -> Result<bool, Problem> {
+    let mut has_grown = false;
+    for pair in pairs {
+        let Some((source, copy)) = pair.mirror() else {
+            continue;
+        };
+        let (wanted, present) = (source.partitions.len(), copy.partitions.len());
+        if wanted <= present {
+            continue;
+        }
+        let count = wanted.min(present + CREATED_PARTITIONS_MAX);
+        let request = create_partitions::Request {
+            topics: vec![create_partitions::Topic {
+                name: pair.name.to_string(),
+                count: i32::try_from(count).unwrap_or(i32::MAX),
+                assignments: None,
+            }],
+            timeout_ms: milliseconds(target.timeout / 2),
+            validate_only: false,
+        };
+        for result in target.call_any(request).await?.results {
+            match BrokerError::of(result.error_code, result.error_message) {
+                None => has_grown = true,
+                Some(error) => {
+                    let action = format!("add partitions to {}", pair.name);
+                    target.io.warn(target.refusal(&action, &error));
+                }
+            }
+        }
+    }
+    Ok(has_grown)
+}
+
+/// Gives the mirrors the source's configs.
+pub(super) async fn configure(
+    target: &Remote,
+    pairs: &[Pair],
+    refused: &mut Refused,
+) -> Result<(), Problem> {
+    for pairs in pairs.chunks(configs::TOPICS_MAX) {
+        let mut topics = Vec::new();
+        for pair in pairs {
+            let mut settings = refused.others(&pair.changes);
+            if !settings.is_empty() {
+                // The target accepts this only as long as it changes nothing, so a late request
+                // cannot alter a promoted topic.
+                settings.push((SOURCE_KEY.to_owned(), pair.origin.clone()));
+                topics.push((Name::clone(&pair.name), settings));
+            }
+        }
+        if topics.is_empty() {
+            continue;
+        }
+        for (name, error) in configs::set(target, &topics, false).await? {
+            let Some(pair) = pairs.iter().find(|it| *it.name == name) else {
+                continue;
+            };
+            if error.known() == Some(ErrorCode::InvalidConfig) {
+                refused.learn(target, &pair.name, &pair.changes).await?;
+            }
+            if refused.others(&pair.changes).len() == pair.changes.len() {
+                let action = format!("change the configs of {name}");
+                target.io.warn(target.refusal(&action, &error));
+            }
+        }
+    }
+    Ok(())
+}

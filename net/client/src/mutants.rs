@@ -1,0 +1,17 @@
+//! Deliberate bugs that the simulation must catch.
+
+types::mutants! {
+    /// A rule of mirroring that is broken on purpose.
+    pub enum Mutant {
+        /// A copy that skips deleted offsets leaves its open transactions open.
+        SkippedMarkerLeftOpen,
+        /// A copier resumes without comparing the copy's last batch with the source's.
+        ResumeNotCompared,
+        /// A mirror follows any source topic of its name.
+        SourceIdIgnored,
+        /// Group offsets are committed before the records below them are copied.
+        OffsetsBeforeRecords,
+        /// A mirror is promoted although it lacks records of the source.
+        PromotedWhileBehind,
+    }
+}
