@@ -22,8 +22,12 @@ const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Connects to the first bootstrap broker that responds.
 pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
-    let target = bootstrap.target()?;
-    let options = options(&target)?;
+    connect_to(&bootstrap.target()?, "--command-config")
+}
+
+/// Like [`connect`]. `config_flag` is the option that a hint about TLS and SASL names.
+pub(crate) fn connect_to(target: &Target, config_flag: &str) -> Result<Cluster, Failure> {
+    let options = options(target)?;
     let addresses: Vec<&str> = target.addresses.iter().map(String::as_str).collect();
     let (done, waiting) = mpsc::channel::<()>();
     let listed = addresses.join(", ");
@@ -38,9 +42,9 @@ pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
     });
     let hint = match (options.security.has_tls(), options.security.has_sasl()) {
         (false, false) => {
-            "is this a Kafka listener without TLS? For TLS or SASL, use --command-config"
+            format!("is this a Kafka listener without TLS? For TLS or SASL, use {config_flag}")
         }
-        _ => "does security.protocol match the listener?",
+        _ => "does security.protocol match the listener?".to_owned(),
     };
     let connected = Cluster::connect(&addresses, options);
     drop(done);

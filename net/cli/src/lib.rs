@@ -22,6 +22,7 @@ mod group;
 mod http;
 mod interrupt;
 mod json_record;
+mod mirror;
 mod mount_options;
 mod moves;
 mod offsets;

@@ -15,6 +15,7 @@ use crate::failure::{self, Failure};
 use crate::generate::{self, Generate};
 use crate::group::{self, Group};
 use crate::interrupt::Interrupted;
+use crate::mirror::{self, Mirror};
 use crate::output::print;
 use crate::produce::{self, Produce};
 use crate::profile::{self, Profile};
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     Config(Config),
     /// Describe any Kafka cluster, check its health and manage its brokers
     Cluster(Cluster),
+    /// Copy a Kafka or riverrun cluster with every offset unchanged, to move it or as a standby
+    Mirror(Mirror),
     /// Save the addresses and client settings of clusters under a name
     Profile(Profile),
     /// Show live activity of the nodes in a riverrun cluster
@@ -106,6 +109,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Group(command) => group::run(&command),
         Command::Txn(command) => txn::run(&command),
         Command::Cluster(command) => cluster::run(&command),
+        Command::Mirror(command) => mirror::run(&command),
         Command::Config(command) => config::run(&command),
         Command::Profile(command) => profile::run(&command),
         Command::Top(command) => top::run(&command),

@@ -1,0 +1,144 @@
+//! The arguments that the `mirror` commands share, and the connections to both clusters.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use client::blocking::{Cluster, ClusterOptions, Driver};
+use client::mirror::{Filter, Machine, Options};
+use regex::Regex;
+
+use crate::args::Common;
+use crate::connect;
+use crate::failure::{Failure, print_stderr};
+use crate::profile::Target;
+
+/// Names the mirror in the brokers' logs and quotas.
+const CLIENT_ID: &str = "riverrun-mirror";
+
+/// How often a running machine's notices are printed.
+pub(super) const TICK: Duration = Duration::from_millis(100);
+
+/// The options that select the two clusters. The common ones select the target.
+#[derive(Debug, clap::Args)]
+pub(super) struct Clusters {
+    #[command(flatten)]
+    pub(super) common: Common,
+    /// A broker of the cluster to copy from, or a comma-separated list
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', global = true)]
+    pub(super) source: Vec<String>,
+    /// A file of Kafka client properties, with the source's settings for TLS and SASL
+    #[arg(long, value_name = "FILE", global = true)]
+    source_config: Option<PathBuf>,
+}
+
+impl Clusters {
+    /// No profile applies to the source, so that it never gets the target's credentials.
+    fn source(&self) -> Target {
+        Target {
+            addresses: self.source.clone(),
+            command_config: self.source_config.clone(),
+        }
+    }
+
+    pub(super) fn require_source(&self) -> Result<(), Failure> {
+        match self.source[..] {
+            [] => Err("name the cluster to copy from with --source HOST:PORT".into()),
+            _ => Ok(()),
+        }
+    }
+
+    #[expect(dead_code, reason = "for verify and access")]
+    pub(super) fn connect_source(&self) -> Result<Cluster, Failure> {
+        connect::connect_to(&self.source(), "--source-config")
+    }
+
+    #[expect(dead_code, reason = "for verify and access")]
+    pub(super) fn connect_target(&self) -> Result<Cluster, Failure> {
+        connect::connect(&self.common.bootstrap)
+    }
+
+    pub(super) fn options(&self, selection: &Selection) -> Result<Options, Failure> {
+        let target = self.common.bootstrap.target()?.addresses;
+        let mut addresses = self.source.iter().chain(&target);
+        if let Some(address) = addresses.find(|it| !is_address(it)) {
+            return Err(format!("{address:?} is not host:port, such as localhost:9092").into());
+        }
+        Ok(Options {
+            topics: selection.topics(),
+            groups: filter(&selection.groups),
+            ..Options::new(self.source.clone(), target)
+        })
+    }
+
+    pub(super) fn driver<T>(&self, machine: Machine<T>) -> Result<Driver<T>, Failure> {
+        let options = |target: &Target| -> Result<ClusterOptions, Failure> {
+            Ok(ClusterOptions {
+                client_id: CLIENT_ID.to_owned(),
+                ..connect::options(target)?
+            })
+        };
+        let (source, target) = (self.source(), self.common.bootstrap.target()?);
+        Ok(Driver::new(machine, options(&source)?, options(&target)?))
+    }
+
+    /// Runs a machine to its end, and prints its notices to standard error.
+    pub(super) fn finish<T>(&self, machine: Machine<T>) -> Result<T, Failure> {
+        let mut driver = self.driver(machine)?;
+        loop {
+            let result = driver.run_for(TICK);
+            while let Some(notice) = driver.machine().next_notice() {
+                print_stderr(&notice.text);
+            }
+            if let Some(result) = result {
+                return Ok(result);
+            }
+        }
+    }
+}
+
+fn is_address(text: &str) -> bool {
+    let parts = text.rsplit_once(':');
+    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Selection {
+    /// A regular expression for whole topic names. May be repeated [default: all but internal
+    /// topics]
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    topics: Vec<Regex>,
+    /// A regular expression for whole group IDs. May be repeated [default: all]
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    groups: Vec<Regex>,
+}
+
+impl Selection {
+    pub(super) fn topics(&self) -> Filter {
+        filter(&self.topics)
+    }
+}
+
+fn pattern(text: &str) -> Result<Regex, regex::Error> {
+    // Alone first, so that an error shows the user's text, and no parenthesis escapes the anchors.
+    Regex::new(text)?;
+    Regex::new(&format!("^(?:{text})$"))
+}
+
+fn filter(patterns: &[Regex]) -> Filter {
+    let patterns = patterns.to_vec();
+    Filter::new(move |name| patterns.is_empty() || patterns.iter().any(|it| it.is_match(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names() {
+        let chosen = filter(&["a|b", "orders-.*"].map(|it| pattern(it).unwrap()));
+        assert!(["a", "b", "orders-eu"].iter().all(|it| chosen.matches(it)));
+        assert!(!["ab", "my-orders-eu"].iter().any(|it| chosen.matches(it)));
+        assert!(filter(&[]).matches("any"));
+        assert!(pattern("a)|(b").is_err());
+    }
+}

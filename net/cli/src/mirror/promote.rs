@@ -1,0 +1,144 @@
+//! `riverrun mirror promote`.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use client::mirror::{self, Options, Patience, Promotion, TopicStatus};
+use serde_json::{Value, json};
+
+use super::args::{Clusters, Selection};
+use crate::duration;
+use crate::failure::{Failure, print_stderr};
+use crate::output::{Report, counted};
+use crate::table::{Align, Table, escape_control};
+
+/// The request timeout with which `--force` asks a source that is probably down.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Promote {
+    #[command(flatten)]
+    selection: Selection,
+    /// Give up if there is still an obstacle after this time
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
+    wait: Duration,
+    /// The time for which nothing may change on the source
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
+    quiet_for: Duration,
+    /// Promote the mirrors as they are and abort their open transactions, for when the source is
+    /// lost. Records that were not copied are lost too
+    #[arg(long, conflicts_with = "quiet_for")]
+    pub(super) force: bool,
+}
+
+pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure> {
+    let options = clusters.options(&command.selection)?;
+    let report = if command.force {
+        let before = last_status(clusters, &options)?;
+        let promotion = clusters.finish(mirror::force(options, command.wait))??;
+        report(&promotion, Some(&before))?
+    } else {
+        // The compacted topics are verified here.
+        let patience = Patience {
+            wait: command.wait,
+            quiet_for: command.quiet_for,
+        };
+        report(&clusters.finish(mirror::promote(options, patience))??, None)?
+    };
+    Ok(report.print(clusters.common.output)?)
+}
+
+/// Returns how far the mirrors are behind, if there is a source that can tell.
+fn last_status(clusters: &Clusters, options: &Options) -> Result<Vec<TopicStatus>, Failure> {
+    if options.source.is_empty() {
+        return Ok(Vec::new());
+    }
+    let status = mirror::status(Options {
+        request_timeout: LOSS_TIMEOUT,
+        ..options.clone()
+    });
+    match clusters.driver(status)?.run_for(3 * LOSS_TIMEOUT) {
+        Some(Ok(topics)) => return Ok(topics),
+        Some(Err(problem)) => print_stderr(&format!("the loss is not known: {problem}")),
+        None => print_stderr("the loss is not known: the source does not respond"),
+    }
+    Ok(Vec::new())
+}
+
+/// `forced` has the topics' status before a forced promotion.
+fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Report, Failure> {
+    let mut text = match &promotion.topics[..] {
+        [] => "no chosen topic is a mirror\n".to_owned(),
+        topics => format!(
+            "promoted {}: {}\n",
+            counted(topics.len(), "topic"),
+            topics.join(", ")
+        ),
+    };
+    let lost = forced.into_iter().flatten();
+    let lost: Vec<_> = lost
+        .filter(|it| it.lag != Some(0) || !it.state.is_healthy())
+        .collect();
+    if forced.is_some() && !promotion.ends.is_empty() {
+        let mut table = Table::new([
+            ("topic", Align::Left),
+            ("partition", Align::Right),
+            ("copied up to", Align::Right),
+        ]);
+        for ((topic, partition), end) in &promotion.ends {
+            table.row([topic.clone(), partition.to_string(), end.to_string()]);
+        }
+        writeln!(
+            text,
+            "\n{table}\nwhatever the source had from these offsets on is lost"
+        )?;
+    }
+    for it in &lost {
+        match it.lag.filter(|_| it.state.is_healthy()) {
+            Some(lag) => writeln!(text, "{} lacks {}", it.topic, counted(lag, "offset"))?,
+            None => writeln!(text, "{}", escape_control(&it.describe()))?,
+        }
+    }
+    for it in &promotion.aborted {
+        let ((topic, partition), producer, offset) =
+            (&it.partition, it.producer_id, it.first_offset);
+        writeln!(
+            text,
+            "aborted the transaction of producer {producer} at offset {offset} of {topic} \
+             partition {partition}"
+        )?;
+    }
+    for group in &promotion.groups_ahead {
+        let group = escape_control(group);
+        writeln!(
+            text,
+            "group {group} is further on the target than on the source"
+        )?;
+    }
+    let is_loss_known = forced.is_none_or(|it| !it.is_empty());
+    let json = to_json(promotion, is_loss_known.then_some(&lost[..]));
+    Ok(Report { text, json })
+}
+
+fn to_json(promotion: &Promotion, lost: Option<&[&TopicStatus]>) -> Value {
+    let ends = promotion.ends.iter().map(
+        |((topic, partition), end)| json!({ "topic": topic, "partition": partition, "end": end }),
+    );
+    let aborted = promotion.aborted.iter().map(|it| {
+        json!({
+            "topic": it.partition.0,
+            "partition": it.partition.1,
+            "producer_id": it.producer_id,
+            "first_offset": it.first_offset,
+        })
+    });
+    let loss =
+        |it: &&TopicStatus| json!({ "topic": it.topic, "state": it.state.name(), "lag": it.lag });
+    json!({
+        "promoted": promotion.topics,
+        "ends": ends.collect::<Vec<_>>(),
+        "groups_ahead": promotion.groups_ahead,
+        "aborted": aborted.collect::<Vec<_>>(),
+        "lost": lost.map(|topics| topics.iter().map(loss).collect::<Vec<_>>()),
+    })
+}
