@@ -119,6 +119,12 @@ fn from_wire(resource: &describe_acls::Resource, entry: &describe_acls::Acl) -> 
 
 fn add(cluster: &mut Cluster, rules: &[Rule]) -> Result<Report, Failure> {
     rules.iter().try_for_each(check_effect)?;
+    create(cluster, rules)?;
+    Ok(changed("added", &rules.iter().collect::<Vec<_>>()))
+}
+
+/// Creates ACLs in one request.
+pub(crate) fn create(cluster: &mut Cluster, rules: &[Rule]) -> Result<(), Failure> {
     let creation = |rule: &Rule| create_acls::Creation {
         resource_type: rule.resource_type.wire(),
         resource_name: rule.name.clone(),
@@ -135,7 +141,7 @@ fn add(cluster: &mut Cluster, rules: &[Rule]) -> Result<Report, Failure> {
     for result in &response.results {
         check(result.error_code, result.error_message.as_deref())?;
     }
-    Ok(changed("added", &rules.iter().collect::<Vec<_>>()))
+    Ok(())
 }
 
 /// Rejects an ACL that could never match a request. A Deny of that kind would look like protection.
@@ -163,6 +169,18 @@ fn check_effect(rule: &Rule) -> Result<(), Failure> {
 }
 
 fn remove(cluster: &mut Cluster, rules: &[Rule]) -> Result<Report, Failure> {
+    let removed = delete(cluster, rules)?;
+    if removed.is_empty() {
+        return Err("there is no such ACL; see riverrun acl list".into());
+    }
+    Ok(changed("removed", &removed))
+}
+
+/// Deletes ACLs in one request, and returns those that existed.
+pub(crate) fn delete<'a>(
+    cluster: &mut Cluster,
+    rules: &'a [Rule],
+) -> Result<Vec<&'a Rule>, Failure> {
     let filter = |rule: &Rule| delete_acls::Filter {
         resource_type_filter: rule.resource_type.wire(),
         resource_name_filter: Some(rule.name.clone()),
@@ -181,10 +199,7 @@ fn remove(cluster: &mut Cluster, rules: &[Rule]) -> Result<Report, Failure> {
         check(result.error_code, result.error_message.as_deref())?;
         removed.extend(result.matching_acls.first().map(|_| rule));
     }
-    if removed.is_empty() {
-        return Err("there is no such ACL; see riverrun acl list".into());
-    }
-    Ok(changed("removed", &removed))
+    Ok(removed)
 }
 
 fn changed(verb: &str, rules: &[&Rule]) -> Report {

@@ -172,7 +172,7 @@ fn to_json(entity: &QuotaEntity, quotas: &Quotas) -> Value {
     json!({ "entity": entity, "quotas": quotas })
 }
 
-fn entity_name(entity: &QuotaEntity) -> String {
+pub(crate) fn entity_name(entity: &QuotaEntity) -> String {
     let part = |(kind, name): (&String, &Option<String>)| {
         format!(
             "{kind} {}",

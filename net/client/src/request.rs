@@ -5,7 +5,7 @@ use std::sync::Arc;
 use types::NodeId;
 
 /// The last version of Produce and Fetch that identifies topics by name instead of ID.
-pub(crate) const NAMES_VERSION_MAX: i16 = 12;
+pub const NAMES_VERSION_MAX: i16 = 12;
 
 /// A topic name and a partition index that are cheap to clone.
 pub(crate) type SharedPartitionKey = (Arc<str>, i32);

@@ -47,12 +47,10 @@ impl Clusters {
         }
     }
 
-    #[expect(dead_code, reason = "for verify and access")]
     pub(super) fn connect_source(&self) -> Result<Cluster, Failure> {
         connect::connect_to(&self.source(), "--source-config")
     }
 
-    #[expect(dead_code, reason = "for verify and access")]
     pub(super) fn connect_target(&self) -> Result<Cluster, Failure> {
         connect::connect(&self.common.bootstrap)
     }

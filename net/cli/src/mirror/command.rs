@@ -2,10 +2,12 @@
 
 use clap::Subcommand;
 
+use super::access::{self, Access};
 use super::args::{Clusters, Selection};
 use super::copy::{self, Run};
 use super::promote::{self, Promote};
 use super::status;
+use super::verify::{self, Verify};
 use crate::failure::Failure;
 
 const MIRROR_HELP: &str = "\
@@ -36,6 +38,10 @@ enum Action {
     Run(Run),
     /// Show the state, lag and groups of each topic
     Status(Selection),
+    /// Copy ACLs and quotas, and list the missing users; a preview unless --execute is given
+    Access(Access),
+    /// Read both clusters and compare their committed records; exit with 1 if they differ
+    Verify(Verify),
     /// Make mirror topics writable once the copy is complete
     Promote(Promote),
 }
@@ -48,6 +54,8 @@ pub(crate) fn run(command: &Mirror) -> Result<(), Failure> {
     match &command.action {
         Action::Run(command) => copy::run(clusters, command),
         Action::Status(selection) => status::run(clusters, selection),
+        Action::Access(command) => access::run(clusters, command),
+        Action::Verify(command) => verify::run(clusters, command),
         Action::Promote(command) => promote::run(clusters, command),
     }
 }

@@ -3,10 +3,12 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::mirror::{self, Options, Patience, Promotion, TopicStatus};
+use broker::causes::with_causes;
+use client::mirror::{self, Options, Patience, Problem, Promotion, PromotionError, TopicStatus};
 use serde_json::{Value, json};
 
 use super::args::{Clusters, Selection};
+use super::verify;
 use crate::duration;
 use crate::failure::{Failure, print_stderr};
 use crate::output::{Report, counted};
@@ -38,7 +40,8 @@ pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure>
         let promotion = clusters.finish(mirror::force(options, command.wait))??;
         report(&promotion, Some(&before))?
     } else {
-        // The compacted topics are verified here.
+        let verified = verify::check_compacted(clusters, &command.selection, command.wait);
+        verified.map_err(|it| PromotionError::Refused(Problem(with_causes(it.as_ref()))))?;
         let patience = Patience {
             wait: command.wait,
             quiet_for: command.quiet_for,

@@ -23,6 +23,7 @@
 
 mod appender;
 mod batches;
+mod comparison;
 mod configs;
 mod copier;
 mod fetcher;
@@ -39,6 +40,7 @@ mod report;
 mod survey;
 mod topics;
 
+pub use comparison::{Comparison, Difference};
 pub use copier::{Monitor, copy};
 pub use machine::{Lane, Machine, Notice, Request, Route, Side};
 pub use options::{Filter, Options, Patience};

@@ -1,0 +1,341 @@
+//! `riverrun mirror access`: copies ACLs and quotas, and lists the SCRAM users that are missing.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use broker::causes::with_causes;
+use client::admin::{QuotaChange, QuotaEntity, Quotas, Users};
+use client::blocking::{Admin, Cluster};
+use client::mirror::Side;
+use controller::acl::{Acl, Acls, Permission, REQUEST_ACLS_MAX, ResourceType};
+use sasl::Mechanism;
+use serde_json::{Value, json};
+use types::CollectMap;
+
+use super::args::Clusters;
+use super::pair::Pair;
+use crate::acl::{self, NoAuthorizer};
+use crate::failure::{Failure, print_stderr};
+use crate::output::{Report, counted};
+use crate::quota::entity_name;
+use crate::table::escape_control;
+
+/// Arguments of `riverrun mirror access`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Access {
+    /// Make the changes, instead of only showing them
+    #[arg(long)]
+    execute: bool,
+    /// Also remove the ACLs and quotas that the source does not have
+    #[arg(long)]
+    prune: bool,
+}
+
+/// The access rules of one cluster.
+#[derive(Debug, Default)]
+struct Rules {
+    /// `None` if the cluster has no authorizer.
+    acls: Option<Acls>,
+    quotas: BTreeMap<QuotaEntity, Quotas>,
+    users: Users,
+}
+
+/// What it takes to give the target the source's rules.
+#[derive(Debug, Default)]
+struct Plan {
+    missing_acls: Vec<Acl>,
+    extra_acls: Vec<Acl>,
+    missing_quotas: Vec<Quota>,
+    extra_quotas: Vec<Quota>,
+    missing_users: BTreeMap<String, Vec<&'static str>>,
+}
+
+#[derive(Debug)]
+struct Quota {
+    entity: QuotaEntity,
+    key: String,
+    value: f64,
+    /// The value on the other cluster, if it has another.
+    other: Option<f64>,
+}
+
+pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> {
+    let mut pair = Pair::connect(clusters)?;
+    let (source, target) = (pair.on(Side::Source, read)?, pair.on(Side::Target, read)?);
+    let plan = Plan::new(&source, &target)?;
+    if source.acls.is_none() {
+        print_stderr("the source has no authorizer, so the target's ACLs stay as they are");
+    }
+    for acl in plan.missing_acls.iter().filter(|it| !can_match(it)) {
+        print_stderr(&format!(
+            "warning: riverrun matches only users and IP addresses, so this has no effect: {}",
+            escape_control(&acl.to_string())
+        ));
+    }
+    if command.execute {
+        pair.on(Side::Target, |target| plan.execute(target, command.prune))?;
+    }
+    let report = Report {
+        text: plan.to_text(command)?,
+        json: plan.to_json(command),
+    };
+    Ok(report.print(clusters.common.output)?)
+}
+
+fn read(cluster: &mut Cluster) -> Result<Rules, Failure> {
+    let acls = match acl::describe(cluster) {
+        Ok(acls) => Some(acls),
+        Err(error) if error.is::<NoAuthorizer>() => None,
+        Err(error) => return Err(format!("DescribeAcls: {}", with_causes(error.as_ref())).into()),
+    };
+    let mut admin = Admin::new(cluster);
+    let quotas = admin.quotas(&BTreeMap::new())?.into_iter().collect_map();
+    let users = match admin.users() {
+        // Such a cluster keeps its users elsewhere.
+        Err(client::Error::UnsupportedApi { .. }) => Users::new(),
+        listed => listed?,
+    };
+    Ok(Rules {
+        acls,
+        quotas,
+        users,
+    })
+}
+
+fn can_match(acl: &Acl) -> bool {
+    acl.host.can_match() && acl.principal.starts_with("User:")
+}
+
+impl Plan {
+    /// Fails if the target would serve everyone although the source has ACLs.
+    fn new(source: &Rules, target: &Rules) -> Result<Self, Failure> {
+        let mut plan = Self {
+            missing_quotas: quotas_only_in(source, target),
+            extra_quotas: quotas_only_in(target, source),
+            ..Self::default()
+        };
+        plan.extra_quotas.retain(|it| it.other.is_none());
+        match (&source.acls, &target.acls) {
+            (Some(source), Some(target)) => {
+                plan.missing_acls = acls_only_in(source, target, Permission::Deny);
+                plan.extra_acls = acls_only_in(target, source, Permission::Allow);
+            }
+            (Some(source), None) if !source.is_empty() => {
+                let count = counted(source.len(), "ACL");
+                return Err(
+                    format!("the source has {count}, but on the target {NoAuthorizer}").into(),
+                );
+            }
+            _ => {}
+        }
+        for (user, credentials) in &source.users {
+            let has = |hash| {
+                target
+                    .users
+                    .get(user)
+                    .is_some_and(|it| it.contains_key(hash))
+            };
+            for &hash in credentials.keys().filter(|hash| !has(*hash)) {
+                let mechanisms = plan.missing_users.entry(user.clone()).or_default();
+                mechanisms.push(Mechanism::Scram(hash).name());
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Changes the quotas first, because the new ACLs may take that right from this user.
+    fn execute(&self, target: &mut Cluster, prune: bool) -> Result<(), Failure> {
+        let set = self.missing_quotas.iter().map(|it| (it, Some(it.value)));
+        let unset = self.extra_quotas.iter().filter(|_| prune);
+        for (quota, value) in set.chain(unset.map(|it| (it, None))) {
+            let key = quota.key.clone();
+            let altered =
+                Admin::new(target).alter_quotas(&quota.entity, &[QuotaChange { key, value }]);
+            altered.map_err(|error| {
+                format!("{}: {}", entity_name(&quota.entity), with_causes(&error))
+            })?;
+        }
+        for acls in self.missing_acls.chunks(REQUEST_ACLS_MAX) {
+            acl::create(target, acls)?;
+        }
+        for acls in self.extra_acls.chunks(REQUEST_ACLS_MAX).filter(|_| prune) {
+            acl::delete(target, acls)?;
+        }
+        Ok(())
+    }
+
+    fn to_text(&self, &Access { execute, prune }: &Access) -> Result<String, Failure> {
+        let (add, remove) = match (execute, prune) {
+            (false, false) => ("to add", "only on the target"),
+            (false, true) => ("to add", "to remove"),
+            (true, false) => ("added", "only on the target"),
+            (true, true) => ("added", "removed"),
+        };
+        let (mut text, mut counts) = (String::new(), [0; 2]);
+        let lists = [
+            (add, &self.missing_acls, &self.missing_quotas),
+            (remove, &self.extra_acls, &self.extra_quotas),
+        ];
+        for ((verb, acls, quotas), count) in lists.into_iter().zip(&mut counts) {
+            *count = acls.len() + quotas.len();
+            for acl in acls {
+                writeln!(text, "{verb}: {}", escape_control(&acl.to_string()))?;
+            }
+            for quota in quotas {
+                let (name, key) = (entity_name(&quota.entity), escape_control(&quota.key));
+                let replaced = quota.other.map(|it| format!(", in place of {it}"));
+                let (value, replaced) = (quota.value, replaced.unwrap_or_default());
+                writeln!(text, "{verb}: {name}: {key} = {value}{replaced}")?;
+            }
+        }
+        for (user, mechanisms) in &self.missing_users {
+            let (user, mechanisms) = (escape_control(user), mechanisms.join(" and "));
+            writeln!(text, "missing user: {user} ({mechanisms})")?;
+        }
+        if !self.missing_users.is_empty() {
+            text.push_str("passwords cannot be copied; set each one: riverrun user add NAME\n");
+        }
+        let [missing, extra] = counts;
+        if extra > 0 && !prune {
+            text.push_str("--prune removes what is only on the target\n");
+        }
+        text.push_str(if execute || (missing == 0 && (extra == 0 || !prune)) {
+            "the target has all ACLs and quotas of the source\n"
+        } else {
+            "nothing was changed; add --execute to make these changes\n"
+        });
+        Ok(text)
+    }
+
+    fn to_json(&self, command: &Access) -> Value {
+        let acls = |acls: &[Acl]| acls.iter().map(acl::to_json).collect::<Value>();
+        let quota = |it: &Quota| json!({ "entity": it.entity, "key": it.key, "value": it.value });
+        let quotas = |quotas: &[Quota]| quotas.iter().map(quota).collect::<Value>();
+        let user = |(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms });
+        json!({
+            "executed": command.execute,
+            "pruned": command.execute && command.prune,
+            "missing_acls": acls(&self.missing_acls),
+            "extra_acls": acls(&self.extra_acls),
+            "missing_quotas": quotas(&self.missing_quotas),
+            "extra_quotas": quotas(&self.extra_quotas),
+            "missing_users": self.missing_users.iter().map(user).collect::<Value>(),
+        })
+    }
+}
+
+/// Returns the ACLs that `other` lacks. Those with the permission `first` come first, so that a
+/// change of several requests never allows more than its start or its end. The cluster's come last
+/// within each kind, because they decide who may send the next request.
+fn acls_only_in(one: &Acls, other: &Acls, first: Permission) -> Vec<Acl> {
+    let only = one.iter().filter(|acl| !other.contains(acl));
+    let mut acls: Vec<Acl> = only.map(|acl| Acl::clone(acl)).collect();
+    acls.sort_by_key(|it| {
+        (
+            it.permission != first,
+            it.resource_type == ResourceType::Cluster,
+        )
+    });
+    acls
+}
+
+/// Returns the quotas that `other` lacks, or has with another value.
+fn quotas_only_in(one: &Rules, other: &Rules) -> Vec<Quota> {
+    let mut only = Vec::new();
+    for (entity, quotas) in &one.quotas {
+        for (key, &value) in quotas {
+            let other = other.quotas.get(entity).and_then(|it| it.get(key)).copied();
+            if other.map(f64::to_bits) != Some(value.to_bits()) {
+                let (entity, key) = (entity.clone(), key.clone());
+                only.push(Quota {
+                    entity,
+                    key,
+                    value,
+                    other,
+                });
+            }
+        }
+    }
+    only
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use controller::acl::{Host, Operation, PatternType};
+    use sasl::scram::Hash;
+
+    use super::*;
+
+    fn with_acls(topics: &[(&str, Permission)]) -> Rules {
+        let mut acls = Acls::default();
+        for &(name, permission) in topics {
+            acls.insert(Arc::new(Acl {
+                resource_type: ResourceType::Topic,
+                pattern_type: PatternType::Literal,
+                name: name.to_owned(),
+                principal: "User:alice".to_owned(),
+                host: Host::new("*"),
+                operation: Operation::Read,
+                permission,
+            }));
+        }
+        Rules {
+            acls: Some(acls),
+            ..Rules::default()
+        }
+    }
+
+    fn names(acls: &[Acl]) -> Vec<&str> {
+        acls.iter().map(|it| it.name.as_str()).collect()
+    }
+
+    #[test]
+    fn a_deny_is_added_first_and_removed_last() {
+        let (allow, deny) = (Permission::Allow, Permission::Deny);
+        let source = with_acls(&[("a", allow), ("b", deny), ("both", allow)]);
+        let target = with_acls(&[("both", allow), ("c", deny), ("d", allow)]);
+        let plan = Plan::new(&source, &target).unwrap();
+        assert_eq!(names(&plan.missing_acls), ["b", "a"]);
+        assert_eq!(names(&plan.extra_acls), ["d", "c"]);
+    }
+
+    #[test]
+    fn a_cluster_without_an_authorizer_neither_loses_nor_removes_acls() {
+        let (open, secured) = (Rules::default(), with_acls(&[("a", Permission::Deny)]));
+        assert!(Plan::new(&open, &secured).unwrap().extra_acls.is_empty());
+        let error = Plan::new(&secured, &open).unwrap_err().to_string();
+        assert!(error.contains("authorizer.class.name"), "{error}");
+    }
+
+    #[test]
+    fn a_changed_quota_is_set_and_a_missing_mechanism_is_listed() {
+        let rules = |quotas: [(&str, f64); 2], hash| Rules {
+            acls: None,
+            quotas: BTreeMap::from([(
+                QuotaEntity::from([("user".to_owned(), None)]),
+                Quotas::from(quotas.map(|(key, value)| (key.to_owned(), value))),
+            )]),
+            users: Users::from([("alice".to_owned(), BTreeMap::from([(hash, 4096)]))]),
+        };
+        let source = rules([("changed", 1.0), ("new", 2.0)], Hash::Sha512);
+        let target = rules([("changed", 3.0), ("extra", 4.0)], Hash::Sha256);
+        let preview = Access {
+            execute: false,
+            prune: true,
+        };
+        assert_eq!(
+            Plan::new(&source, &target)
+                .unwrap()
+                .to_text(&preview)
+                .unwrap(),
+            "to add: user (default): changed = 1, in place of 3\n\
+             to add: user (default): new = 2\n\
+             to remove: user (default): extra = 4\n\
+             missing user: alice (SCRAM-SHA-512)\n\
+             passwords cannot be copied; set each one: riverrun user add NAME\n\
+             nothing was changed; add --execute to make these changes\n"
+        );
+    }
+}

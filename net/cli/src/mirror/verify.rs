@@ -1,0 +1,437 @@
+//! `riverrun mirror verify`: compares the committed records of topics with those of their copies.
+//!
+//! This file chooses the range of each partition and waits for the copy to reach its end.
+//! `reading.rs` then fetches the records. Nothing here relies on what the copier believes.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use client::BrokerError;
+use client::admin::{OffsetQuery, PartitionKey};
+use client::blocking::{Admin, Cluster};
+use client::mirror::Side;
+use serde_json::json;
+use types::mirror::SOURCE_KEY;
+use types::{CollectMap, ErrorCode, Offset, OffsetRange};
+
+use super::args::{Clusters, Selection};
+use super::pair::Pair;
+use super::reading::{Job, compare};
+use crate::args::OutputFormat;
+use crate::duration;
+use crate::failure::{Failure, print_stderr};
+use crate::offsets::{offsets, offsets_error};
+use crate::output::{counted, print};
+use crate::table::{Align, Table};
+
+/// The time between two looks at a copy that is behind.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Arguments of `riverrun mirror verify`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Verify {
+    #[command(flatten)]
+    selection: Selection,
+    /// Stop waiting for a copy that is behind once it has not advanced for this long
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
+    wait: Duration,
+}
+
+/// The result for one topic.
+#[derive(Debug, Default)]
+struct Verdict {
+    partitions: usize,
+    /// The number of records that are equal on both sides.
+    records: u64,
+    /// The first difference that was found.
+    problem: Option<String>,
+    /// Whether the copy is still a mirror. After a promotion, it has its own writers and retention.
+    is_mirror: bool,
+    is_compacted: bool,
+    /// Whether a cluster has the topic but refused to describe it.
+    is_undescribed: bool,
+}
+
+impl Verdict {
+    fn fail(&mut self, partition: i32, problem: &str) {
+        (self.problem).get_or_insert_with(|| format!("partition {partition}: {problem}"));
+    }
+}
+
+type Verdicts = BTreeMap<String, Verdict>;
+
+pub(super) fn run(clusters: &Clusters, command: &Verify) -> Result<(), Failure> {
+    let mut pair = Pair::connect(clusters)?;
+    let topics = chosen(&mut pair, &command.selection)?;
+    if topics.is_empty() {
+        return Err("no topic matches; check --topics and the permissions on the source".into());
+    }
+    let verdicts = describe(&mut pair, &topics)?;
+    let verdicts = verify(&mut pair, verdicts, command.wait)?;
+    print(match clusters.common.output {
+        OutputFormat::Text => to_text(&verdicts),
+        OutputFormat::Json => to_json(&verdicts)?,
+    })?;
+    first_problem(&verdicts)
+}
+
+/// Verifies the compacted mirrors, in which no other check finds a missed tombstone. Prints no
+/// report, and the error names the first difference.
+pub(super) fn check_compacted(
+    clusters: &Clusters,
+    selection: &Selection,
+    wait: Duration,
+) -> Result<(), Failure> {
+    let mut pair = Pair::connect(clusters)?;
+    let topics = chosen(&mut pair, selection)?;
+    let mut verdicts = describe(&mut pair, &topics)?;
+    verdicts.retain(|_, it| it.is_undescribed || (it.is_compacted && it.is_mirror));
+    first_problem(&verify(&mut pair, verdicts, wait)?)
+}
+
+/// Returns the selected topics of the source, and the selected mirrors of the target, whose source
+/// may be gone.
+fn chosen(pair: &mut Pair, selection: &Selection) -> Result<Vec<String>, Failure> {
+    let filter = selection.topics();
+    let selected = |cluster: &mut Cluster| -> Result<Vec<String>, Failure> {
+        cluster.refresh(None, false)?;
+        let metadata = cluster.metadata();
+        let ordinary = metadata.topics.iter().filter(|(_, topic)| !topic.internal);
+        let names = ordinary
+            .map(|(name, _)| name)
+            .chain(metadata.refused.keys());
+        Ok(names.filter(|name| filter.matches(name)).cloned().collect())
+    };
+    let mut topics = pair.on(Side::Source, selected)?;
+    let mut others = pair.on(Side::Target, selected)?;
+    others.retain(|name| !pair.source.metadata().topics.contains_key(name));
+    let others: Vec<&str> = others.iter().map(String::as_str).collect();
+    let sources = pair.on(Side::Target, |target| {
+        Ok(Admin::new(target).topics_config(&others, SOURCE_KEY)?)
+    })?;
+    // A topic whose configs this user may not read is someone else's.
+    let mirrors =
+        (sources.into_iter()).filter(|(_, it)| matches!(it, Ok(Some(id)) if !id.is_empty()));
+    topics.extend(mirrors.map(|(name, _)| name));
+    Ok(topics)
+}
+
+fn verify(pair: &mut Pair, mut verdicts: Verdicts, wait: Duration) -> Result<Verdicts, Failure> {
+    let ends = pair.on(Side::Source, |source| {
+        list(source, &partitions(&verdicts), OffsetQuery::StableEnd)
+    })?;
+    let reached = pair.on(Side::Target, |target| {
+        await_copy(target, &verdicts, &ends, wait)
+    })?;
+    // A mirror's bounds follow the source's, so they are read first and can only be lower.
+    let keys = partitions(&verdicts);
+    let copies = pair.on(Side::Target, |target| bounds(target, &keys))?;
+    let sources = pair.on(Side::Source, |source| bounds(source, &keys))?;
+    let (mut jobs, mut faults) = (Vec::new(), Vec::new());
+    for key in keys {
+        let verdict = &verdicts[&key.0];
+        let partition = Partition {
+            source: sources[&key],
+            copy: copies[&key],
+            source_stable: ends[&key],
+            copy_stable: reached[&key],
+        };
+        faults.extend((partition.fault(verdict.is_mirror)).map(|fault| (key.clone(), fault)));
+        let (range, is_compacted) = (partition.common(), verdict.is_compacted);
+        if range.start < range.end {
+            jobs.push(Job {
+                key,
+                range,
+                is_compacted,
+            });
+        }
+    }
+    // A record that differs explains more than the bounds do, so it is reported first.
+    let compared = compare(pair, jobs)?.into_iter();
+    let faults = faults.into_iter().map(|(key, fault)| (key, Err(fault)));
+    for ((topic, partition), result) in compared.chain(faults) {
+        let verdict = verdicts.entry(topic).or_default();
+        match result {
+            Ok(records) => verdict.records += records,
+            Err(problem) => verdict.fail(partition, &problem),
+        }
+    }
+    Ok(verdicts)
+}
+
+/// Starts a verdict for each topic. It has a problem if the topic cannot be compared at all.
+fn describe(pair: &mut Pair, topics: &[String]) -> Result<Verdicts, Failure> {
+    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    let fresh = topics.iter().map(|it| (it.clone(), Verdict::default()));
+    let mut verdicts: Verdicts = fresh.collect_map();
+    for side in Side::BOTH {
+        let policies = pair.on(side, |cluster| {
+            cluster.refresh(Some(&names), false)?;
+            Ok(Admin::new(cluster).topics_config(&names, "cleanup.policy")?)
+        })?;
+        for (name, policy) in policies {
+            let verdict = verdicts.entry(name).or_default();
+            match policy {
+                Ok(policy) => {
+                    verdict.is_compacted |= policy.is_some_and(|it| it.contains("compact"));
+                }
+                Err(refusal) => {
+                    verdict.is_undescribed |=
+                        refusal.known() != Some(ErrorCode::UnknownTopicOrPartition);
+                    (verdict.problem).get_or_insert_with(|| unavailable(side, &refusal));
+                }
+            }
+        }
+    }
+    let sources = pair.on(Side::Target, |target| {
+        Ok(Admin::new(target).topics_config(&names, SOURCE_KEY)?)
+    })?;
+    for (name, source) in sources {
+        let count = |it: &Cluster| {
+            it.metadata()
+                .topics
+                .get(&name)
+                .map_or(0, |it| it.partitions.len())
+        };
+        let (wanted, copied) = (count(&pair.source), count(&pair.target));
+        let verdict = verdicts.entry(name).or_default();
+        verdict.partitions = wanted;
+        verdict.is_mirror = matches!(source, Ok(Some(id)) if !id.is_empty());
+        if wanted == 0 || copied < wanted || (copied > wanted && verdict.is_mirror) {
+            let wanted = counted(wanted, "partition");
+            (verdict.problem).get_or_insert_with(|| {
+                format!("the source has {wanted}, and the copy has {copied}")
+            });
+        }
+    }
+    Ok(verdicts)
+}
+
+fn unavailable(side: Side, refusal: &BrokerError) -> String {
+    match (refusal.known(), side) {
+        (Some(ErrorCode::UnknownTopicOrPartition), Side::Source) => {
+            "the source does not have this topic".to_owned()
+        }
+        (Some(ErrorCode::UnknownTopicOrPartition), Side::Target) => {
+            "there is no copy yet; see: riverrun mirror status".to_owned()
+        }
+        _ => format!("the configs of {side} cannot be read: {refusal}"),
+    }
+}
+
+/// Returns the partitions of the topics that can be compared.
+fn partitions(verdicts: &Verdicts) -> Vec<PartitionKey> {
+    let mut keys = Vec::new();
+    for (topic, verdict) in verdicts.iter().filter(|(_, it)| it.problem.is_none()) {
+        keys.extend(
+            (0..)
+                .take(verdict.partitions)
+                .map(|index| (topic.clone(), index)),
+        );
+    }
+    keys
+}
+
+type Offsets = BTreeMap<PartitionKey, Offset>;
+
+/// Returns an offset for every key.
+fn list(
+    cluster: &mut Cluster,
+    keys: &[PartitionKey],
+    query: OffsetQuery,
+) -> Result<Offsets, Failure> {
+    let (mut found, mut listed) = (offsets(cluster, keys, query)?, Offsets::new());
+    for key in keys {
+        let offset = found.remove(key).transpose();
+        let offset = offset.map_err(|refusal| offsets_error(key.clone(), refusal))?;
+        let absent = || {
+            format!(
+                "{} partition {}: the leader returned no offset",
+                key.0, key.1
+            )
+        };
+        listed.insert(key.clone(), offset.flatten().ok_or_else(absent)?);
+    }
+    Ok(listed)
+}
+
+fn bounds(
+    cluster: &mut Cluster,
+    keys: &[PartitionKey],
+) -> Result<BTreeMap<PartitionKey, OffsetRange>, Failure> {
+    let starts = list(cluster, keys, OffsetQuery::Beginning)?;
+    let ends = list(cluster, keys, OffsetQuery::End)?.into_values();
+    let range = |((key, start), end)| (key, OffsetRange { start, end });
+    Ok(starts.into_iter().zip(ends).map(range).collect_map())
+}
+
+/// Returns the last stable offsets of the copy, once its mirrors have reached `ends` or have all
+/// stood still for `wait`.
+fn await_copy(
+    target: &mut Cluster,
+    verdicts: &Verdicts,
+    ends: &Offsets,
+    wait: Duration,
+) -> Result<Offsets, Failure> {
+    let mut behind: Vec<PartitionKey> = ends.keys().cloned().collect();
+    let (mut reached, started) = (Offsets::new(), target.now());
+    let (mut advanced, mut is_announced) = (started, false);
+    loop {
+        for (key, offset) in list(target, &behind, OffsetQuery::StableEnd)? {
+            if reached.insert(key, offset) != Some(offset) {
+                advanced = target.now();
+            }
+        }
+        behind.retain(|key| verdicts[&key.0].is_mirror && reached[key] < ends[key]);
+        if behind.is_empty() || target.now().since(advanced) >= wait {
+            return Ok(reached);
+        }
+        if !is_announced && target.now().since(started) >= 8 * POLL_INTERVAL {
+            let count = counted(behind.len(), "partition");
+            print_stderr(&format!("waiting for the copy of {count}"));
+            is_announced = true;
+        }
+        // No request is in flight, so this only sleeps.
+        let _idle = target.receive(POLL_INTERVAL);
+    }
+}
+
+/// The offsets of a partition on both sides.
+#[derive(Clone, Copy, Debug)]
+struct Partition {
+    source: OffsetRange,
+    copy: OffsetRange,
+    /// The source's last stable offset when the command began.
+    source_stable: Offset,
+    copy_stable: Offset,
+}
+
+impl Partition {
+    /// Returns the range that both sides can serve with `read_committed`.
+    fn common(&self) -> OffsetRange {
+        OffsetRange {
+            start: self.source.start.max(self.copy.start),
+            end: self.source_stable.min(self.copy_stable),
+        }
+    }
+
+    /// Returns what is wrong outside the common range.
+    fn fault(&self, is_mirror: bool) -> Option<String> {
+        let (source, copy) = (self.source, self.copy);
+        let (wanted, reached) = (self.source_stable, self.copy_stable);
+        Some(if is_mirror && copy.end > source.end {
+            format!(
+                "the copy ends at offset {}, after the source's end at {}",
+                copy.end, source.end
+            )
+        } else if is_mirror && copy.start > source.start {
+            format!(
+                "the copy starts at offset {}, after the source's start at {}",
+                copy.start, source.start
+            )
+        } else if reached >= wanted {
+            return None;
+        } else if copy.end < source.end {
+            format!(
+                "the copy ends at offset {}, before the source's end at {}",
+                copy.end, source.end
+            )
+        } else {
+            format!(
+                "the transaction at offset {reached} has ended on the source, but is open in the copy"
+            )
+        })
+    }
+}
+
+fn first_problem(verdicts: &Verdicts) -> Result<(), Failure> {
+    let mut problems =
+        (verdicts.iter()).filter_map(|(topic, it)| Some((topic, it.problem.as_ref()?)));
+    match (problems.next(), problems.count()) {
+        (None, _) => Ok(()),
+        (Some((topic, problem)), 0) => Err(format!("{topic}: {problem}").into()),
+        (Some((topic, problem)), more) => Err(format!(
+            "{} topics differ; the first is {topic}: {problem}",
+            more + 1
+        )
+        .into()),
+    }
+}
+
+fn to_text(verdicts: &Verdicts) -> String {
+    let mut table = Table::new([
+        ("topic", Align::Left),
+        ("partitions", Align::Right),
+        ("records", Align::Right),
+        ("result", Align::Left),
+    ]);
+    for (topic, verdict) in verdicts {
+        table.row([
+            topic.clone(),
+            verdict.partitions.to_string(),
+            verdict.records.to_string(),
+            verdict.problem.as_deref().unwrap_or("equal").to_owned(),
+        ]);
+    }
+    table.to_string()
+}
+
+fn to_json(verdicts: &Verdicts) -> Result<String, Failure> {
+    let mut text = String::new();
+    for (topic, verdict) in verdicts {
+        let line = json!({
+            "topic": topic,
+            "partitions": verdict.partitions,
+            "records": verdict.records,
+            "equal": verdict.problem.is_none(),
+            "reason": verdict.problem,
+        });
+        writeln!(text, "{line}")?;
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    /// Each side is given as its start, last stable offset and end.
+    fn fault(source: [u32; 3], copy: [u32; 3], is_mirror: bool) -> Option<String> {
+        let side = |offsets: [u32; 3]| {
+            let [start, stable, end] = offsets.map(|it| Offset::ZERO.advance(it));
+            (OffsetRange { start, end }, stable)
+        };
+        let ((source, source_stable), (copy, copy_stable)) = (side(source), side(copy));
+        let partition = Partition {
+            source,
+            copy,
+            source_stable,
+            copy_stable,
+        };
+        partition.fault(is_mirror)
+    }
+
+    #[test]
+    fn a_mirror_must_cover_the_stable_records_and_nothing_beyond_the_source() {
+        let source = [10, 20, 30];
+        assert_eq!(fault(source, source, true), None);
+        assert_eq!(fault(source, [0, 20, 20], true), None);
+        for (copy, want) in [
+            ([10, 20, 31], "after the source's end at 30"),
+            ([11, 20, 30], "after the source's start at 10"),
+            ([10, 19, 19], "before the source's end at 30"),
+            ([10, 15, 30], "the transaction at offset 15"),
+        ] {
+            let got = fault(source, copy, true).unwrap();
+            assert!(got.contains(want), "{got}");
+        }
+    }
+
+    #[test]
+    fn a_promoted_topic_may_have_moved_on_but_must_not_be_shorter() {
+        assert_eq!(fault([10, 30, 30], [20, 50, 50], false), None);
+        assert!(fault([10, 30, 30], [10, 29, 29], false).is_some());
+    }
+}
