@@ -174,6 +174,19 @@ fn each_api_needs_exactly_the_permissions_of_its_rule() {
 }
 
 #[test]
+fn creating_a_mirror_also_needs_cluster_action() {
+    let scratch = Scratch::new("acl-mirror");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (CLUSTER, CREATE)]);
+    let request = crate::mirror_topics::requests::mirror_creation("copy", &[]);
+    assert_eq!(
+        caller.call(&request, 7).topics[0].error_code,
+        CLUSTER.1.code()
+    );
+    grant(&mut caller, (CLUSTER, CLUSTER_ACTION));
+    assert_eq!(caller.call(&request, 7).topics[0].error_code, 0);
+}
+
+#[test]
 fn a_malformed_config_resource_is_invalid_even_without_permission() {
     let scratch = Scratch::new("acl-order");
     let (_broker, mut caller) = restricted(scratch.path(), &[(TOPIC, DESCRIBE)]);

@@ -88,6 +88,13 @@ fn record_rules() -> Vec<Rule> {
         rule(9, &[(TOPIC, WRITE)], produce_request(TOPIC.2, b"x")),
         rule(12, &[(TOPIC, READ)], fetch_request(TOPIC.2, 1)),
         rule(
+            0,
+            &[(CLUSTER, CLUSTER_ACTION)],
+            msg!(mirror_append::Request {
+                topics: vec![msg!(mirror_append::Topic { partitions: one() })]
+            }),
+        ),
+        rule(
             7,
             describe,
             msg!(list_offsets::Request {

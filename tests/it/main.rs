@@ -38,6 +38,7 @@ mod lone_node;
 mod membership;
 mod memory;
 mod metadata_damage;
+mod mirror_topics;
 mod missing_files;
 mod moving;
 mod offsets_topic;

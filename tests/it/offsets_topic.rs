@@ -99,6 +99,7 @@ fn clients_cannot_resize_or_delete_the_offsets_topic() {
         }],
         timeout_ms: 30_000,
         validate_only: false,
+        only_mirrors: false,
     };
     let refused = caller.call(&more, 3).results.remove(0);
     assert_eq!(refused.error_code, ErrorCode::InvalidTopic.code());

@@ -20,6 +20,7 @@
 //! | validate a produced batch | [`validate_produced`], which returns a [`CheckedBatch`] |
 //! | check batches from disk or from a leader | [`Batches`], [`check_stored`] |
 //! | assign offsets before an append | [`CheckedBatch::stamped_header`], [`stamp`] |
+//! | store another cluster's batch in a mirror | [`put_mirrored`] |
 //! | read records | [`decompress`], then [`Records`] |
 //! | read only offsets and timestamps | [`visit_times`] |
 //! | build a batch, or change its codec | [`BatchBuilder`], [`recompress`] |
@@ -42,6 +43,7 @@ mod header;
 mod invalid;
 mod iter;
 mod marker;
+mod mirrored;
 mod recompress;
 mod retain;
 mod rules;
@@ -63,6 +65,7 @@ pub use header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, LENGTH_END, Timesta
 pub use invalid::{Invalid, RECORD_ERRORS_MAX, RecordError, RecordErrors, Rejection};
 pub use iter::{Header, Headers, Record, Records};
 pub use marker::{marker_batch, read_marker};
+pub use mirrored::{Unmirrorable, put_mirrored};
 pub use recompress::{RecompressError, recompress};
 pub use retain::{RetainError, Retained, empty_batch, retain, without_records};
 pub use rules::{Keys, Rules, TimestampWindow};

@@ -4,10 +4,11 @@
 //! |---|---|---|
 //! | base offset, leader epoch | no | on every append |
 //! | timestamp type, max timestamp | yes | the topic uses log append time, or the client set them incorrectly |
+//! | producer ID | yes | the batch is copied into a mirror |
 //!
 //! See docs/formats/record_batch.md, and KIP-32 for log append time.
 
-use types::{LeaderEpoch, Offset, TimestampMs};
+use types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::checksum::{COMBINED_SIZE_MIN, combine};
@@ -70,6 +71,21 @@ pub(crate) fn stamped_header(
     let covered_changed = header.max_timestamp != batch.header().max_timestamp
         || header.attributes != batch.header().attributes;
     if covered_changed {
+        header.crc.set(crc_with_header(&header, batch));
+    }
+    zerocopy::transmute!(header)
+}
+
+/// Builds the header that a batch has in a mirror. The batch's CRC must have been checked.
+pub(crate) fn mirrored_header(
+    batch: &Batch<'_>,
+    leader_epoch: LeaderEpoch,
+    producer: Option<ProducerId>,
+) -> [u8; BATCH_HEADER_SIZE] {
+    let mut header = *batch.header();
+    header.leader_epoch.set(leader_epoch.get());
+    if producer != header.producer_id() {
+        header.producer_id.set(producer.map_or(-1, |it| it.0));
         header.crc.set(crc_with_header(&header, batch));
     }
     zerocopy::transmute!(header)

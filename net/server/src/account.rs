@@ -81,7 +81,7 @@ impl Account {
     pub(crate) fn of_frame(length: ByteCount, key: Option<ApiKey>) -> Self {
         match key {
             _ if length > SMALL_FRAME_MAX => Self::LargeFrames,
-            Some(ApiKey::Produce) => Self::ProduceFrames,
+            Some(ApiKey::Produce | ApiKey::MirrorAppend) => Self::ProduceFrames,
             Some(ApiKey::Fetch) => Self::FetchFrames,
             Some(ApiKey::ListOffsets) => Self::LookupFrames,
             _ => Self::ControlFrames,

@@ -29,6 +29,8 @@ pub enum DecideError {
     UnknownTopicName { name: TopicName },
     #[error("there is no topic with ID {id}")]
     UnknownTopicId { id: TopicId },
+    #[error("topic '{name}' is not a mirror, or has been promoted")]
+    NotMirror { name: TopicName },
     /// The request names the same topic or resource more than once. All of its occurrences fail.
     #[error("'{name}' occurs more than once in the request")]
     DuplicateItem { name: String },

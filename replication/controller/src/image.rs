@@ -42,7 +42,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = LEVEL_TERM_IDS;
+pub const LEVEL_NEWEST: u16 = LEVEL_MIRRORS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -66,6 +66,9 @@ pub const LEVEL_DEDICATED_CONTROLLERS: u16 = 5;
 /// The first metadata level at which the quorum's terms have IDs, and an election can skip leader
 /// epochs.
 pub const LEVEL_TERM_IDS: u16 = 6;
+
+/// The first metadata level with mirror topics. An earlier release would let producers write to one.
+pub const LEVEL_MIRRORS: u16 = 7;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.
@@ -95,6 +98,11 @@ pub struct Topic {
 impl Topic {
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(index.index())
+    }
+
+    /// Returns whether the topic copies one of another cluster, and has not been promoted.
+    pub fn is_mirror(&self) -> bool {
+        self.configs.contains_key(types::mirror::SOURCE_KEY)
     }
 
     /// Returns the replica count of the first partition, excluding replicas that are being removed.

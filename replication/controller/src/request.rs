@@ -215,6 +215,8 @@ pub struct NewPartitions {
     pub partition_count: i32,
     /// The replicas of each new partition. If `None`, the controller assigns them.
     pub assignments: Option<Vec<Vec<NodeId>>>,
+    /// Whether the request is a copier's, which must not change a promoted topic.
+    pub only_mirror: bool,
 }
 
 /// The resource whose configs a request changes.

@@ -81,6 +81,12 @@ pub enum ConfigRefusal {
     NotReplicas,
     #[error("the value must be one of: {}", .allowed.join(", "))]
     NotOneOf { allowed: &'static [&'static str] },
+    #[error(transparent)]
+    NotMirrorSource(#[from] types::mirror::InvalidSource),
+    #[error(
+        "it can only be set when a topic is created; to make a mirror writable, run `riverrun mirror promote`"
+    )]
+    MirrorSourceFixed,
     #[error("the value is empty")]
     Empty,
     #[error("the value has {length} bytes; the maximum is {max}")]

@@ -2,4 +2,5 @@
 
 mod cluster;
 mod lone;
+mod mirrors;
 mod producer;

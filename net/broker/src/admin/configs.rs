@@ -28,7 +28,7 @@ use crate::api::{
 };
 use crate::config::{
     ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
-    describe_loggers, describe_topic,
+    describe_loggers, describe_topic, describe_topic_keys,
 };
 use crate::controller::{
     ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, mode, require_level,
@@ -70,8 +70,14 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         ..Default::default()
     };
     let (kind, name) = (requested.resource_type, &requested.resource_name);
+    // An empty list, like null, selects all keys.
+    let keys = requested
+        .configuration_keys
+        .as_deref()
+        .filter(|keys| !keys.is_empty());
+    let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key == name));
     let allowed = authorize(context, op::DescribeConfigs, kind, name);
-    let entries = match allowed.and_then(|()| entries(context.shard, kind, name)) {
+    let entries = match allowed.and_then(|()| entries(context.shard, kind, name, is_wanted)) {
         Ok(entries) => entries,
         Err((code, text)) => {
             result.error_code = code.code();
@@ -79,16 +85,9 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
             return result;
         }
     };
-    // An empty list, like null, selects all keys.
-    let keys = requested
-        .configuration_keys
-        .as_deref()
-        .filter(|keys| !keys.is_empty());
-    let wanted =
-        |entry: &ConfigEntry| keys.is_none_or(|keys| keys.iter().any(|key| *key == entry.name));
     result.configs = entries
         .into_iter()
-        .filter(wanted)
+        .filter(|entry| is_wanted(&entry.name))
         .map(|entry| config(entry, body))
         .collect();
     for name in [VERSION_KEY, FAULTS_KEY] {
@@ -135,7 +134,13 @@ fn unknown_type(kind: i8) -> Failure {
     (ErrorCode::InvalidRequest, text)
 }
 
-fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Failure> {
+/// Returns at least the wanted configs of a resource.
+fn entries(
+    shard: &Shard,
+    kind: i8,
+    name: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<ConfigEntry>, Failure> {
     let image = shard.image();
     let resource = match kind {
         RESOURCE_GROUP | RESOURCE_CLIENT_METRICS if name.is_empty() => {
@@ -150,7 +155,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Fail
     };
     Ok(match resource {
         ConfigResource::Topic(name) => match image.topic_named(name.as_str()) {
-            Some(topic) => describe_topic(&shard.config, &image, &topic.configs),
+            Some(topic) => describe_topic_keys(&shard.config, &image, &topic.configs, is_wanted),
             None => Vec::new(),
         },
         ConfigResource::Broker(_) => describe_broker(&shard.config, &image, shard.router.shards()),

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use controller::image::LEVEL_MIRRORS;
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
+use types::mirror::SOURCE_KEY;
 use types::{CollectMap, ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
@@ -17,6 +19,7 @@ use crate::api::{
 use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::{
     ControlError, ControllerClient, control_code, deadline, decide_code, fresh_topic_id, mode,
+    require_level,
 };
 use crate::shard::Shard;
 
@@ -79,9 +82,22 @@ pub(super) async fn create(
     let parse = |topic: &create_topics::Topic| {
         check_unique(&duplicates, &topic.name.as_str())?;
         let name = access.authorize_either(op::Create, on::Topic(&topic.name));
-        new_topic(name.map_err(forbidden)?, topic)
+        let new = new_topic(name.map_err(forbidden)?, topic)?;
+        check_mirror(access, &new).map(|()| new)
     };
-    let parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
+    let mut parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
+    if !body.validate_only
+        && parsed.iter().flatten().any(is_mirror)
+        && let Err(error) = require_level(shard, controller, LEVEL_MIRRORS).await
+    {
+        let (code, text) = error.into();
+        for new in parsed
+            .iter_mut()
+            .filter(|it| it.as_ref().is_ok_and(is_mirror))
+        {
+            *new = Err((code, Some(text.clone())));
+        }
+    }
     let control = Control::CreateTopics {
         topics: parsed.iter().flatten().cloned().collect(),
         mode: mode(body.validate_only),
@@ -139,6 +155,24 @@ fn new_topic(
             .collect(),
         configs: configs.into_iter().collect(),
     })
+}
+
+fn is_mirror(topic: &NewTopic) -> bool {
+    let mut configs = topic.configs.iter();
+    configs.any(|(name, value)| name == SOURCE_KEY && !value.trim().is_empty())
+}
+
+/// Only a client that could fill a mirror may create one, and never in place of an internal topic.
+fn check_mirror(access: &Access, topic: &NewTopic) -> Result<(), Failure> {
+    if !is_mirror(topic) {
+        return Ok(());
+    }
+    let allowed = access.authorize(op::ClusterAction, on::Cluster);
+    allowed.map_err(|code| {
+        let text = format!("a topic with {SOURCE_KEY} needs ClusterAction on the cluster");
+        (code, Some(text))
+    })?;
+    protect_internal_topic(Some(topic.name.as_str()), "cannot be a mirror")
 }
 
 fn audit_creation(access: &Access, name: &str, topic: &CreatedTopic, set: &[(String, String)]) {
@@ -355,7 +389,7 @@ pub(crate) async fn create_partitions(
             Some(&topic.name),
             "cannot get more partitions: their number determines which coordinator has each ID",
         )?;
-        new_partitions(name, topic)
+        new_partitions(name, topic, body.only_mirrors)
     };
     let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
     let control = Control::CreatePartitions {
@@ -399,6 +433,7 @@ pub(crate) async fn create_partitions(
 fn new_partitions(
     name: Allowed<op::Alter, on::Topic<'_>>,
     topic: &create_partitions::Topic,
+    only_mirror: bool,
 ) -> Result<NewPartitions, Failure> {
     let nodes = |assignment: &create_partitions::Assignment| {
         assignment.broker_ids.iter().map(|&id| NodeId(id)).collect()
@@ -409,6 +444,7 @@ fn new_partitions(
             .map(Allowed::into_inner)
             .map_err(|_| (ErrorCode::UnknownTopicOrPartition, None))?,
         partition_count: topic.count,
+        only_mirror,
         assignments: topic
             .assignments
             .as_ref()

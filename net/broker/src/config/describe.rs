@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use controller::Image;
 use controller::image::Configs;
+use types::mirror::SOURCE_KEY;
 
 use super::broker_keys;
 use super::kafka_names::{Equivalent, KAFKA_NAMES, KafkaName, PROTOCOLS_DOC, listeners};
@@ -24,7 +25,7 @@ pub(crate) struct ConfigEntry {
     /// The source of the effective value.
     pub(crate) source: ConfigSource,
     pub(crate) kind: ConfigType,
-    /// Whether changing the config requires a restart.
+    /// Whether requests cannot change the config.
     pub(crate) read_only: bool,
     /// The value from each source, in order of precedence.
     pub(crate) synonyms: Vec<ConfigSynonym>,
@@ -42,15 +43,30 @@ pub(crate) struct ConfigSynonym {
 
 /// Describes every config of a topic whose overrides are `set`.
 pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
+    describe_topic_keys(node, image, set, |_| true)
+}
+
+/// Describes only the wanted configs, which is much cheaper for a request that names every topic.
+pub(crate) fn describe_topic_keys(
+    node: &NodeConfig,
+    image: &Image,
+    set: &Configs,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
         let mut entry = dynamic_entry(row.name, &row.key, &layers(row, Some(set), node, image));
-        if is_topic_only(row.name) {
+        // Tools that copy a topic's configs skip those that are read-only.
+        entry.read_only = row.name == SOURCE_KEY;
+        if is_topic_only(row.name) || entry.read_only {
             let is_set = |synonym: &ConfigSynonym| synonym.source == ConfigSource::Topic;
             entry.synonyms.retain(is_set);
         }
         entry
     };
-    topic_keys::rows().map(describe).collect()
+    let is_mirror = set.get(SOURCE_KEY).is_some_and(|it| !it.is_empty());
+    let rows = topic_keys::rows().filter(|row| row.name != SOURCE_KEY || is_mirror);
+    let rows = rows.filter(|row| is_wanted(row.name));
+    rows.map(describe).collect()
 }
 
 /// Describes every config of this node, followed by the Kafka names that tools look for.

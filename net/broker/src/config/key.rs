@@ -118,7 +118,11 @@ impl ConfigType {
             Kind::Fraction => Self::Double,
             Kind::Boolean | Kind::Off { .. } => Self::Boolean,
             Kind::List(_) | Kind::Replicas | Kind::Paths { .. } | Kind::Voters => Self::List,
-            Kind::Choice(_) | Kind::Address(_) | Kind::Listeners(_) | Kind::Text => Self::String,
+            Kind::Choice(_)
+            | Kind::Address(_)
+            | Kind::Listeners(_)
+            | Kind::MirrorSource
+            | Kind::Text => Self::String,
         }
     }
 }

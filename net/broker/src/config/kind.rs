@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use controller::ConfigRefusal;
+use types::mirror::Source;
 
 use super::address::{Address, AddressUse, InvalidAddress};
 use super::listeners::{self, InvalidListeners, ListenerAddress};
@@ -62,6 +63,8 @@ pub(crate) enum Kind {
     Paths { count_max: usize },
     /// A non-empty, comma-separated list of `id@host:port` with distinct IDs.
     Voters,
+    /// A cluster ID and a topic ID, or empty.
+    MirrorSource,
     /// Any non-empty string.
     Text,
 }
@@ -96,7 +99,7 @@ pub(crate) enum Value {
     Listeners(Vec<ListenerAddress>),
     Paths(Vec<PathBuf>),
     Voters(Vec<Voter>),
-    /// A value of [`Kind::Text`] or [`Kind::Replicas`].
+    /// A value of [`Kind::Text`], [`Kind::Replicas`] or [`Kind::MirrorSource`].
     Text(String),
 }
 
@@ -156,6 +159,11 @@ impl Kind {
             Self::Listeners(purpose) => Ok(Value::Listeners(listeners::parse(text, purpose)?)),
             Self::Paths { count_max } => Ok(Value::Paths(paths::parse(text, count_max)?)),
             Self::Voters => Ok(Value::Voters(voters::parse(text)?)),
+            Self::MirrorSource if text.is_empty() => Ok(Value::Text(String::new())),
+            Self::MirrorSource => {
+                let source: Source = text.parse().map_err(ConfigRefusal::from)?;
+                Ok(Value::Text(source.to_string()))
+            }
             Self::Text if text.is_empty() => Err(ConfigRefusal::Empty.into()),
             Self::Text => Ok(Value::Text(text.to_owned())),
         }
@@ -202,6 +210,7 @@ impl Kind {
                 format!("1 to {count_max} paths, separated by commas")
             }
             Self::Voters => "id@host:port, separated by commas".to_owned(),
+            Self::MirrorSource => "cluster ID/topic ID; or empty".to_owned(),
             Self::Text => "any text".to_owned(),
         }
     }

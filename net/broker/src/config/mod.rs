@@ -49,6 +49,7 @@ pub(crate) use authentication::{KeyLocation, SaslConfig};
 pub(crate) use broker_keys::leader_rate;
 pub(crate) use describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
+    describe_topic_keys,
 };
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};

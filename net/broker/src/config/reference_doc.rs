@@ -104,10 +104,10 @@ the admin port. Passwords, keys and JAAS entries are read verbatim and never sho
 const TOPICS: &str = "
 ## Topic configs
 
-riverrun accepts the topic configs of Kafka 4.3, validated as in Kafka, and adds `durability`. Set them when you create a
-topic, or later with AlterConfigs or IncrementalAlterConfigs. Changes take effect immediately. If a topic does not set a
-config, the node key in the second column applies. These node keys can also be changed at runtime, for one broker or for all
-brokers. Any other topic config is rejected with INVALID_CONFIG.
+riverrun accepts the topic configs of Kafka 4.3, validated as in Kafka, and adds `durability` and `mirror.source`. Set
+them when you create a topic, or later with AlterConfigs or IncrementalAlterConfigs. Changes take effect immediately. If a
+topic does not set a config, the node key in the second column applies. These node keys can also be changed at runtime,
+for one broker or for all brokers. Any other topic config is rejected with INVALID_CONFIG.
 
 | topic config | node key | range | unit | description |
 |---|---|---|---|---|

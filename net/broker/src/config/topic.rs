@@ -35,6 +35,7 @@ pub(crate) struct TopicConfig {
     min_insync_replicas: usize,
     keys: Keys,
     allows_delete_records: bool,
+    is_mirror: bool,
     compaction: Option<Compaction>,
     durability: Durability,
 }
@@ -47,7 +48,9 @@ impl TopicConfig {
         let sources = Sources { node, image, topic };
         let is_internal = is_internal(topic.name.as_str());
         let policies = sources.list("cleanup.policy");
-        let deletes = policies.contains(&"delete") && !is_internal;
+        // The log start offset of a mirror follows that of its source.
+        let is_mirror = topic.is_mirror();
+        let deletes = policies.contains(&"delete") && !is_internal && !is_mirror;
         let retained = |name| sources.unsigned(name).filter(|_| deletes);
         let compacts = policies.contains(&"compact");
         let is_compacted = is_internal || (compacts && node.compaction_enabled);
@@ -80,7 +83,8 @@ impl TopicConfig {
             } else {
                 Keys::Optional
             },
-            allows_delete_records: policies != ["compact"],
+            allows_delete_records: policies != ["compact"] && !is_mirror,
+            is_mirror,
             durability: match sources.word("durability") {
                 "os" if !is_internal => Durability::Os,
                 _ => Durability::Group,
@@ -150,9 +154,14 @@ impl TopicConfig {
         self.keys
     }
 
-    /// Returns whether DeleteRecords is allowed. It is not if the only cleanup policy is `compact`.
+    /// Returns whether DeleteRecords is allowed. It is not for a mirror, or if the only cleanup
+    /// policy is `compact`.
     pub(crate) fn allows_delete_records(&self) -> bool {
         self.allows_delete_records
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.is_mirror
     }
 
     /// Returns the compaction settings, or `None` if the topic is not compacted.

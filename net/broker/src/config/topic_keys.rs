@@ -2,9 +2,10 @@
 //! config.
 //!
 //! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports. Only `durability`
-//! is specific to riverrun.
+//! and `mirror.source` are specific to riverrun.
 
 use types::limits::BATCH_SIZE_MAX;
+use types::mirror::SOURCE_KEY;
 
 use super::kept_keys::KEPT_KEYS;
 use super::key::{INT_MAX, Key, TopicKey};
@@ -12,7 +13,7 @@ use super::kind::{Kind, Unit};
 
 /// Returns every topic config, starting with those that have a node key.
 pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
-    TOPIC_KEYS.iter().chain(KEPT_KEYS)
+    TOPIC_KEYS.iter().chain([&MIRROR_SOURCE]).chain(KEPT_KEYS)
 }
 
 /// Finds a topic config by name.
@@ -36,6 +37,21 @@ const COMPRESSIONS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "l
 const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 const DURABILITIES: &[&str] = &["group", "os"];
 const CLEANUP_POLICIES: Kind = Kind::List(&["compact", "delete"]);
+
+/// It has no node key, because it is a topic's own.
+static MIRROR_SOURCE: TopicKey = TopicKey {
+    name: SOURCE_KEY,
+    key: Key {
+        name: SOURCE_KEY,
+        kind: Kind::MirrorSource,
+        unit: Unit::None,
+        default: Some(""),
+        doc: "The topic of another cluster that this one mirrors. `riverrun mirror run` sets it when \
+              it creates the topic. A mirror has no other writer and no retention of its own. The \
+              only change allowed is to the empty string, which promotes the mirror to an ordinary \
+              topic.",
+    },
+};
 
 /// The topic configs that have a node key, in documentation order.
 pub(super) const TOPIC_KEYS: &[TopicKey] = &[

@@ -89,7 +89,8 @@ pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
         DecideError::PartitionCountNotPositive { .. } | DecideError::NotAnIncrease { .. } => {
             ErrorCode::InvalidPartitions
         }
-        DecideError::TopicTooLarge { .. }
+        DecideError::NotMirror { .. }
+        | DecideError::TopicTooLarge { .. }
         | DecideError::RequestTooLarge { .. }
         | DecideError::TooManyTopics { .. }
         | DecideError::TooManyPartitions { .. }

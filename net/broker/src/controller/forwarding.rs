@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use controller::image::LEVEL_SECURITY;
+use controller::image::{LEVEL_MIRRORS, LEVEL_SECURITY};
 use server::{Reply, Request, Response};
+use types::mirror::SOURCE_KEY;
 use types::{ErrorCode, Monotonic};
 use wire::api::ApiKey;
 use wire::cluster::calls::Forward;
@@ -59,7 +60,7 @@ pub(crate) async fn forward(
     request: &Request,
 ) -> Option<HandlerResult> {
     let shard = context.shard;
-    if !is_controller_remote(shard) || awaits_upgrade(shard, request.key) {
+    if !is_controller_remote(shard) || awaits_upgrade(shard, request) {
         return None;
     }
     if request.key == ApiKey::DescribeQuorum && has_lost_quorum(controller).await {
@@ -116,9 +117,21 @@ pub(super) async fn update_features(
 
 /// Returns whether a request needs a metadata level that some broker does not read. The local
 /// handler then names that broker, which a controller of the older release could not.
-fn awaits_upgrade(shard: &Shard, key: ApiKey) -> bool {
-    matches!(key, ApiKey::CreateAcls | ApiKey::AlterUserScramCredentials)
-        && shard.image().brokers_below(LEVEL_SECURITY).next().is_some()
+fn awaits_upgrade(shard: &Shard, request: &Request) -> bool {
+    let is_behind = |level| shard.image().brokers_below(level).next().is_some();
+    match request.key {
+        ApiKey::CreateAcls | ApiKey::AlterUserScramCredentials => is_behind(LEVEL_SECURITY),
+        ApiKey::CreateTopics => is_behind(LEVEL_MIRRORS) && creates_only_mirrors(request),
+        _ => false,
+    }
+}
+
+fn creates_only_mirrors(request: &Request) -> bool {
+    let is_source = |it: &create_topics::Config| {
+        it.name == SOURCE_KEY && it.value.as_ref().is_some_and(|it| !it.trim().is_empty())
+    };
+    let body = create_topics::Request::decode(&request.body, request.version);
+    body.is_ok_and(|body| (body.topics.iter()).all(|it| it.configs.iter().any(is_source)))
 }
 
 fn is_controller_remote(shard: &Shard) -> bool {

@@ -522,6 +522,7 @@ fn failure(error: &AppendRejection) -> AppendFailure {
         | AppendRejection::TimedOut
         | AppendRejection::Invalid(_)
         | AppendRejection::Recompress(_)
+        | AppendRejection::Mirror
         | AppendRejection::Storage(
             AppendError::Busy
             | AppendError::Full

@@ -21,6 +21,7 @@ use crate::api::{
     outcome, respond, respond_later,
 };
 use crate::controller::default_deadline;
+use crate::mutants::{self, Mutant};
 
 /// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
@@ -118,7 +119,13 @@ pub(super) fn validate_commit(
         } else {
             TopicRef::Name(topic.name.as_str().into())
         };
-        let known = access.topic(op::Read, image, &named);
+        let known = access.topic(op::Read, image, &named).and_then(|known| {
+            let is_late = body.only_mirrors && !known.is_mirror();
+            if is_late && !mutants::is_on(Mutant::LateCommitAccepted) {
+                return Err(ErrorCode::PolicyViolation);
+            }
+            Ok(known)
+        });
         for partition in &topic.partitions {
             let offset = known.and_then(|known| {
                 let index = find_partition(&known, partition.partition_index)?

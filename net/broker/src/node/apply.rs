@@ -17,7 +17,7 @@ use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
-use crate::transactions::start_sweeping;
+use crate::transactions::{start_sweeping, start_sweeping_for};
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and
 /// coordinators.
@@ -224,6 +224,7 @@ impl<'a> Applier<'a> {
             partition.follow(state, self.shard.node());
         }
         self.services.follow(partition);
+        start_sweeping_for(&self.services.transactions, partition);
     }
 
     /// Removes a partition from this shard, if it is here, and deletes its log in the background.

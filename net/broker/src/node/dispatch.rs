@@ -97,11 +97,15 @@ impl Handlers {
                 });
                 produced.await
             }
+            ApiKey::MirrorAppend => {
+                let appended = Box::pin(produce::mirror_append(context, request));
+                appended.await.unwrap_or_else(Reply::Close)
+            }
             _ => Box::pin(self.control_plane(context, request)).await,
         }
     }
 
-    /// Serves any API but Produce and Fetch, here or at the controller.
+    /// Serves any API without records, here or at the controller.
     async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
         turn_away_if_cut_off(context, request.key);
         let _memory = cost::reserve(context.shard, &request).await;
@@ -232,6 +236,7 @@ async fn execute(
         ApiKey::ListTransactions => {
             transactions::list_transactions(context, transactions, request).await
         }
+        // Only a forwarded request could get here with one of these.
         ApiKey::MirrorAppend | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(
             server::Refusal::NoResponse(types::ErrorCode::UnsupportedVersion),
         ),

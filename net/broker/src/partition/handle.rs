@@ -33,7 +33,7 @@ const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 /// A partition that this shard owns.
 pub struct Partition {
     log: Rc<Log>,
-    blocking_work: BlockingWork,
+    pub(super) blocking_work: BlockingWork,
     role: Watch<Role>,
     /// The last epoch in which this node was the leader, and the high watermark when that epoch
     /// ended.
@@ -116,6 +116,10 @@ pub enum AppendRejection {
     Gone,
     #[error("this node does not lead the partition")]
     NotLeader,
+    #[error(
+        "the topic is a mirror of another cluster's topic, and is read-only until `riverrun mirror promote`"
+    )]
+    Mirror,
     /// The ISR is smaller than `min.insync.replicas`, so the batch was not appended.
     #[error("too few replicas are in sync")]
     NotEnoughReplicas,
@@ -389,6 +393,10 @@ impl Partition {
         *self.config.borrow_mut() = Rc::clone(config);
     }
 
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.config.borrow().is_mirror()
+    }
+
     /// Returns the offset below which consumers can read.
     pub fn high_watermark(&self) -> Offset {
         self.log.positions().high_watermark
@@ -418,6 +426,10 @@ impl Partition {
         is_confirmed: impl Fn() -> bool,
     ) -> Result<AppendedBatch, AppendRejection> {
         let config = Rc::clone(&self.config.borrow());
+        // One check is enough, because a topic never becomes a mirror.
+        if config.is_mirror() {
+            return Err(AppendRejection::Mirror);
+        }
         let rules = Rules {
             batch_size_max: config.batch_size_max(),
             timestamp_type: config.timestamp_type(),
@@ -514,7 +526,7 @@ impl Partition {
     }
 
     /// Converts an append error, adding the fault's description if the log has failed.
-    fn append_error(&self, error: AppendError) -> AppendRejection {
+    pub(super) fn append_error(&self, error: AppendError) -> AppendRejection {
         match self.log.fault() {
             Some(fault) if error == AppendError::Offline(Offline::Failed) => {
                 AppendRejection::LogOffline(fault.text.to_string())

@@ -1,6 +1,7 @@
 //! The local replica of a partition, with its log, its role and batch validation.
 
 mod handle;
+mod mirror;
 mod read;
 mod refusals;
 mod role;
@@ -14,6 +15,7 @@ mod watchers;
 
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
+pub(crate) use mirror::MirrorRejection;
 pub use read::PartitionData;
 pub(crate) use refusals::Refusals;
 pub use role::Isolation;

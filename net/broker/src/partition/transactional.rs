@@ -10,7 +10,7 @@ use transaction::{
     Admission, Claim, Confirmation, Confirmations, Producer, ProducerView, Protocol,
     TransactionError,
 };
-use types::{LeaderEpoch, Marker, Offset, ProducerId, TimestampMs};
+use types::{LeaderEpoch, Marker, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::handle::{Acks, AppendRejection, AppendedBatch, Partition};
 use super::role::Role;
@@ -33,6 +33,7 @@ impl ConfirmationRequest<'_> {
         let (partition, epoch) = (self.partition, self.epoch);
         let mut has_aborted = false;
         let accepted = partition.as_leader(epoch, || {
+            partition.abort_namesake(epoch, claim.producer)?;
             loop {
                 let view = partition.producer_view(claim.producer)?;
                 let admission = partition
@@ -134,6 +135,10 @@ impl Partition {
         marker: &Marker,
     ) -> Result<AppendedBatch, AppendRejection> {
         let write = || {
+            if self.is_mirror() {
+                // The transaction was in a deleted topic of the same name.
+                return Ok(self.up_to(self.high_watermark(), epoch));
+            }
             let view = self.producer_view(marker.producer)?;
             let is_admitted = self.confirmations_in(epoch).admits_marker(marker, view);
             if is_admitted {
@@ -160,12 +165,7 @@ impl Partition {
         producer: Producer,
         first: Offset,
     ) -> Result<Option<AppendedBatch>, AppendRejection> {
-        let marker = Marker {
-            producer: producer.id,
-            epoch: producer.epoch,
-            result: types::TransactionResult::Abort,
-            decision: None,
-        };
+        let marker = undecided_abort(producer.id, producer.epoch);
         let abort = || {
             let open = self.log().producer_transactions(producer.id)?.open;
             let is_open = open.is_some_and(|open| open.first == first);
@@ -174,6 +174,16 @@ impl Partition {
                 .transpose()
         };
         self.as_leader(epoch, abort).await
+    }
+
+    /// Aborts a copied transaction whose producer had the same ID in its own cluster. A mirror of
+    /// this topic cannot tell the two producers apart, so their transactions must not overlap.
+    fn abort_namesake(&self, epoch: LeaderEpoch, producer: ProducerId) -> Result<(), AppendError> {
+        let open = self.log().producer_transactions(producer.copied())?.open;
+        if let Some(open) = open.filter(|_| !self.is_mirror()) {
+            self.append_marker(epoch, &undecided_abort(open.producer, open.epoch))?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn marker_committed(
@@ -204,7 +214,7 @@ impl Partition {
     }
 
     /// Returns an empty batch that is acknowledged once the log is committed up to `end`.
-    fn up_to(&self, end: Offset, leader_epoch: LeaderEpoch) -> AppendedBatch {
+    pub(super) fn up_to(&self, end: Offset, leader_epoch: LeaderEpoch) -> AppendedBatch {
         AppendedBatch {
             first: end,
             end,
@@ -230,5 +240,14 @@ impl Partition {
                 Err(error) => self.prepare_retry(error).await?,
             }
         }
+    }
+}
+
+fn undecided_abort(producer: ProducerId, epoch: ProducerEpoch) -> Marker {
+    Marker {
+        producer,
+        epoch,
+        result: types::TransactionResult::Abort,
+        decision: None,
     }
 }

@@ -92,23 +92,31 @@ pub(super) async fn acknowledge_each(
     mut results: Results,
     acks: Acks,
 ) -> Results {
-    let limit = shard.acknowledgement_limit(targets.deadline);
     for (&id, result) in targets.partitions.iter().zip(&mut results) {
-        let Ok(appended) = *result else { continue };
-        let Some(partition) = shard.partition(id) else {
-            *result = Err(missing(shard, id));
-            continue;
-        };
-        let acknowledged = pin!(partition.acknowledged(appended, acks));
-        *result = if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
-            // This wait has its own timeout, and a leader with a hung disk resigns.
-            acknowledged.await
-        } else {
-            let acknowledged = partition.within(limit, acknowledged).await;
-            acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
-        };
+        if let Ok(appended) = *result {
+            *result = acknowledge(shard, id, appended, acks, targets.deadline).await;
+        }
     }
     results
+}
+
+/// Waits until a batch can be acknowledged, or for this node's disk until `deadline`.
+pub(super) async fn acknowledge(
+    shard: &Shard,
+    id: TopicPartition,
+    appended: AppendedBatch,
+    acks: Acks,
+    deadline: Monotonic,
+) -> Result<AppendedBatch, AppendRejection> {
+    let partition = shard.partition(id).ok_or_else(|| missing(shard, id))?;
+    let acknowledged = pin!(partition.acknowledged(appended, acks));
+    if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
+        // This wait has its own timeout, and a leader with a hung disk resigns.
+        return acknowledged.await;
+    }
+    let limit = shard.acknowledgement_limit(deadline);
+    let acknowledged = partition.within(limit, acknowledged).await;
+    acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
 }
 
 /// Returns the error for a partition that this shard does not have.

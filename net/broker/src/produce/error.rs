@@ -13,6 +13,7 @@ pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
     match rejection {
         AppendRejection::Gone => ErrorCode::UnknownTopicOrPartition,
         AppendRejection::NotLeader => ErrorCode::NotLeaderOrFollower,
+        AppendRejection::Mirror => ErrorCode::PolicyViolation,
         AppendRejection::NotEnoughReplicas => ErrorCode::NotEnoughReplicas,
         AppendRejection::TimedOut => ErrorCode::RequestTimedOut,
         AppendRejection::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,

@@ -41,11 +41,11 @@ const ZSTD_VERSION: i16 = 7;
 
 /// This many partitions of a request are exempt from the duplicate check and the memory
 /// reservation.
-const FEW_PARTITIONS: usize = 16;
+pub(super) const FEW_PARTITIONS: usize = 16;
 
 /// The least time that a request waits for this node's disk. Kafka appends regardless of the
 /// timeout, so clients may send a very short one.
-const DISK_WAIT_MIN: Duration = Duration::from_secs(2);
+pub(super) const DISK_WAIT_MIN: Duration = Duration::from_secs(2);
 
 /// Replaces [`DISK_WAIT_MIN`] for `acks=0`. It is the clients' default timeout.
 const UNACKNOWLEDGED_WAIT_MIN: Duration = Duration::from_secs(30);

@@ -17,7 +17,7 @@ use crate::transactions::Transactions;
 
 /// The extra time allowed for the owning shard, which enforces the request's timeout itself. A
 /// shard that has not replied by then is hung, or still has the batches in its queue.
-const OWNER_GRACE: Duration = Duration::from_secs(1);
+pub(super) const OWNER_GRACE: Duration = Duration::from_secs(1);
 
 /// How the batches of a request are appended.
 pub(super) struct Dispatch {
@@ -178,7 +178,10 @@ impl PendingAppend {
 }
 
 /// Waits for another shard until `deadline`. The timer is only set if there is a wait.
-async fn until<F: Future>(deadline: Monotonic, future: F) -> Result<F::Output, ErrorCode> {
+pub(super) async fn until<F: Future>(
+    deadline: Monotonic,
+    future: F,
+) -> Result<F::Output, ErrorCode> {
     match race(future, runtime::sleep_until(deadline)).await {
         Either::Left(output) => Ok(output),
         Either::Right(()) => Err(ErrorCode::RequestTimedOut),

@@ -130,6 +130,8 @@ async fn confirm_all(
     for (slot, target) in targets.iter().enumerate() {
         if let Some(((producer, _), partition)) = target
             && !partition.is_confirmed(*producer, protocol)
+            // The append fails, so the partition must not be added to the transaction.
+            && !partition.is_mirror()
         {
             let (slots, partitions) = missing.entry(*producer).or_default();
             slots.push(slot);

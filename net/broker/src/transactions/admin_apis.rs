@@ -326,6 +326,9 @@ async fn abort_here(
 ) -> Result<(), ErrorCode> {
     let partition = shard.partition(id).filter(|it| it.role() != Role::Follower);
     let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
+    if partition.is_mirror() {
+        return Err(ErrorCode::PolicyViolation);
+    }
     let log = partition.log();
     let loaded = waits::load(&shard, &partition, waits::deadline()).await;
     loaded.map_err(|_| ErrorCode::KafkaStorageError)?;
@@ -333,7 +336,8 @@ async fn abort_here(
     let Some(open) = open.find(|it| it.producer == by.id) else {
         return Ok(());
     };
-    if open.epoch != by.epoch {
+    // In a chain of mirrors, a copied ID can show the epoch of an earlier producer.
+    if open.epoch != by.epoch && !by.id.is_copied() {
         return Err(ErrorCode::InvalidProducerEpoch);
     }
     let mut hint = PartitionIndex::ZERO;

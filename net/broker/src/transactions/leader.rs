@@ -13,6 +13,7 @@ use super::routing::{request_confirmations, request_resolution};
 use super::service::Transactions;
 use super::waits::{self, in_time};
 use crate::config::TRANSACTIONS_TOPIC;
+use crate::mutants::{self, Mutant};
 use crate::partition::{AppendRejection, Partition, Role};
 use crate::shard::Shard;
 
@@ -77,6 +78,10 @@ fn leadership(shard: &Shard, partition: &Partition) -> Option<(PartitionName, Le
 }
 
 fn report_orphan(transactions: &Transactions, partition: &PartitionName, producer: ProducerId) {
+    if producer.is_copied() {
+        tracing::warn!(%partition, %producer, "aborted a transaction that was open when its mirror was promoted");
+        return;
+    }
     transactions.orphans_aborted.update(|count| count + 1);
     tracing::error!(%partition, %producer, "aborted a transaction that no coordinator knows: records were lost");
 }
@@ -84,11 +89,27 @@ fn report_orphan(transactions: &Transactions, partition: &PartitionName, produce
 /// Starts the checks for abandoned transactions, once the cluster uses transactions. Call this after
 /// every change of the metadata.
 pub(crate) fn start_sweeping(transactions: &Rc<Transactions>) {
-    let shard = &transactions.shard;
-    let is_used = shard.image().topic_named(TRANSACTIONS_TOPIC).is_some();
-    if is_used && !transactions.is_sweeping.replace(true) {
+    let image = transactions.shard.image();
+    if image.topic_named(TRANSACTIONS_TOPIC).is_some() {
+        start_once(transactions);
+    }
+}
+
+/// Starts those checks for a partition that may have copied transactions, which a cluster without
+/// coordinators can have too.
+pub(crate) fn start_sweeping_for(transactions: &Rc<Transactions>, partition: &Partition) {
+    if partition.is_mirror() || partition.log().has_transactions() {
+        start_once(transactions);
+    }
+}
+
+fn start_once(transactions: &Rc<Transactions>) {
+    if !transactions.is_sweeping.replace(true) {
         let sweeping = sweep(Rc::clone(transactions));
-        shard.tasks.spawn(runtime::Queue::Background, sweeping);
+        transactions
+            .shard
+            .tasks
+            .spawn(runtime::Queue::Background, sweeping);
     }
 }
 
@@ -106,6 +127,8 @@ async fn sweep(transactions: Rc<Transactions>) {
         for partition in shard.partitions() {
             let log = partition.log();
             if partition.role() == Role::Follower
+                // The source decides how the transactions of a mirror end.
+                || (partition.is_mirror() && !mutants::is_on(Mutant::SweepAbortsMirror))
                 || !log.has_transactions()
                 || waits::load(shard, &partition, waits::deadline())
                     .await
@@ -148,7 +171,9 @@ pub(super) async fn resolve(
         epoch: open.epoch,
     };
     let mut failure = None;
-    for coordinator in coordinators(shard, *hint) {
+    // No coordinator of this cluster knows a copied transaction.
+    let asked = coordinators(shard, *hint).into_iter();
+    for coordinator in asked.filter(|_| !producer.id.is_copied()) {
         match request_resolution(transactions, coordinator, (producer, name.clone()), aborts).await
         {
             Ok(Resolution::Unknown) => {}

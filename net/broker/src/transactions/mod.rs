@@ -16,7 +16,7 @@ mod waits;
 
 pub(crate) use admin_apis::{describe_transactions, list_transactions, write_txn_markers};
 pub(crate) use error::unconfirmed_code;
-pub(crate) use leader::{confirm, start_sweeping};
+pub(crate) use leader::{confirm, start_sweeping, start_sweeping_for};
 #[cfg(test)]
 pub(crate) use metrics::TRANSACTION_METRICS;
 pub(crate) use metrics::{TransactionReport, write_transaction_metrics};

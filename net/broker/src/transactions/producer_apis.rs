@@ -140,6 +140,9 @@ fn writable(
     }
     let image = context.shard.image();
     let topic = context.topic_named(op::Write, &image, topic)?;
+    if topic.is_mirror() {
+        return Err(ErrorCode::PolicyViolation);
+    }
     Ok(PartitionName {
         topic: topic.name.clone(),
         index: find_partition(&topic, index)?.0.partition,

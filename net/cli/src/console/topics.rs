@@ -1,11 +1,12 @@
 //! Console queries for topics, with their sizes, leaders and offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use broker::http::Permission;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
+use types::mirror::SOURCE_KEY;
 use types::{ByteCount, CollectMap, NodeId};
 
 use crate::connect::partitions_of;
@@ -29,6 +30,24 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
     sizes
 }
 
+/// Returns the topics that are known to be mirrors. That needs the permission to see their configs.
+fn mirrors(
+    cluster: &mut Cluster,
+    names: &[String],
+    permissions: Permissions<'_>,
+) -> BTreeSet<String> {
+    let names = names.iter().map(String::as_str).collect();
+    let names = permissions.filter(names, Permission::DescribeTopicConfigs);
+    let sources = Admin::new(cluster).topics_config(&names, SOURCE_KEY);
+    let mut mirrors = BTreeSet::new();
+    for (name, source) in sources.into_iter().flatten() {
+        if matches!(source, Ok(Some(_))) {
+            mirrors.insert(name);
+        }
+    }
+    mirrors
+}
+
 /// Lists all topics with totals over their partitions.
 pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Value, Failure> {
     cluster.refresh(None, false)?;
@@ -40,6 +59,7 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
         .collect();
     let ends = reported_log_ends(cluster, &keys)?;
     let sizes = (permissions.has(&Permission::DescribeCluster)).then(|| sizes(cluster));
+    let mirrors = mirrors(cluster, &names, permissions);
     let row = |(name, topic): (&String, &client::metadata::Topic)| {
         let (mut size, mut records, mut written) = (0, 0, 0);
         let (mut leaderless, mut under_replicated) = (0, 0);
@@ -62,6 +82,7 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
         let mut row = json!({
             "name": name,
             "internal": topic.internal,
+            "mirror": mirrors.contains(name),
             "partitions": topic.partitions.len(),
             "replication": replicas,
             "without_leader": leaderless,

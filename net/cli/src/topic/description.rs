@@ -7,6 +7,7 @@ use client::admin::{Config, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use client::metadata;
 use serde_json::{Map, Value, json};
+use types::mirror::{SOURCE_KEY, Source};
 use types::{LeaderEpoch, TopicId};
 
 use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, topic_error};
@@ -58,6 +59,8 @@ pub(crate) fn describe_within(
     if let Some(id) = known_id(topic.id) {
         writeln!(text, "id {id}")?;
     }
+    let source = mirror_source(&configs);
+    text.extend(source.as_ref().map(format_mirror));
     writeln!(
         text,
         "\npartition  leader  {:12}  {:12}  {:>14}  {:>14}",
@@ -109,10 +112,27 @@ pub(crate) fn describe_within(
         "name": name,
         "id": known_id(topic.id),
         "internal": topic.internal,
+        "mirror_of": source.as_ref().map(mirror_json),
         "partitions": rows,
         "configs": Value::Object(all),
     });
     Ok(Report { text, json })
+}
+
+fn mirror_source(configs: &[Config]) -> Option<Source> {
+    let config = configs.iter().find(|config| config.name == SOURCE_KEY)?;
+    config.value.as_ref()?.parse().ok()
+}
+
+fn format_mirror(source: &Source) -> String {
+    format!(
+        "mirror of topic {} in cluster {}, read-only until `riverrun mirror promote`\n",
+        source.topic_id, source.cluster_id
+    )
+}
+
+fn mirror_json(source: &Source) -> Value {
+    json!({ "cluster_id": source.cluster_id, "topic_id": source.topic_id.to_string() })
 }
 
 fn visible_configs(

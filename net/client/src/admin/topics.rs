@@ -106,6 +106,7 @@ pub fn create_partitions(name: &str, count: i32, timeout: Duration) -> create_pa
         }],
         timeout_ms: milliseconds(timeout),
         validate_only: false,
+        only_mirrors: false,
     }
 }
 

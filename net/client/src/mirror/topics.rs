@@ -244,6 +244,7 @@ pub(super) async fn grow(target: &Remote, pairs: &[Pair]) -> Result<bool, Proble
             }],
             timeout_ms: milliseconds(target.timeout / 2),
             validate_only: false,
+            only_mirrors: true,
         };
         for result in target.call_any(request).await?.results {
             match BrokerError::of(result.error_code, result.error_message) {

@@ -9,6 +9,9 @@ message! {
         pub topics: Vec<Topic> [0+],
         pub timeout_ms: i32 [0+],
         pub validate_only: bool [0+],
+        /// Makes the request fail with `POLICY_VIOLATION` for each topic that is not a mirror. This
+        /// is a riverrun extension.
+        pub only_mirrors: bool [2+ tag 20000],
     }
 }
 

@@ -13,7 +13,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from net/wire/src/api.rs: RIVERRUN_WRITE_DOCS=1 cargo test -p riverrun-wire protocol -->
 
 riverrun supports these APIs of the Kafka protocol, in the same versions as Kafka 4.3. ApiVersions
-returns the *advertised* versions. A request for any other API closes the connection.
+returns the *advertised* versions. A request for any other API, except for the
+[extensions](#extensions), closes the connection.
 
 *Flexible from* is the first version with compact lengths and tagged fields (KIP-482). Requests of
 the *data* plane contain records and are parsed in place; those of the *control* plane are decoded.
@@ -32,6 +33,16 @@ const NOTES: &str = "
   (KAFKA-19444).
 - Tagged fields with their default value are omitted. librdkafka before 2.2.0 skips one byte too few
   for a tagged field.
+
+## Extensions
+
+`riverrun mirror` uses one API and two tagged fields that Kafka does not have. ApiVersions does not
+list the API. `net/wire/src/messages` defines them all.
+
+| extension | meaning |
+|---|---|
+| MirrorAppend, key 20000 | stores another cluster's batches in a mirror, if its log ends at a given offset |
+| tag 20000 of OffsetCommit and CreatePartitions | if true, topics that are not mirrors fail with `POLICY_VIOLATION` |
 
 ## Invalid requests
 

@@ -1,7 +1,8 @@
 //! Alters topic, broker and group configs. Names and values are validated by the schema.
 //!
 //! The changes to one resource are atomic, and those that have no effect are not written. Deletion
-//! is always allowed, so that a config unknown to this release can be removed.
+//! is allowed, so that a config unknown to this release can be removed. `mirrors.rs` has the one
+//! exception.
 
 use types::limits::CONFIG_VALUE_LENGTH_MAX;
 use types::properties::split_list;
@@ -9,6 +10,7 @@ use types::{NodeId, TopicId};
 
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
+use crate::decide::mirrors;
 use crate::error::DecideError;
 use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
@@ -105,6 +107,9 @@ fn alter_one(
     let mut changes = planned(context, &resource, &item.change)?;
     if item.resource == ConfigResource::AllBrokers {
         restore_min_isr(context, &mut changes);
+    }
+    if resource.kind == ResourceKind::Topic {
+        mirrors::check_changes(resource.configs, &item.change, &mut changes)?;
     }
     changes.retain(|(name, value)| resource.configs.get(name) != value.as_ref());
     if changes.is_empty() {

@@ -10,6 +10,7 @@ pub(crate) mod configs;
 mod draft;
 pub(crate) mod elections;
 pub(crate) mod isr;
+mod mirrors;
 mod placement;
 mod placer;
 pub(crate) mod quotas;

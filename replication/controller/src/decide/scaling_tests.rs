@@ -78,6 +78,7 @@ fn changing_a_topic_costs_the_same_in_any_cluster_size() {
         topic: topic.clone(),
         partition_count: 2,
         assignments: None,
+        only_mirror: false,
     };
     let configs = ConfigAlteration {
         resource: ConfigResource::Topic(topic.clone()),

@@ -8,6 +8,7 @@ use types::{LeaderEpoch, NodeId, TopicName};
 
 use crate::decide::configs;
 use crate::decide::draft::{Context, Draft, duplicates};
+use crate::decide::mirrors;
 use crate::decide::placement;
 use crate::decide::placer::Placer;
 use crate::error::DecideError;
@@ -74,7 +75,8 @@ fn create_one(
     if topic.id.is_zero() || image.topic(topic.id).is_some() {
         return Err(DecideError::TopicIdTaken { id: topic.id });
     }
-    let configs = configs::for_creation(context, ResourceKind::Topic, &topic.configs)?;
+    let mut configs = configs::for_creation(context, ResourceKind::Topic, &topic.configs)?;
+    mirrors::check_creation(image, &mut configs)?;
     let assignments = if topic.assignments.is_empty() {
         place(context, placer, topic)?
     } else {
@@ -258,6 +260,9 @@ fn add_partitions(
     let Some(topic) = image.topic_named(name.as_str()) else {
         return Err(DecideError::UnknownTopicName { name });
     };
+    if item.only_mirror && !topic.is_mirror() {
+        return Err(DecideError::NotMirror { name });
+    }
     let (have, want) = (topic.partitions.len(), item.partition_count);
     let added = usize::try_from(want).ok();
     let added = added.and_then(|want| want.checked_sub(have));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use types::mirror::SOURCE_KEY;
 use types::{
     Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
 };
@@ -9,7 +10,8 @@ use types::{
 use crate::acl::Acl;
 use crate::credential::CredentialChange;
 use crate::image::{
-    Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_SECURITY, LEVEL_TRANSACTIONS, Partition,
+    Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_MIRRORS, LEVEL_SECURITY,
+    LEVEL_TRANSACTIONS, Partition,
 };
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
@@ -76,6 +78,9 @@ impl Record {
                 LEVEL_SECURITY
             }
             Self::GroupConfigsChanged(_) => LEVEL_TRANSACTIONS,
+            Self::TopicCreated(it) if it.configs.iter().any(|(name, _)| name == SOURCE_KEY) => {
+                LEVEL_MIRRORS
+            }
             Self::LevelRaised { .. }
             | Self::TopicCreated(_)
             | Self::TopicDeleted { .. }

@@ -35,6 +35,7 @@ fn a_recreated_topic_and_its_added_partitions_start_above_the_deleted_epochs() {
         topic: name("t0"),
         partition_count: 2,
         assignments: None,
+        only_mirror: false,
     }];
     let mode = Mode::Commit;
     harness

@@ -1,9 +1,10 @@
 //! Tests that records and requests wait for the metadata level that supports them.
 
-use controller::image::{Broker, BrokerEpoch, Endpoint, LEVEL_NEWEST, Run};
-use controller::request::{BrokerStep, Mode, Registration};
+use controller::image::{Broker, BrokerEpoch, Endpoint, LEVEL_MIRRORS, LEVEL_NEWEST, Run};
+use controller::request::{BrokerStep, Mode, NewTopic, Registration};
 use controller::{DecideError, Record, Reply, Request, Settings, snapshot};
 use types::NodeId;
+use types::mirror::SOURCE_KEY;
 
 use crate::support::{Harness, NODE, registration, topic};
 
@@ -119,4 +120,28 @@ fn a_dedicated_controller_raises_the_level_and_waits_for_older_releases() {
     harness.register(dedicated()).unwrap();
     assert_eq!(harness.image().level(), 5);
     assert_eq!(harness.register(older(3)), refusal(3));
+}
+
+#[test]
+fn a_mirror_waits_for_its_level_but_an_empty_source_does_not() {
+    let with_source = |number, name, source: &str| NewTopic {
+        configs: vec![(SOURCE_KEY.to_owned(), source.to_owned())],
+        ..topic(number, name)
+    };
+    let mut harness = single_broker();
+    harness.register(registration(1)).unwrap();
+    let (have, want) = (LEVEL_MIRRORS - 1, LEVEL_MIRRORS);
+    harness.commit(&raise(have.cast_signed())).unwrap();
+    let refused = harness.create(with_source(1, "copy", "a/b"));
+    assert_eq!(refused, Err(DecideError::LevelTooLow { have, want }));
+    harness.create(with_source(2, "plain", "")).unwrap();
+    assert!(!harness.image().topic_named("plain").unwrap().is_mirror());
+
+    let mut lower = harness.image().clone();
+    harness.commit(&raise(want.cast_signed())).unwrap();
+    harness.create(with_source(1, "copy", "a/b")).unwrap();
+    assert!(harness.image().topic_named("copy").unwrap().is_mirror());
+    let created = Record::decode(harness.log.last().unwrap()).unwrap();
+    assert_eq!(created.level(), LEVEL_MIRRORS);
+    assert!(lower.apply(&created).is_err());
 }

@@ -22,6 +22,7 @@ fn to(count: i32) -> NewPartitions {
         topic: name("a"),
         partition_count: count,
         assignments: None,
+        only_mirror: false,
     }
 }
 
@@ -198,6 +199,7 @@ fn partitions_are_added_while_a_broker_is_down() {
         topic: name("t0"),
         partition_count: 2,
         assignments: None,
+        only_mirror: false,
     }];
     let mode = Mode::Commit;
     let added = harness.commit(&Request::CreatePartitions { topics, mode });

@@ -105,6 +105,7 @@ fn requests() -> impl Strategy<Value = Request> {
         topic,
         partition_count,
         assignments: None,
+        only_mirror: false,
     });
     let reference = prop_oneof![
         names().prop_map(TopicReference::Name),

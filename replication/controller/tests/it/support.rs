@@ -37,9 +37,8 @@ impl ConfigSchema for Schema {
                     Err(ConfigRefusal::NotOneOf { allowed })
                 }
             }
-            (ResourceKind::Topic, "durability") | (ResourceKind::Broker, "broker.drained") => {
-                Ok(value.to_owned())
-            }
+            (ResourceKind::Topic, "durability" | "mirror.source")
+            | (ResourceKind::Broker, "broker.drained") => Ok(value.to_owned()),
             _ => Err(ConfigRefusal::Unknown { nearest: None }),
         }
     }

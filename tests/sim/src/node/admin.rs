@@ -212,6 +212,7 @@ impl Admin {
             }],
             timeout_ms: 5_000,
             validate_only: false,
+            only_mirrors: false,
         };
         let first =
             |response: &create_partitions::Response| Some(response.results.first()?.error_code);

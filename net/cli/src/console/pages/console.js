@@ -91,7 +91,7 @@ const pages = {
         if (topic.without_leader > 0) return el("span", { class: "bad" }, `${topic.without_leader} offline`);
         if (topic.under_replicated > 0)
           return el("span", { class: "warn" }, `${topic.under_replicated} under-replicated`);
-        return el("span", { class: "good" }, "ok");
+        return el("span", { class: "good" }, topic.mirror ? "read-only mirror" : "ok");
       };
       const columns = [
         { name: "Topic", kind: "name", value: (it) => topicLink(it.name) },
@@ -135,6 +135,14 @@ const pages = {
       ];
       return [
         el("h1", {}, view.name),
+        view.data.mirror_of
+          ? el(
+              "p",
+              { class: "note" },
+              el("b", {}, "Mirror"),
+              ` of a topic in cluster ${view.data.mirror_of.cluster_id}. It is read-only until it is promoted.`,
+            )
+          : null,
         missing([view.data], { configs: "its settings", sizes: "sizes" }),
         view.data.missing?.configs
           ? null

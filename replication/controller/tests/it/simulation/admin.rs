@@ -59,6 +59,7 @@ impl World {
             topic,
             partition_count: i32::try_from(1 + self.rng.below(3)).unwrap(),
             assignments: None,
+            only_mirror: false,
         }];
         let mode = Mode::Commit;
         drop(self.commit(&Request::CreatePartitions { topics, mode }));

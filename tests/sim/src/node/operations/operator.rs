@@ -314,6 +314,7 @@ impl Operator {
             }],
             timeout_ms: TIMEOUT_MS,
             validate_only,
+            only_mirrors: false,
         };
         let response = self.submit(&what, &request).await?;
         self.finished(response.results.first().map(|it| it.error_code));

@@ -1,0 +1,62 @@
+//! Transactions of this cluster's producers on a mirror, and after its promotion.
+
+use types::ErrorCode;
+use wire::messages as m;
+
+use super::producer::{PROTOCOLS, Producer, Protocol, TOPIC};
+use crate::mirror_topics::requests::{Mirror, transactional};
+use crate::support::requests::{call, create_topic};
+use crate::support::{Broker, Caller, Scratch};
+
+fn start(name: &str) -> (Scratch, Broker) {
+    let scratch = Scratch::new(name);
+    let settings = [
+        ["--set", "offsets.topic.num.partitions=1"],
+        ["--set", "transaction.state.log.num.partitions=1"],
+    ];
+    let broker = Broker::start_with(scratch.path(), settings.as_flattened());
+    (scratch, broker)
+}
+
+#[test]
+fn a_mirror_cannot_join_a_transaction() {
+    let (_scratch, broker) = start("txn-mirror");
+    Mirror::create(broker.address(), &[]);
+    for protocol in PROTOCOLS {
+        let mut producer = Producer::start(&[broker.address()], "payments", protocol);
+        assert_eq!(producer.send(0, "a"), Err(ErrorCode::PolicyViolation));
+        assert_eq!(producer.write(0, "a"), Err(ErrorCode::PolicyViolation));
+        assert_eq!(producer.describe().topics, []);
+    }
+}
+
+#[test]
+fn a_marker_for_a_deleted_topic_takes_no_offset_in_a_mirror_of_the_same_name() {
+    let (_scratch, broker) = start("txn-mirror-marker");
+    create_topic(&mut Caller::new(broker.address(), "admin"), TOPIC, 1);
+    let mut producer = Producer::start(&[broker.address()], "payments", Protocol::V2);
+    producer.send(0, "a").unwrap();
+    let deletion = m::delete_topics::Request {
+        topic_names: vec![TOPIC.to_owned()],
+        ..Default::default()
+    };
+    assert_eq!(call(&broker, 5, &deletion).responses[0].error_code, 0);
+    Mirror::create(broker.address(), &[]);
+    producer.commit().unwrap();
+    producer.await_state("CompleteCommit");
+    assert_eq!(producer.ends(0), [0, 0]);
+}
+
+/// In a mirror of this topic, both producers would have the same ID.
+#[test]
+fn a_transaction_first_aborts_a_copied_one_whose_producer_had_the_same_id() {
+    let (_scratch, broker) = start("txn-mirror-namesake");
+    let mut mirror = Mirror::create(broker.address(), &[]);
+    let mut producer = Producer::start(&[broker.address()], "payments", Protocol::V2);
+    assert_eq!(mirror.append(0, &[transactional(0, producer.id)]), Ok(1));
+    mirror.promote();
+    producer.send(0, "new").unwrap();
+    producer.commit().unwrap();
+    assert_eq!(producer.settled(0), ["new"]);
+    assert_eq!(mirror.visible(), [2]);
+}
