@@ -234,7 +234,7 @@ fn a_mirror_is_compacted_up_to_its_open_transaction() {
     let (scratch, broker, mut mirror) = start("mirror-compacted", &configs);
     let far = 1 << 40;
     let batches = [
-        plain(10, 3),
+        plain(0, 3),
         transactional(20, 1),
         marker(30, 1, Abort),
         plain(far + 8, 2),
@@ -354,7 +354,8 @@ fn no_copied_batch_follows_a_produced_one_when_a_promotion_races_with_both() {
         (copying.join().unwrap(), producing.join().unwrap())
     });
     assert_eq!(copied, produced);
-    assert_eq!(mirror.visible(), Vec::from_iter(0..=copied.unwrap()));
+    let all: Vec<i64> = (0..=copied.unwrap()).collect();
+    assert_eq!(mirror.visible(), all);
 }
 
 fn described(broker: &Broker, format: &str) -> String {
@@ -387,8 +388,9 @@ fn only_an_empty_source_promotes_and_a_mirror_is_described_as_one() {
     let describe = msg!(describe_configs::Request { resources });
     let mut own = mirror.caller.call(&describe, 4).results.remove(0).configs;
     own.retain(|it| it.config_source == m::describe_configs::SOURCE_TOPIC);
-    let own = Vec::from_iter(own.iter().map(|it| (it.value.as_deref(), it.read_only)));
-    assert_eq!(own, [(Some(SOURCE), true)]);
+    assert_eq!(own.len(), 1, "{own:?}");
+    assert_eq!(own[0].value.as_deref(), Some(SOURCE));
+    assert!(own[0].read_only);
 
     let json = || serde_json::from_str::<Value>(&described(&broker, "json")).unwrap();
     let source = json!({ "cluster_id": "source-cluster", "topic_id": "AAECAwQFBgcICQoLDA0ODw" });
