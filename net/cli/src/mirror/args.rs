@@ -105,6 +105,9 @@ pub(super) struct Selection {
     /// topics]
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     topics: Vec<Regex>,
+    /// A regular expression for whole topic names to leave out. May be repeated
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    exclude_topics: Vec<Regex>,
     /// A regular expression for whole group IDs. May be repeated [default: all]
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     groups: Vec<Regex>,
@@ -112,7 +115,10 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn topics(&self) -> Filter {
-        filter(&self.topics)
+        let (included, excluded) = (filter(&self.topics), self.exclude_topics.clone());
+        Filter::new(move |name| {
+            included.matches(name) && !excluded.iter().any(|it| it.is_match(name))
+        })
     }
 }
 
@@ -123,8 +129,11 @@ fn pattern(text: &str) -> Result<Regex, regex::Error> {
 }
 
 fn filter(patterns: &[Regex]) -> Filter {
+    if patterns.is_empty() {
+        return Filter::all();
+    }
     let patterns = patterns.to_vec();
-    Filter::new(move |name| patterns.is_empty() || patterns.iter().any(|it| it.is_match(name)))
+    Filter::new(move |name| patterns.iter().any(|it| it.is_match(name)))
 }
 
 #[cfg(test)]

@@ -35,10 +35,10 @@ pub(super) struct Promote {
 
 pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure> {
     let options = clusters.options(&command.selection)?;
-    let report = if command.force {
+    let (promotion, before) = if command.force {
         let before = last_status(clusters, &options)?;
         let promotion = clusters.finish(mirror::force(options, command.wait))??;
-        report(&promotion, Some(&before))?
+        (promotion, Some(before))
     } else {
         let verified = verify::check_compacted(clusters, &command.selection, command.wait);
         verified.map_err(|it| PromotionError::Refused(Problem(with_causes(it.as_ref()))))?;
@@ -46,9 +46,16 @@ pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure>
             wait: command.wait,
             quiet_for: command.quiet_for,
         };
-        report(&clusters.finish(mirror::promote(options, patience))??, None)?
+        (clusters.finish(mirror::promote(options, patience))??, None)
     };
-    Ok(report.print(clusters.common.output)?)
+    report(&promotion, before.as_deref())?.print(clusters.common.output)?;
+    match promotion.unfinished {
+        Some(problem) => Err(format!(
+            "the topics are promoted, but this report is not complete: {problem}"
+        )
+        .into()),
+        None => Ok(()),
+    }
 }
 
 /// Returns how far the mirrors are behind, if there is a source that can tell.
@@ -80,8 +87,15 @@ fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Repor
     };
     let lost = forced.into_iter().flatten();
     let lost: Vec<_> = lost
-        .filter(|it| it.lag != Some(0) || !it.state.is_healthy())
+        .filter(|it| it.lag != Some(0) || it.reason.is_some())
         .collect();
+    if forced.is_none() && !promotion.topics.is_empty() {
+        writeln!(
+            text,
+            "the offsets of {} are copied",
+            counted(promotion.groups, "group")
+        )?;
+    }
     if forced.is_some() && !promotion.ends.is_empty() {
         let mut table = Table::new([
             ("topic", Align::Left),
@@ -97,7 +111,7 @@ fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Repor
         )?;
     }
     for it in &lost {
-        match it.lag.filter(|_| it.state.is_healthy()) {
+        match it.lag.filter(|&lag| lag > 0 && it.state.is_healthy()) {
             Some(lag) => writeln!(text, "{} lacks {}", it.topic, counted(lag, "offset"))?,
             None => writeln!(text, "{}", escape_control(&it.describe()))?,
         }

@@ -73,7 +73,7 @@ pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
         let (mut jobs, retry_at) = choose(&partitions, &mut first, copier.now(), confirms);
         if jobs.is_empty() {
             let deadline = retry_at.map_or(confirm_at, |it| it.min(confirm_at));
-            copier.await_change(Some(deadline)).await;
+            copier.await_change(copier.version(), Some(deadline)).await;
             continue;
         }
         // The fetchers can read the next chunks while these are appended.
@@ -267,17 +267,20 @@ fn accept(copier: &Copier, partition: &mut Partition, work: &Work, bounds: Bound
 }
 
 fn refuse(copier: &Copier, partition: &mut Partition, error: &BrokerError) {
-    let clusters = &copier.clusters;
-    if error.known() == Some(ErrorCode::OffsetOutOfRange) {
-        // Another copier was faster, or an append that seemed to fail was not lost.
-        copier.restart_after(clusters.options.backoff, partition);
-        // The comparison has passed, and a copier that always loses must still copy groups.
-        return partition.confirm();
+    let options = &copier.clusters.options;
+    match error.known() {
+        // Another copier was faster, or an append that seemed to fail was not lost. The comparison
+        // has passed, and a copier that always loses must still copy groups.
+        Some(ErrorCode::OffsetOutOfRange) => {
+            copier.restart_after(options.backoff, partition);
+            partition.confirm();
+        }
+        // The next round reports the promotion.
+        Some(ErrorCode::PolicyViolation) => copier.restart_after(options.interval, partition),
+        // A new mirror needs a moment to reach its leaders.
+        _ if partition.copy_bounds.is_none() && error.is_retriable() => {
+            copier.retry(Side::Target, partition);
+        }
+        _ => copier.refuse((Side::Target, "append to"), error, partition),
     }
-    // A new mirror needs a moment to reach its leaders.
-    if partition.copy_bounds.is_some() || !error.is_retriable() {
-        let action = format!("append to {}", partition.target.key.0);
-        clusters.target.report(&action, error);
-    }
-    copier.retry_after(Side::Target, error, partition);
 }

@@ -90,7 +90,8 @@ fn offsets_of(batch: &Batch<'_>) -> Range<i64> {
     first..first.saturating_add(i64::from(delta.max(0)) + 1)
 }
 
-/// Returns whether a batch only stands for offsets whose records are gone. Its bounds are arbitrary.
+/// Returns whether a batch only stands for offsets whose records are gone. Its bounds are
+/// arbitrary.
 fn is_filler(batch: &Batch<'_>) -> bool {
     batch.header().record_count() == 0 && batch.header().producer_id().is_none()
 }

@@ -124,7 +124,8 @@ impl Manager {
         changed
     }
 
-    /// Brings the list of topics up to date, and returns the ordinary topics that need a comparison.
+    /// Brings the list of topics up to date, and returns the ordinary topics that need a
+    /// comparison.
     fn update<'a>(&mut self, pairs: &'a [Pair]) -> Vec<&'a Pair> {
         let (copier, now) = (&self.copier, self.copier.now());
         let compares_all = now >= self.compare_at;

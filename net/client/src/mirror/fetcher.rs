@@ -16,6 +16,7 @@ use super::machine::{Lane, Side};
 use super::partitions::{Chunk, Copier, Cursor, FETCHING_SIZE_MAX, Partition, Shared};
 use super::reads::{self, Bounds, FetchLimits};
 use super::remote::Place;
+use super::report::Problem;
 use crate::error::BrokerError;
 use crate::mutants::{Mutant, is_on};
 
@@ -76,11 +77,11 @@ impl Fetcher {
                 .sleep(copier.throttled_until.get().since(now))
                 .await;
         }
-        let is_sweep = now >= self.sweep_at;
+        let (is_sweep, seen) = (now >= self.sweep_at, copier.version());
         let (wants, may_wait) = self.choose(partitions, is_sweep);
         if wants.is_empty() {
             return copier
-                .await_change((!is_sweep).then_some(self.sweep_at))
+                .await_change(seen, (!is_sweep).then_some(self.sweep_at))
                 .await;
         }
         let asked: Vec<_> = wants.iter().map(|it| (&it.place, it.offset)).collect();
@@ -97,7 +98,7 @@ impl Fetcher {
         }
         if size == 0 && !may_wait {
             let deadline = copier.now().after(IDLE_PAUSE);
-            copier.await_change(Some(deadline)).await;
+            copier.await_change(seen, Some(deadline)).await;
         }
     }
 
@@ -184,7 +185,8 @@ impl Fetcher {
                     self.accept(partition, cursor, (want.offset, response), size);
                 }
                 Some(error) if error.known() != Some(ErrorCode::OffsetOutOfRange) => {
-                    self.refuse(partition, &error);
+                    self.copier
+                        .refuse((Side::Source, "serve"), &error, partition);
                 }
                 _ => outside.push(want),
             }
@@ -205,13 +207,6 @@ impl Fetcher {
         throttled.update(|it| it.max(Monotonic::from_start(earliest)).after(cost));
     }
 
-    fn refuse(&self, partition: &mut Partition, error: &BrokerError) {
-        let clusters = &self.copier.clusters;
-        let action = format!("serve {}", partition.source.key.0);
-        clusters.source.report(&action, error);
-        self.copier.retry_after(Side::Source, error, partition);
-    }
-
     fn accept(
         &self,
         partition: &mut Partition,
@@ -226,6 +221,12 @@ impl Fetcher {
         };
         partition.source_bounds = Some(bounds);
         let cut = match batches::cut(&response.records.unwrap_or_default(), cursor.end) {
+            // No checksum covers a base offset, and the copy could not take back a wrong one.
+            Ok(cut) if cut.offsets.end > bounds.end => {
+                let (last, end) = (cut.offsets.end - 1, bounds.end);
+                let text = format!("the source sent offset {last}, although it ends at {end}");
+                return self.copier.stop(partition, Problem(text).into());
+            }
             Ok(cut) => cut,
             Err(stop) => return self.copier.stop(partition, stop),
         };

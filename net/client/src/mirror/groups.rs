@@ -11,10 +11,10 @@ use types::{ErrorCode, NodeId};
 
 use super::machine::join_all;
 use super::offsets::{self, Committed, Groups, Offsets};
-use super::partitions::Copier;
+use super::partitions::{Copier, Entry};
 use super::reads;
 use super::remote::{Key, Name, Place};
-use super::report::Problem;
+use super::report::{Problem, State};
 use crate::mutants::{Mutant, is_on};
 
 /// The number of intervals for which a partition delays a round before it is reported.
@@ -55,6 +55,9 @@ async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
     let clusters = &copier.clusters;
     let before = clusters.source.view();
     let theirs = offsets::of_source(clusters, false).await;
+    if let Some(limit) = &theirs.limit {
+        clusters.io.warn(limit);
+    }
     if theirs.problem.is_none() {
         seen.retain(|group, _| theirs.offsets.contains_key(group));
     }
@@ -69,6 +72,7 @@ async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
     if !is_on(Mutant::OffsetsBeforeRecords) {
         await_records(copier, &ends).await?;
     }
+    warn_of_stopped_topic(copier);
     let mut reached = Reached::new();
     for (place, end) in ends {
         // The offsets may be of an earlier topic with this name.
@@ -79,6 +83,19 @@ async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
     }
     commit_all(copier, &theirs, &reached, seen).await?;
     theirs.problem.map_or(Ok(()), Err)
+}
+
+/// One stopped topic does not hold back every group, although one of them may write to it.
+fn warn_of_stopped_topic(copier: &Copier) {
+    let topics = copier.topics.borrow();
+    let mut entries = topics.iter().flatten();
+    let is_left_out = |it: &Entry| it.excluded.is_some() && it.status.state != State::Promoted;
+    if let Some((topic, _)) = entries.find(|(_, it)| it.is_stopped() || is_left_out(it)) {
+        copier.clusters.io.warn(format!(
+            "group offsets do not wait for {topic}, which is not copied; after a failover, an \
+             application that writes to it would not write the missing records again"
+        ));
+    }
 }
 
 /// Returns whether a source partition is copied, or soon will be.
@@ -96,7 +113,7 @@ fn mirror_of(copier: &Copier, place: &Place) -> Option<(Place, i64)> {
         .partitions
         .get(usize::try_from(place.key.1).ok()?)?
         .borrow();
-    let is_copied = partition.source.id == place.id && is_expected(copier, place);
+    let is_copied = partition.source.id == place.id && !entry.is_stopped();
     let bounds = partition
         .copy_bounds
         .filter(|_| is_copied && partition.is_compared)?;

@@ -110,8 +110,8 @@ impl<T> Machine<T> {
         }
     }
 
-    /// Does everything that is possible at `now`, and returns the result once. Call it at the start,
-    /// after [`Self::complete`] and at [`Self::wake_at`].
+    /// Does everything that is possible at `now`, and returns the result once. Call it at the
+    /// start, after [`Self::complete`] and at [`Self::wake_at`].
     pub fn poll(&mut self, now: Monotonic) -> Option<T> {
         let context = &mut Context::from_waker(Waker::noop());
         self.io.0.borrow_mut().now = now;

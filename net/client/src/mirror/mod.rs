@@ -1,9 +1,9 @@
 //! Copies topics and group offsets from one cluster to another with every offset unchanged.
 //!
 //! [`copy`], [`status`], [`promote`] and [`force`] each return a [`Machine`], which does no I/O. It
-//! emits requests and takes responses and the time. [`crate::blocking::Driver`] runs one on sockets,
-//! and the simulator on its network. Nothing is stored: every decision follows from what the two
-//! clusters report, so a machine can be dropped at any moment, and several can run at once.
+//! emits requests and takes responses and the time. [`crate::blocking::Driver`] runs one on
+//! sockets, and the simulator on its network. Nothing is stored: every decision follows from what
+//! the two clusters report, so a machine can be dropped at any moment, and several can run at once.
 //!
 //! ```text
 //!  source node ──► fetcher ──► one chunk per partition ──► appender ──► target node

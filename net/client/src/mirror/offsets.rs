@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{ErrorCode, NodeId};
 use wire::messages::find_coordinator::{self, KEY_GROUP};
+use wire::messages::metadata::{self, AUTHORIZED_OPERATIONS_OMITTED};
 use wire::messages::{list_groups, offset_commit, offset_fetch};
 
 use super::machine::{Lane, join_all};
@@ -17,6 +18,12 @@ pub(super) const GROUPS_MAX: usize = 100;
 
 /// The last version of OffsetFetch that names a single group.
 const SINGLE_GROUP_VERSION_MAX: i16 = 7;
+
+/// The last version of Metadata that returns the user's operations on the cluster.
+const CLUSTER_OPERATIONS_VERSION_MAX: i16 = 10;
+
+/// The bit of Describe among authorized operations.
+const DESCRIBE_BIT: i32 = 1 << 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Committed {
@@ -36,6 +43,8 @@ pub(super) struct Groups {
     pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
     /// The first reason that a group is missing.
     pub(super) problem: Option<Problem>,
+    /// Set if all groups are chosen, but the source lists only some of them to this user.
+    pub(super) limit: Option<Problem>,
 }
 
 impl Groups {
@@ -111,6 +120,17 @@ pub(super) async fn of_source(clusters: &Clusters, require_stable: bool) -> Grou
             "some groups have no coordinator on the source".into(),
         ));
     }
+    if clusters.options.groups.is_all() {
+        match may_list_all(source).await {
+            Ok(true) => {}
+            Ok(false) => {
+                let text = "the source may hide groups, because the user lacks Describe on the \
+                            cluster; grant it, or name the groups with --groups";
+                groups.limit = Some(Problem(text.into()));
+            }
+            Err(problem) => groups.fail(problem),
+        }
+    }
     let nodes = view.brokers.keys();
     let lists = nodes.map(|&node| source.call(node, list_groups::Request::default()));
     for (&node, listed) in view.brokers.keys().zip(join_all(lists).await) {
@@ -134,6 +154,24 @@ pub(super) async fn of_source(clusters: &Clusters, require_stable: bool) -> Grou
     groups.read(source, require_stable).await;
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups
+}
+
+/// Returns whether the user has Describe on the cluster. Without it, ListGroups silently leaves out
+/// the groups that the user may not describe.
+async fn may_list_all(source: &Remote) -> Result<bool, Problem> {
+    let Some(node) = source.working_node() else {
+        return Err(Problem("the source lists no brokers".into()));
+    };
+    let request = metadata::Request {
+        include_cluster_authorized_operations: true,
+        ..crate::metadata::request(Some(&[]), false)
+    };
+    let response = source.call_on(node, Lane::Admin, (request, CLUSTER_OPERATIONS_VERSION_MAX));
+    match response.await.map(|it| it.cluster_authorized_operations) {
+        Ok(AUTHORIZED_OPERATIONS_OMITTED) | Err(Error::Unencodable(_)) => Ok(true),
+        Ok(operations) => Ok(operations & DESCRIBE_BIT != 0),
+        Err(error) => Err(source.failure(node, &error)),
+    }
 }
 
 /// Reads the named groups on the target. One that does not exist has no offsets.

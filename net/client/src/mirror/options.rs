@@ -41,19 +41,25 @@ impl Options {
 
 /// Chooses topics or groups by name.
 #[derive(Clone)]
-pub struct Filter(Arc<dyn Fn(&str) -> bool + Send + Sync>);
+pub struct Filter(Option<Arc<Matches>>);
+
+type Matches = dyn Fn(&str) -> bool + Send + Sync;
 
 impl Filter {
     pub fn new(matches: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(matches))
+        Self(Some(Arc::new(matches)))
     }
 
     pub fn all() -> Self {
-        Self::new(|_| true)
+        Self(None)
+    }
+
+    pub(super) fn is_all(&self) -> bool {
+        self.0.is_none()
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        (self.0)(name)
+        self.0.as_ref().is_none_or(|matches| matches(name))
     }
 }
 

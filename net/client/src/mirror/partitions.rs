@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::{Monotonic, NodeId, TopicId};
+use types::{ErrorCode, Monotonic, NodeId, TopicId};
 
 use super::machine::Side;
 use super::reads::Bounds;
@@ -24,6 +24,10 @@ const WAITING_SIZE_MAX: usize = 32 << 20;
 
 /// The limit that also holds when fetches in flight take several nodes beyond their shares.
 const BUFFERED_SIZE_MAX: usize = 2 * WAITING_SIZE_MAX + FETCHING_SIZE_MAX;
+
+/// The number of checks that must find a topic stopped before group offsets go on without it. One
+/// deposed leader can make it look diverged.
+const LASTING_STOP_CHECKS: u32 = 3;
 
 pub(super) type Shared = Rc<RefCell<Partition>>;
 
@@ -86,7 +90,8 @@ pub(super) struct Partition {
     pub(super) served: u64,
     /// Whether this attempt has found that the source continues the copy.
     pub(super) is_compared: bool,
-    stop: Option<Stop>,
+    /// The reason that the partition is stopped, and the number of checks in a row that found one.
+    stop: Option<(Stop, u32)>,
     /// The number of the topic's partitions that are stopped.
     stopped: Rc<Cell<usize>>,
 }
@@ -109,7 +114,8 @@ impl Partition {
         let (old, new) = (self.stop.is_some(), stop.is_some());
         self.stopped
             .update(|count| count + usize::from(new) - usize::from(old));
-        self.stop = stop;
+        let checks = self.stop.as_ref().map_or(0, |it| it.1);
+        self.stop = stop.map(|it| (it, checks.saturating_add(1)));
     }
 
     /// Returns whether another partition has stopped the topic. The one that did keeps checking.
@@ -150,9 +156,17 @@ impl Entry {
 
     /// Returns whether a source topic is copied or soon will be, so that group offsets wait for it.
     pub(super) fn expects(&self, id: TopicId) -> bool {
-        let first = self.partitions.first().map(|it| it.borrow());
-        let is_stopped = first.is_some_and(|it| it.source.id == id && it.stopped.get() > 0);
-        self.excluded != Some(id) && !is_stopped
+        let is_lasting = |shared: &Shared| {
+            let partition = shared.borrow();
+            let checks = partition.stop.as_ref().map_or(0, |it| it.1);
+            partition.source.id == id && checks >= LASTING_STOP_CHECKS
+        };
+        self.excluded != Some(id) && !(self.is_stopped() && self.partitions.iter().any(is_lasting))
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        let first = self.partitions.first();
+        first.is_some_and(|it| it.borrow().stopped.get() > 0)
     }
 
     pub(super) fn current_status(&self) -> TopicStatus {
@@ -165,7 +179,7 @@ impl Entry {
             let bounds = partition.source_bounds.zip(partition.copy_bounds);
             let lag = bounds.map(|(source, copy)| source.beyond(copy.end));
             status.lag = status.lag.zip(lag).map(|(sum, it)| sum.saturating_add(it));
-            if let Some(stop) = &partition.stop {
+            if let Some((stop, _)) = &partition.stop {
                 status.stop(stop.clone());
             }
         }
@@ -236,9 +250,13 @@ impl Copier {
         self.clusters.io.wake();
     }
 
-    pub(super) async fn await_change(&self, deadline: Option<Monotonic>) {
-        let seen = self.version.get();
-        let has_changed = || self.version.get() != seen;
+    pub(super) fn version(&self) -> u64 {
+        self.version.get()
+    }
+
+    /// Waits for a change after the version `seen`, but not beyond the deadline.
+    pub(super) async fn await_change(&self, seen: u64, deadline: Option<Monotonic>) {
+        let has_changed = move || self.version.get() != seen;
         self.clusters.io.wait(deadline, has_changed).await;
     }
 
@@ -252,12 +270,24 @@ impl Copier {
         self.restart_after(self.clusters.options.backoff, partition);
     }
 
-    /// Restarts a partition after a refusal, soon if the cause may pass by itself.
-    pub(super) fn retry_after(&self, side: Side, error: &BrokerError, partition: &mut Partition) {
-        if error.is_retriable() {
+    /// Handles a broker's refusal to `action` the partition, which stops it unless a retry may
+    /// help.
+    pub(super) fn refuse(
+        &self,
+        (side, action): (Side, &str),
+        error: &BrokerError,
+        partition: &mut Partition,
+    ) {
+        let remote = self.clusters.side(side);
+        let problem = remote.refusal(&format!("{action} {}", partition.source.key.0), error);
+        if error.is_retriable() && error.known() != Some(ErrorCode::CorruptMessage) {
+            // Such an error usually hits many topics, of which only one is named.
+            remote
+                .io
+                .warn_of(format!("{side} {}", error.code), problem.0);
             self.retry(side, partition);
         } else {
-            self.restart_after(self.clusters.options.interval, partition);
+            self.stop(partition, problem.into());
         }
     }
 
@@ -283,7 +313,9 @@ impl Copier {
         let stop = stop.in_partition(*index);
         let (state, reason) = (stop.state.name(), &stop.reason);
         let warning = format!("{topic} has the state {state}: {reason}");
-        self.clusters.io.warn(warning);
+        self.clusters
+            .io
+            .warn_of(format!("{topic} {state}"), warning);
         partition.set_stop(Some(stop));
         self.restart_after(self.clusters.options.interval, partition);
     }

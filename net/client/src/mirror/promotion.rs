@@ -1,5 +1,6 @@
 //! Makes mirrors writable, after a complete copy or by force.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::mirror::SOURCE_KEY;
@@ -8,7 +9,7 @@ use wire::messages::describe_producers::Producer;
 use wire::messages::write_txn_markers;
 
 use super::configs::{self, Described, Refused};
-use super::machine::Machine;
+use super::machine::{Machine, join_all};
 use super::options::{Options, Patience};
 use super::readiness::Snapshot;
 use super::remote::{Clusters, Name, Place, Remote};
@@ -47,8 +48,9 @@ pub fn promote(options: Options, patience: Patience) -> Machine<Result<Promotion
             ends: ends
                 .map(|(key, it)| ((key.0.to_string(), key.1), it.end))
                 .collect(),
+            groups: snapshot.group_count(),
             groups_ahead,
-            aborted: Vec::new(),
+            ..Promotion::default()
         })
     })
 }
@@ -116,7 +118,12 @@ impl Watch<'_> {
         // Reading the last batches is expensive, so it happens at the start and at the end.
         if is_due || !self.has_inspected {
             inspect(clusters, &pairs).await?;
-            self.has_inspected = true;
+            if !std::mem::replace(&mut self.has_inspected, true) {
+                for pair in pairs.iter().filter(|it| it.relation == Relation::Ordinary) {
+                    let note = format!("{} is not a mirror, and is left as it is", pair.name);
+                    clusters.io.note(note);
+                }
+            }
         }
         let chosen = pairs.iter().filter(|it| it.relation != Relation::Ordinary);
         let chosen: Vec<&Pair> = chosen.collect();
@@ -165,7 +172,7 @@ async fn inspect(clusters: &Clusters, pairs: &[Pair]) -> Result<(), Obstacle> {
     result
 }
 
-/// Promotes the mirrors in one request, and waits until every leader accepts writes to them.
+/// Promotes the mirrors in one request, and waits until every broker accepts writes to them.
 async fn release(
     clusters: &Clusters,
     names: &[Name],
@@ -199,9 +206,19 @@ async fn release(
     trial.flatten().map_err(PromotionError::Refused)?;
     let sent = clusters.retry(limit, async || send(false).await).await;
     sent.flatten().map_err(PromotionError::Unfinished)?;
-    let applied = clusters.retry(limit, async || {
+    let applied = clusters.retry(limit.min(target.timeout), async || {
         let places = places_of(target, names).await?;
-        reads::check_promoted(target, &places).await
+        reads::check_promoted(target, &places).await?;
+        // Transaction coordinators refuse mirrors too, and need not lead any of their partitions.
+        let (view, last) = (target.view(), &names[names.len() - 1..]);
+        let nodes = view.brokers.keys();
+        let calls = nodes.map(|&node| target.call(node, configs::request(last.iter())));
+        for response in join_all(calls).await {
+            if let Some(name) = mirrors(target, Described::of(response?), last)?.pop() {
+                return Err(Problem(format!("{name} is still a mirror")));
+            }
+        }
+        Ok(())
     });
     if let Err(problem) = applied.await {
         target
@@ -218,14 +235,16 @@ fn mirrors(
 ) -> Result<Vec<Name>, Problem> {
     let mut mirrors = Vec::new();
     for name in names {
-        let refusal = |error| target.refusal(&format!("describe {name}"), &error);
-        if !described
-            .take(name)
-            .map_err(refusal)?
-            .get(SOURCE_KEY)
-            .is_empty()
-        {
-            mirrors.push(Name::clone(name));
+        match described.take(name) {
+            Ok(configs) if configs.get(SOURCE_KEY).is_empty() => {}
+            Ok(_) => mirrors.push(Name::clone(name)),
+            Err(error) => {
+                let problem = target.refusal(&format!("describe {name}"), &error);
+                if error.is_retriable() {
+                    return Err(problem);
+                }
+                target.io.warn(problem);
+            }
         }
     }
     Ok(mirrors)
@@ -251,22 +270,31 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
             return Err(PromotionError::Refused(Problem("no topic matches".into())));
         }
         release(&clusters, &names, wait).await?;
-        let mut promotion = Promotion {
-            topics: names.iter().map(ToString::to_string).collect(),
-            ..Promotion::default()
-        };
-        let ends = clusters.retry(wait, async || {
-            let places = places_of(target, &names).await?;
-            let ends = places.iter().zip(reads::ends(target, &places).await);
-            ends.map(|(it, end)| Ok(((it.key.0.to_string(), it.key.1), end?)))
-                .collect()
+        let (mut ends, mut aborted) = (BTreeMap::new(), Vec::new());
+        let finished = clusters.retry(wait, async || {
+            let (mut places, mut result) = (places_of(target, &names).await?, Ok(()));
+            places.retain(|it| !ends.contains_key(&it.key));
+            for (place, end) in places.iter().zip(reads::ends(target, &places).await) {
+                match end {
+                    Ok(end) => ends.extend([(place.key.clone(), end)]),
+                    Err(problem) => result = Err(problem),
+                }
+            }
+            // If no mirror is left, an earlier attempt may have failed after its promotion.
+            let chosen = if names.is_empty() { &all } else { &names };
+            result.and(abort_copied(target, chosen, &mut aborted).await)
         });
-        let ends = ends.await;
-        // An earlier attempt may have promoted the other topics and then failed.
-        let aborts = async || abort_copied(target, &all, &mut promotion.aborted).await;
-        let aborts = clusters.retry(wait, aborts).await;
-        promotion.ends = aborts.and(ends).map_err(PromotionError::Unfinished)?;
-        Ok(promotion)
+        let unfinished = finished.await.err();
+        let ends = ends.iter();
+        Ok(Promotion {
+            topics: names.iter().map(ToString::to_string).collect(),
+            ends: ends
+                .map(|(key, &end)| ((key.0.to_string(), key.1), end))
+                .collect(),
+            aborted,
+            unfinished,
+            ..Promotion::default()
+        })
     })
 }
 

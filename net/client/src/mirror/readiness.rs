@@ -8,8 +8,8 @@ use wire::messages::{consumer_group_describe, describe_groups, list_groups};
 
 use super::configs::Refused;
 use super::offsets::{self, GROUPS_MAX, Groups};
-use super::reads::Bounds;
-use super::remote::{Clusters, Key, Name, Remote};
+use super::reads::{self, Bounds};
+use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
 use super::topics::Pair;
@@ -36,11 +36,27 @@ impl Snapshot {
             }
         }
         let mut groups = offsets::of_source(clusters, true).await.complete()?;
+        groups.limit.take().map_or(Ok(()), Err)?;
         for offsets in groups.offsets.values_mut() {
             offsets.retain(|key, _| ids.contains_key(&key.0));
         }
         groups.offsets.retain(|_, offsets| !offsets.is_empty());
+        let places: Vec<_> = topics
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .cloned()
+            .collect();
+        let written = reads::log_ends(&clusters.source, &places).await;
         let bounds = known(survey::bounds_of(&clusters.source, topics.into_iter()).await)?;
+        // With `acks=1`, producers get acknowledgements while the high watermark stands still.
+        for (Place { key, .. }, written) in places.iter().zip(written) {
+            if written? > bounds[key].end {
+                let (topic, index) = key;
+                return Err(Problem(format!(
+                    "{topic} partition {index} has records that the source has not replicated yet"
+                )));
+            }
+        }
         Ok(Self {
             ids,
             bounds,
@@ -61,13 +77,19 @@ impl Snapshot {
                 return Err(Problem(text));
             }
         }
-        let mut groups = self.groups.offsets.iter();
-        match groups.find(|&(group, now)| before.groups.offsets.get(group) != Some(now)) {
-            Some((group, _)) => Err(Problem(format!(
-                "group {group} commits offsets on the source"
+        // A group that is missing counts too, because a listing can miss one whose coordinator
+        // moves.
+        let (now, then) = (&self.groups.offsets, &before.groups.offsets);
+        match (now.keys().chain(then.keys())).find(|&group| now.get(group) != then.get(group)) {
+            Some(group) => Err(Problem(format!(
+                "the offsets of group {group} change on the source"
             ))),
             None => Ok(()),
         }
+    }
+
+    pub(super) fn group_count(&self) -> usize {
+        self.groups.offsets.len()
     }
 
     /// Fails if a transaction is open or a group reads the topics.
@@ -100,7 +122,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Fails unless the mirrors have everything in this snapshot. Returns the groups that are ahead.
+    /// Fails unless the mirrors have everything in this snapshot. Returns the groups that are
+    /// ahead.
     pub(super) async fn check_copied(
         &self,
         target: &Remote,

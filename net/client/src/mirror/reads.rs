@@ -24,6 +24,12 @@ const SAMPLE_SIZE_MAX: usize = 2 << 20;
 /// The bytes that a [`Sampler`] first asks for in each partition. Most batches are smaller.
 const SAMPLE_SIZE_FIRST: usize = 20 << 10;
 
+/// The most fetches in a row that a [`Sampler`] repeats because the broker throttled them.
+const THROTTLED_FETCHES_MAX: u32 = 10;
+
+/// Makes Kafka's ListOffsets include records that are not committed yet.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub(super) start: i64,
@@ -46,9 +52,9 @@ type Answers<T> = BTreeMap<String, BTreeMap<i32, Result<T, BrokerError>>>;
 pub(super) async fn bounds(remote: &Remote, places: &[Place]) -> Vec<Result<Bounds, Problem>> {
     ask_leaders(remote, places, async |node, places| {
         // In this order, a write in between does not look like an open transaction.
-        let mut ends = list(remote, node, places, list_offsets::LATEST, 0).await?;
-        let mut stables = list(remote, node, places, list_offsets::LATEST, 1).await?;
-        let mut starts = list(remote, node, places, list_offsets::EARLIEST, 0).await?;
+        let mut ends = list(remote, node, places, Query::End).await?;
+        let mut stables = list(remote, node, places, Query::Stable).await?;
+        let mut starts = list(remote, node, places, Query::Start).await?;
         let mut answers = Answers::new();
         for place in places {
             let found = take(&mut ends, place).and_then(|end| {
@@ -67,18 +73,39 @@ pub(super) async fn bounds(remote: &Remote, places: &[Place]) -> Vec<Result<Boun
 /// Returns the high watermarks.
 pub(super) async fn ends(remote: &Remote, places: &[Place]) -> Vec<Result<i64, Problem>> {
     ask_leaders(remote, places, async |node, places| {
-        list(remote, node, places, list_offsets::LATEST, 0).await
+        list(remote, node, places, Query::End).await
     })
     .await
+}
+
+/// Returns the ends of the leaders' logs, which are above the high watermarks while followers lag.
+pub(super) async fn log_ends(remote: &Remote, places: &[Place]) -> Vec<Result<i64, Problem>> {
+    ask_leaders(remote, places, async |node, places| {
+        list(remote, node, places, Query::LogEnd).await
+    })
+    .await
+}
+
+#[derive(Clone, Copy)]
+enum Query {
+    Start,
+    Stable,
+    End,
+    LogEnd,
 }
 
 async fn list(
     remote: &Remote,
     node: NodeId,
     places: &[&Place],
-    timestamp: i64,
-    isolation_level: i8,
+    query: Query,
 ) -> Result<Answers<i64>, Problem> {
+    let (timestamp, isolation_level, replica_id) = match query {
+        Query::Start => (list_offsets::EARLIEST, 0, -1),
+        Query::Stable => (list_offsets::LATEST, 1, -1),
+        Query::End => (list_offsets::LATEST, 0, -1),
+        Query::LogEnd => (list_offsets::LATEST, 0, DEBUGGING_REPLICA_ID),
+    };
     let partitions = places.iter().map(|&place| {
         let partition = list_offsets::Partition {
             partition_index: place.key.1,
@@ -88,7 +115,7 @@ async fn list(
         (place, partition)
     });
     let request = list_offsets::Request {
-        replica_id: -1,
+        replica_id,
         isolation_level,
         topics: by_topic(partitions, |place, partitions| list_offsets::Topic {
             name: place.key.0.to_string(),
@@ -287,6 +314,7 @@ pub(super) struct Sampler<'a> {
     wants: &'a [(&'a Place, i64)],
     /// The positions in `wants` that are left, and whether a fetch was too small for each.
     pending: Vec<(usize, bool)>,
+    throttled: u32,
 }
 
 impl<'a> Sampler<'a> {
@@ -295,6 +323,7 @@ impl<'a> Sampler<'a> {
             remote,
             wants,
             pending: (0..wants.len()).map(|it| (it, false)).collect(),
+            throttled: 0,
         }
     }
 
@@ -327,6 +356,13 @@ impl<'a> Sampler<'a> {
                 return Some(failed.map(|it| (it, Err(problem.clone()))).collect());
             }
         };
+        // The broker delays the next fetch by itself.
+        if responses.iter().all(Option::is_none) && self.throttled < THROTTLED_FETCHES_MAX {
+            self.throttled += 1;
+            self.pending.extend(chosen.iter().map(|&it| (it, is_large)));
+            return Some(Vec::new());
+        }
+        self.throttled = 0;
         let mut found = Vec::new();
         for (position, response) in chosen.into_iter().zip(responses) {
             let (place, offset) = wants[position];

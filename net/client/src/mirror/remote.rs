@@ -239,6 +239,13 @@ impl Remote {
         working
     }
 
+    /// Returns the node that [`Self::call_any`] would try first.
+    pub(super) fn working_node(&self) -> Option<NodeId> {
+        let view = self.view();
+        let node_at = |address| view.brokers.iter().find(|it| it.1 == address);
+        self.addresses().iter().find_map(node_at).map(|it| *it.0)
+    }
+
     /// Sends an admin request to one node.
     pub(super) async fn call<C: Call + Send + 'static>(
         &self,
@@ -283,17 +290,6 @@ impl Remote {
 
     pub(super) fn failure(&self, node: NodeId, error: &Error) -> Problem {
         Problem::of(format!("node {node} of {}", self.side), error)
-    }
-
-    /// Warns of a refusal. One that may pass often hits many topics, of which only one is named.
-    pub(super) fn report(&self, action: &str, error: &BrokerError) {
-        let Problem(text) = self.refusal(action, error);
-        if error.is_retriable() {
-            self.io
-                .warn_of(format!("{} {}", self.side, error.code), text);
-        } else {
-            self.io.warn(text);
-        }
     }
 
     pub(super) fn refusal(&self, action: &str, error: &BrokerError) -> Problem {

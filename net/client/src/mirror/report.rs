@@ -90,7 +90,7 @@ impl From<Problem> for Stop {
 pub struct TopicStatus {
     pub topic: String,
     pub state: State,
-    /// Set unless the state is healthy.
+    /// Why the state is not healthy, or what a healthy mirror still lacks.
     pub reason: Option<String>,
     pub partitions: usize,
     /// The number of the source's offsets that are not copied yet, if it is known.
@@ -152,9 +152,14 @@ pub struct Promotion {
     pub topics: Vec<String>,
     /// The offset at which the copy of each partition ended.
     pub ends: Vec<(PartitionKey, i64)>,
+    /// The number of groups whose offsets were checked.
+    pub groups: usize,
     /// The groups that have a higher offset on the target than on the source.
     pub groups_ahead: Vec<String>,
     pub aborted: Vec<Aborted>,
+    /// Why a forced promotion could not reach some partitions. They are promoted too, and their
+    /// leaders abort the open transactions by themselves within minutes.
+    pub unfinished: Option<Problem>,
 }
 
 /// A copied transaction that was still open in a partition.

@@ -41,6 +41,9 @@ pub fn status(options: Options) -> Machine<Result<Vec<TopicStatus>, Problem>> {
 async fn attempt(clusters: &Clusters) -> Result<(Vec<TopicStatus>, Option<Problem>), Problem> {
     let pairs = topics::discover(clusters).await?;
     let theirs = offsets::of_source(clusters, false).await;
+    if let Some(limit) = &theirs.limit {
+        clusters.io.warn(limit);
+    }
     let ours = offsets::of_target(&clusters.target, theirs.offsets.keys()).await;
     let (mut topics, ends) = inspect(clusters, &pairs.iter().collect::<Vec<_>>()).await;
     let mut groups = compare_groups(&theirs, &ours, &ends);
@@ -236,7 +239,8 @@ async fn run_checks<'a>(
     stops
 }
 
-/// Checks that the source's bytes can continue the copy, and returns the batch that both should have.
+/// Checks that the source's bytes can continue the copy, and returns the batch that both should
+/// have.
 async fn check_continuation(
     clusters: &Clusters,
     check: &Check<'_>,

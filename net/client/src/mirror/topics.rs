@@ -55,8 +55,11 @@ impl Pair {
 
     /// Returns the status as far as it is known without reading records.
     pub(super) fn status(&self) -> TopicStatus {
+        let keys = self.changes.iter().map(|(key, _)| key.clone());
+        let differing = keys.reduce(|all, key| format!("{all}, {key}"));
+        let differing = differing.map(|keys| format!("these configs differ: {keys}"));
         let (state, reason) = match &self.relation {
-            Relation::Mirror => (State::Mirroring, None),
+            Relation::Mirror => (State::Mirroring, differing.as_deref()),
             Relation::Ordinary => (State::Promoted, None),
             Relation::Missing => (State::Missing, Some("no copier has created the mirror yet")),
             Relation::Gone(reason) => (State::SourceGone, Some(&**reason)),
