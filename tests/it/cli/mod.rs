@@ -8,6 +8,7 @@ mod exit;
 mod fixture;
 mod groups;
 mod habits;
+mod mirror_checks;
 mod quotas;
 mod reading;
 mod records;

@@ -11,6 +11,7 @@ use controller::acl::{Acl, Acls, Permission, REQUEST_ACLS_MAX, ResourceType};
 use sasl::Mechanism;
 use serde_json::{Value, json};
 use types::CollectMap;
+use types::mirror::{SOURCE_KEY, Source};
 
 use super::args::Clusters;
 use super::pair::Pair;
@@ -29,6 +30,9 @@ pub(super) struct Access {
     /// Also remove the ACLs and quotas that the source does not have
     #[arg(long)]
     prune: bool,
+    /// Make the changes even if one of the source's Deny rules would have no effect
+    #[arg(long, requires = "execute")]
+    force: bool,
 }
 
 /// The access rules of one cluster.
@@ -72,7 +76,16 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
             escape_control(&acl.to_string())
         ));
     }
+    if target.acls.is_some() && pair.on(Side::Target, acl::settings)?.1 {
+        print_stderr(
+            "warning: allow.everyone.if.no.acl.found is true on the target, so everyone may use a resource without ACLs",
+        );
+    }
     if command.execute {
+        if plan.loses_a_deny() && !command.force {
+            return Err("nothing was changed, because the target would allow what the source denies; see --force".into());
+        }
+        check_direction(&mut pair, command.prune)?;
         pair.on(Side::Target, |target| plan.execute(target, command.prune))?;
     }
     let report = Report {
@@ -80,6 +93,39 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
         json: plan.to_json(command),
     };
     Ok(report.print(clusters.common.output)?)
+}
+
+/// Fails if the two addresses seem to be swapped, which would change the cluster that is in use.
+fn check_direction(pair: &mut Pair, prune: bool) -> Result<(), Failure> {
+    let version = pair.on(Side::Target, |target| {
+        let node = target.metadata().brokers.keys().next().copied();
+        let node = node.ok_or("the cluster has no running broker")?;
+        Ok(Admin::new(target).broker_config(node, "riverrun.version")?)
+    })?;
+    if version.is_none() {
+        return Err("the target is not a riverrun cluster; are -b and --source swapped?".into());
+    }
+    // Two clusters may be each other's standby, in which case only removals do harm.
+    if !prune {
+        return Ok(());
+    }
+    let origins = pair.on(Side::Source, |source| {
+        source.refresh(None, false)?;
+        let topics: Vec<String> = source.metadata().topics.keys().cloned().collect();
+        let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
+        Ok(Admin::new(source).topics_config(&topics, SOURCE_KEY)?)
+    })?;
+    for (topic, origin) in origins {
+        let origin = origin
+            .ok()
+            .flatten()
+            .and_then(|it| it.parse::<Source>().ok());
+        if origin.is_some_and(|it| Some(it.cluster_id) == pair.target.metadata().cluster_id) {
+            let reason = format!("{topic} on the source is a mirror of the target");
+            return Err(format!("{reason}; are -b and --source swapped?").into());
+        }
+    }
+    Ok(())
 }
 
 fn read(cluster: &mut Cluster) -> Result<Rules, Failure> {
@@ -107,7 +153,7 @@ fn can_match(acl: &Acl) -> bool {
 }
 
 impl Plan {
-    /// Fails if the target would serve everyone although the source has ACLs.
+    /// Fails if the target would serve everyone although the source does not.
     fn new(source: &Rules, target: &Rules) -> Result<Self, Failure> {
         let mut plan = Self {
             missing_quotas: quotas_only_in(source, target),
@@ -120,13 +166,14 @@ impl Plan {
                 plan.missing_acls = acls_only_in(source, target, Permission::Deny);
                 plan.extra_acls = acls_only_in(target, source, Permission::Allow);
             }
-            (Some(source), None) if !source.is_empty() => {
+            (Some(source), None) => {
                 let count = counted(source.len(), "ACL");
-                return Err(
-                    format!("the source has {count}, but on the target {NoAuthorizer}").into(),
-                );
+                return Err(format!(
+                    "the source has an authorizer with {count}, but on the target {NoAuthorizer}"
+                )
+                .into());
             }
-            _ => {}
+            (None, _) => {}
         }
         for (user, credentials) in &source.users {
             let has = |hash| {
@@ -141,6 +188,11 @@ impl Plan {
             }
         }
         Ok(plan)
+    }
+
+    fn loses_a_deny(&self) -> bool {
+        let mut acls = self.missing_acls.iter();
+        acls.any(|it| it.permission == Permission::Deny && !can_match(it))
     }
 
     /// Changes the quotas first, because the new ACLs may take that right from this user.
@@ -164,7 +216,8 @@ impl Plan {
         Ok(())
     }
 
-    fn to_text(&self, &Access { execute, prune }: &Access) -> Result<String, Failure> {
+    fn to_text(&self, command: &Access) -> Result<String, Failure> {
+        let (execute, prune) = (command.execute, command.prune);
         let (add, remove) = match (execute, prune) {
             (false, false) => ("to add", "only on the target"),
             (false, true) => ("to add", "to remove"),
@@ -305,8 +358,10 @@ mod tests {
     fn a_cluster_without_an_authorizer_neither_loses_nor_removes_acls() {
         let (open, secured) = (Rules::default(), with_acls(&[("a", Permission::Deny)]));
         assert!(Plan::new(&open, &secured).unwrap().extra_acls.is_empty());
-        let error = Plan::new(&secured, &open).unwrap_err().to_string();
-        assert!(error.contains("authorizer.class.name"), "{error}");
+        for source in [secured, with_acls(&[])] {
+            let error = Plan::new(&source, &open).unwrap_err().to_string();
+            assert!(error.contains("authorizer.class.name"), "{error}");
+        }
     }
 
     #[test]
@@ -324,6 +379,7 @@ mod tests {
         let preview = Access {
             execute: false,
             prune: true,
+            force: false,
         };
         assert_eq!(
             Plan::new(&source, &target)

@@ -33,7 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Verify {
     #[command(flatten)]
     selection: Selection,
-    /// Stop waiting for a copy that is behind once it has not advanced for this long
+    /// Stop waiting for a copy that is behind, or for an open transaction, once nothing has advanced
+    /// for this long
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
     wait: Duration,
 }
@@ -118,14 +119,16 @@ fn chosen(pair: &mut Pair, selection: &Selection) -> Result<Vec<String>, Failure
 }
 
 fn verify(pair: &mut Pair, mut verdicts: Verdicts, wait: Duration) -> Result<Verdicts, Failure> {
-    let ends = pair.on(Side::Source, |source| {
-        list(source, &partitions(&verdicts), OffsetQuery::StableEnd)
+    let keys = partitions(&verdicts);
+    let ends = pair.on(Side::Source, |source| list(source, &keys, OffsetQuery::End))?;
+    let stable = pair.on(Side::Source, |source| {
+        await_stable(source, &ends, |_| true, wait, "open transactions in")
     })?;
     let reached = pair.on(Side::Target, |target| {
-        await_copy(target, &verdicts, &ends, wait)
+        let is_mirror = |topic: &str| verdicts[topic].is_mirror;
+        await_stable(target, &stable, is_mirror, wait, "the copy of")
     })?;
     // A mirror's bounds follow the source's, so they are read first and can only be lower.
-    let keys = partitions(&verdicts);
     let copies = pair.on(Side::Target, |target| bounds(target, &keys))?;
     let sources = pair.on(Side::Source, |source| bounds(source, &keys))?;
     let (mut jobs, mut faults) = (Vec::new(), Vec::new());
@@ -134,7 +137,8 @@ fn verify(pair: &mut Pair, mut verdicts: Verdicts, wait: Duration) -> Result<Ver
         let partition = Partition {
             source: sources[&key],
             copy: copies[&key],
-            source_stable: ends[&key],
+            wanted: ends[&key],
+            source_stable: stable[&key],
             copy_stable: reached[&key],
         };
         faults.extend((partition.fault(verdict.is_mirror)).map(|fault| (key.clone(), fault)));
@@ -266,34 +270,36 @@ fn bounds(
     Ok(starts.into_iter().zip(ends).map(range).collect_map())
 }
 
-/// Returns the last stable offsets of the copy, once its mirrors have reached `ends` or have all
-/// stood still for `wait`.
-fn await_copy(
-    target: &mut Cluster,
-    verdicts: &Verdicts,
+/// Returns the last stable offsets, capped at `ends`, once those of the awaited topics have reached
+/// `ends` or have all stood still for `wait`.
+fn await_stable(
+    cluster: &mut Cluster,
     ends: &Offsets,
+    is_awaited: impl Fn(&str) -> bool,
     wait: Duration,
+    subject: &str,
 ) -> Result<Offsets, Failure> {
     let mut behind: Vec<PartitionKey> = ends.keys().cloned().collect();
-    let (mut reached, started) = (Offsets::new(), target.now());
+    let (mut reached, started) = (Offsets::new(), cluster.now());
     let (mut advanced, mut is_announced) = (started, false);
     loop {
-        for (key, offset) in list(target, &behind, OffsetQuery::StableEnd)? {
+        for (key, offset) in list(cluster, &behind, OffsetQuery::StableEnd)? {
+            let offset = offset.min(ends[&key]);
             if reached.insert(key, offset) != Some(offset) {
-                advanced = target.now();
+                advanced = cluster.now();
             }
         }
-        behind.retain(|key| verdicts[&key.0].is_mirror && reached[key] < ends[key]);
-        if behind.is_empty() || target.now().since(advanced) >= wait {
+        behind.retain(|key| is_awaited(&key.0) && reached[key] < ends[key]);
+        if behind.is_empty() || cluster.now().since(advanced) >= wait {
             return Ok(reached);
         }
-        if !is_announced && target.now().since(started) >= 8 * POLL_INTERVAL {
+        if !is_announced && cluster.now().since(started) >= 8 * POLL_INTERVAL {
             let count = counted(behind.len(), "partition");
-            print_stderr(&format!("waiting for the copy of {count}"));
+            print_stderr(&format!("waiting for {subject} {count}"));
             is_announced = true;
         }
         // No request is in flight, so this only sleeps.
-        let _idle = target.receive(POLL_INTERVAL);
+        let _idle = cluster.receive(POLL_INTERVAL);
     }
 }
 
@@ -302,7 +308,9 @@ fn await_copy(
 struct Partition {
     source: OffsetRange,
     copy: OffsetRange,
-    /// The source's last stable offset when the command began.
+    /// The source's end when the command began.
+    wanted: Offset,
+    /// The last stable offsets, up to `wanted`.
     source_stable: Offset,
     copy_stable: Offset,
 }
@@ -319,7 +327,7 @@ impl Partition {
     /// Returns what is wrong outside the common range.
     fn fault(&self, is_mirror: bool) -> Option<String> {
         let (source, copy) = (self.source, self.copy);
-        let (wanted, reached) = (self.source_stable, self.copy_stable);
+        let (stable, reached) = (self.source_stable, self.copy_stable);
         Some(if is_mirror && copy.end > source.end {
             format!(
                 "the copy ends at offset {}, after the source's end at {}",
@@ -330,7 +338,14 @@ impl Partition {
                 "the copy starts at offset {}, after the source's start at {}",
                 copy.start, source.start
             )
-        } else if reached >= wanted {
+        } else if stable < self.wanted {
+            format!("a transaction is still open at offset {stable} on the source; raise --wait")
+        } else if source.start < stable && copy.start >= stable {
+            format!(
+                "the target starts at offset {}, so it has none of the source's records",
+                copy.start
+            )
+        } else if reached >= stable {
             return None;
         } else if copy.end < source.end {
             format!(
@@ -397,7 +412,7 @@ mod tests {
 
     use super::*;
 
-    /// Each side is given as its start, last stable offset and end.
+    /// Each side is given as its start, last stable offset and end. The comparison ends at 20.
     fn fault(source: [u32; 3], copy: [u32; 3], is_mirror: bool) -> Option<String> {
         let side = |offsets: [u32; 3]| {
             let [start, stable, end] = offsets.map(|it| Offset::ZERO.advance(it));
@@ -407,6 +422,7 @@ mod tests {
         let partition = Partition {
             source,
             copy,
+            wanted: Offset::ZERO.advance(20),
             source_stable,
             copy_stable,
         };
@@ -431,7 +447,19 @@ mod tests {
 
     #[test]
     fn a_promoted_topic_may_have_moved_on_but_must_not_be_shorter() {
-        assert_eq!(fault([10, 30, 30], [20, 50, 50], false), None);
-        assert!(fault([10, 30, 30], [10, 29, 29], false).is_some());
+        assert_eq!(fault([10, 20, 20], [15, 20, 50], false), None);
+        assert!(fault([10, 20, 20], [10, 19, 19], false).is_some());
+    }
+
+    #[test]
+    fn records_that_cannot_be_compared_are_not_called_equal() {
+        let open = fault([0, 5, 20], [0, 5, 20], true).unwrap();
+        assert!(open.contains("still open at offset 5"), "{open}");
+        let trimmed = fault([10, 20, 20], [20, 20, 50], false).unwrap();
+        assert!(
+            trimmed.contains("none of the source's records"),
+            "{trimmed}"
+        );
+        assert_eq!(fault([20, 20, 20], [20, 20, 50], false), None);
     }
 }
