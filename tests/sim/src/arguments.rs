@@ -100,6 +100,9 @@ struct Arguments {
     /// Simulate transactional clients on one or three nodes
     #[arg(long)]
     transactions: bool,
+    /// Simulate two clusters, and two copiers that mirror one in the other
+    #[arg(long)]
+    mirror: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -137,6 +140,7 @@ impl Arguments {
             (self.cluster, Kind::Cluster),
             (self.operations, Kind::Operations),
             (self.transactions, Kind::Transactions),
+            (self.mirror, Kind::Mirror),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

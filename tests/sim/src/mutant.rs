@@ -2,6 +2,7 @@
 //! sensitive enough.
 
 use broker::mutants::Mutant as Broker;
+use client::mutants::Mutant as Client;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
 use quorum::mutants::Mutant as Quorum;
@@ -22,6 +23,8 @@ pub(crate) enum Mutant {
     Quorum(Quorum),
     Broker(Broker),
     Transaction(Transaction),
+    /// A mutant of the mirror's copier or commands.
+    Client(Client),
 }
 
 /// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
@@ -358,12 +361,45 @@ const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
     ),
 ];
 
+/// The mutants that only mirror runs catch.
+const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
+    ("producer-id-kept", Mutant::Broker(Broker::ProducerIdKept)),
+    ("source-epoch-kept", Mutant::Broker(Broker::SourceEpochKept)),
+    ("end-not-checked", Mutant::Broker(Broker::EndNotChecked)),
+    (
+        "sweep-aborts-mirror",
+        Mutant::Broker(Broker::SweepAbortsMirror),
+    ),
+    (
+        "late-commit-accepted",
+        Mutant::Broker(Broker::LateCommitAccepted),
+    ),
+    (
+        "skipped-marker-left-open",
+        Mutant::Client(Client::SkippedMarkerLeftOpen),
+    ),
+    (
+        "resume-not-compared",
+        Mutant::Client(Client::ResumeNotCompared),
+    ),
+    ("source-id-ignored", Mutant::Client(Client::SourceIdIgnored)),
+    (
+        "offsets-before-records",
+        Mutant::Client(Client::OffsetsBeforeRecords),
+    ),
+    (
+        "promoted-while-behind",
+        Mutant::Client(Client::PromotedWhileBehind),
+    ),
+];
+
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
     NODE_MUTANTS
         .iter()
         .chain(CLUSTER_MUTANTS)
         .chain(OPERATIONS_MUTANTS)
         .chain(TRANSACTIONS_MUTANTS)
+        .chain(MIRROR_MUTANTS)
 }
 
 /// Returns a mutant's name on the command line.
@@ -385,6 +421,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (CLUSTER_MUTANTS, Kind::Cluster),
         (OPERATIONS_MUTANTS, Kind::Operations),
         (TRANSACTIONS_MUTANTS, Kind::Transactions),
+        (MIRROR_MUTANTS, Kind::Mirror),
     ];
     let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
@@ -409,6 +446,7 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
         Mutant::Controller(mutant) => controller::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Quorum(mutant) => quorum::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Client(mutant) => client::mutants::choose(is_enabled.then_some(mutant)),
     }
     true
 }
@@ -446,5 +484,7 @@ mod tests {
         assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
+        let client = all().filter(|(_, it)| matches!(it, Mutant::Client(_)));
+        assert_eq!(client.count(), Client::ALL.len());
     }
 }

@@ -26,15 +26,18 @@ pub(crate) enum Kind {
     Operations,
     /// One or three nodes with transactional clients.
     Transactions,
+    /// Two clusters, one of which mirrors the other.
+    Mirror,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
         Self::Operations,
         Self::Transactions,
+        Self::Mirror,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -49,6 +52,7 @@ impl fmt::Display for Kind {
             Self::Cluster => "cluster",
             Self::Operations => "operations",
             Self::Transactions => "transactions",
+            Self::Mirror => "mirror",
         })
     }
 }
@@ -86,6 +90,7 @@ impl SimRun {
             Kind::Cluster => node::run_cluster(self.seed, verbosity),
             Kind::Operations => node::run_operations(self.seed, verbosity),
             Kind::Transactions => node::run_transactions(self.seed, verbosity),
+            Kind::Mirror => node::run_mirror(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

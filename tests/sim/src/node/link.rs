@@ -156,6 +156,30 @@ impl Link {
         exchange.await.inspect_err(|error| report(context, error))
     }
 
+    /// Lets a caller encode a request for [`Self::exchange`].
+    pub(super) fn encode(
+        &mut self,
+        context: &ClientContext,
+        encode: impl FnOnce(&mut Connection) -> Result<Outgoing, client::Error>,
+    ) -> Result<Outgoing, LinkError> {
+        let encoded = encode(&mut self.protocol).map_err(LinkError::from);
+        encoded.inspect_err(|error| report(context, error))
+    }
+
+    /// Sends an encoded request and waits for its response.
+    pub(super) async fn exchange(
+        &mut self,
+        context: &ClientContext,
+        outgoing: Outgoing,
+    ) -> Result<ClientResponse, LinkError> {
+        let exchange = async {
+            self.write(outgoing).await?;
+            let frame = self.read().await?;
+            Ok(self.protocol.handle_response(&frame)?)
+        };
+        exchange.await.inspect_err(|error| report(context, error))
+    }
+
     /// Sends a request without waiting for its response.
     pub(super) async fn send<C: Call>(
         &mut self,

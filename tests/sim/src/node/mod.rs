@@ -13,7 +13,8 @@
 //! ```
 //!
 //! At the end all faults are lifted, producers finish their retries, and an audit reads every log.
-//! [`cluster`], [`operations`] and [`transactions`] run several nodes with the same building blocks.
+//! [`cluster`], [`operations`], [`transactions`] and [`mirror`] run several nodes with the same
+//! building blocks.
 
 mod admin;
 mod audit;
@@ -31,6 +32,7 @@ mod isolation;
 mod lasting;
 mod link;
 mod member;
+mod mirror;
 mod offsets;
 mod operations;
 mod operator;
@@ -44,5 +46,6 @@ mod transactions;
 
 pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;
+pub(crate) use mirror::run_mirror;
 pub(crate) use operations::run_operations;
 pub(crate) use transactions::run as run_transactions;

@@ -1,0 +1,137 @@
+//! The course of a mirror run: the load begins, faults follow, and the copy is audited or promoted.
+
+use std::time::Duration;
+
+use client::mirror::Side;
+use runtime::sim::Simulation;
+use runtime::{Queue, TaskGroup};
+
+use super::ledger::Checked;
+use super::plan::{COMPACTED, Ending, GROUPS, PLAIN, RECREATED, TAKEN, TRIMMED};
+use super::run::{COPIERS, Run};
+use super::writer::{Kind, Writer};
+use super::{operator, reader};
+use crate::outcome::{Outcome, Verbosity};
+use crate::rng::Rng;
+
+/// A kind of producer, and the group whose offsets it commits.
+type Client = (Kind, Option<&'static str>);
+
+/// The clients that work in the source, and in the target after a promotion.
+const CLIENTS: [Client; 5] = [
+    (Kind::Transactional("processor"), Some(GROUPS[0])),
+    (Kind::Idempotent, Some(GROUPS[1])),
+    (Kind::Transactional("producer"), None),
+    (Kind::Idempotent, None),
+    (Kind::Plain, None),
+];
+
+/// The clients that try to write to the target all along.
+const INTRUDERS: [Client; 2] = [(Kind::Plain, None), (Kind::Transactional("intruder"), None)];
+
+/// Executes a mirror run, which ends at its first violation.
+pub(crate) fn run_mirror(seed: u64, verbosity: Verbosity) -> Outcome {
+    let simulation = Simulation::new(seed);
+    let mut run = Run::new(&simulation, Rng::new(seed));
+    let checked = run.execute();
+    let history = run.state.context.take_history();
+    if verbosity == Verbosity::History {
+        history.print();
+    }
+    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
+    outcome.violations.extend(checked.err());
+    run.end();
+    let ledger = run.state.ledger.borrow();
+    (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);
+    outcome
+}
+
+impl Run<'_> {
+    fn execute(&mut self) -> Checked {
+        let plan = self.state.plan.clone();
+        self.trace(&format!("{plan:?}"));
+        self.begin()?;
+        let count = self.rng.between(1, 4);
+        let (loss_at, outage_at) = (self.rng.between(1, count), self.rng.between(1, count));
+        for step in 1..=count {
+            self.wait(1_500)?;
+            if plan.has_long_outage && step == outage_at {
+                self.long_outage()?;
+            }
+            if plan.loses_records && step == loss_at {
+                self.lose_records()?;
+            } else {
+                self.inject_fault()?;
+            }
+        }
+        self.wait(1_500)?;
+        match plan.ending {
+            Ending::Standby => return self.settle(),
+            Ending::Promote if !self.promote()? => return Ok(()),
+            Ending::Promote => {}
+            Ending::Force => self.force()?,
+        }
+        self.start_clients(Side::Target, &CLIENTS);
+        // Some clients may not have moved, and the copiers still run.
+        self.state.source.is_open.set(self.rng.percent(60));
+        self.wait(1_500)?;
+        for _ in 0..self.rng.between(0, 2) {
+            self.inject_fault()?;
+        }
+        self.audit_promoted()
+    }
+
+    fn begin(&mut self) -> Checked {
+        Side::BOTH.into_iter().try_for_each(|it| self.heal(it))?;
+        let [mut source, mut target] = Side::BOTH.map(|it| self.caller(it));
+        self.finish("creating the topics", async {
+            for name in [PLAIN, COMPACTED, TRIMMED, RECREATED, TAKEN] {
+                operator::create(&mut source, name).await;
+            }
+            operator::create(&mut target, TAKEN).await;
+        })?;
+        for side in Side::BOTH {
+            self.state.site(side).is_open.set(true);
+        }
+        self.start_clients(Side::Source, &CLIENTS);
+        if self.rng.percent(50) {
+            self.start_clients(Side::Target, &INTRUDERS);
+        }
+        self.spawn(operator::run(source, target));
+        let [logs, groups] = [(); 2].map(|()| self.caller(Side::Target));
+        self.spawn(reader::follow_logs(logs));
+        self.spawn(reader::follow_groups(groups));
+        for index in COPIERS {
+            self.wait(1_000)?;
+            self.start_copier(index);
+        }
+        Ok(())
+    }
+
+    fn start_clients(&mut self, side: Side, clients: &[Client]) {
+        let writer = |&(kind, group): &Client| Writer::new(self.caller(side), kind, group);
+        let writers: Vec<Writer> = clients.iter().map(writer).collect();
+        self.spawn(async move {
+            let tasks = TaskGroup::new();
+            for writer in writers {
+                tasks.spawn(Queue::Latency, writer.run());
+            }
+            tasks.join_all().await;
+        });
+    }
+
+    /// Kills the copiers while a copied transaction is open, for longer than the target would
+    /// leave one of its own open.
+    fn long_outage(&mut self) -> Checked {
+        self.heal(Side::Target)?;
+        self.until(Duration::from_secs(3), |it| !it.is_stable(Side::Target))?;
+        for index in COPIERS {
+            self.kill_copier(index);
+        }
+        self.wait_for_sweeps()?;
+        for index in COPIERS {
+            self.start_copier(index);
+        }
+        Ok(())
+    }
+}
