@@ -1,5 +1,6 @@
 //! Appends chunks on one node of the target, and asks it where the copies end.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -18,6 +19,10 @@ use crate::mutants::{Mutant, is_on};
 
 /// The size from which a request takes no further chunk.
 const REQUEST_SIZE_MAX: usize = 8 << 20;
+
+/// The most idle copies whose bounds are checked in one interval. They take turns, because a
+/// request for thousands would delay the records in it.
+const CONFIRMED_MAX: usize = 256;
 
 /// One partition of a request.
 struct Job {
@@ -64,13 +69,20 @@ impl Job {
 
 pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
     let interval = copier.clusters.options.interval;
-    let (mut confirm_at, mut first) = (copier.now().after(interval), 0);
+    let (mut confirm_at, mut first, mut confirmed) = (copier.now().after(interval), 0, 0);
     while let Some(partitions) = copier.led_by(Side::Target, node) {
-        let confirms = copier.now() >= confirm_at;
-        if confirms {
+        let mut confirms = 0..0;
+        if copier.now() >= confirm_at {
             confirm_at = copier.now().after(interval);
+            let next = if confirmed < partitions.len() {
+                confirmed
+            } else {
+                0
+            };
+            confirmed = next + CONFIRMED_MAX;
+            confirms = next..confirmed;
         }
-        let (mut jobs, retry_at) = choose(&partitions, &mut first, copier.now(), confirms);
+        let (mut jobs, retry_at) = choose(&partitions, &mut first, copier.now(), &confirms);
         if jobs.is_empty() {
             let deadline = retry_at.map_or(confirm_at, |it| it.min(confirm_at));
             copier.await_change(copier.version(), Some(deadline)).await;
@@ -94,7 +106,7 @@ fn choose(
     partitions: &[Shared],
     first: &mut usize,
     now: Monotonic,
-    confirms: bool,
+    confirms: &Range<usize>,
 ) -> (Vec<Job>, Option<Monotonic>) {
     let (mut jobs, mut size, mut retry_at, mut left_out) = (Vec::new(), 0, None, None);
     for position in (0..partitions.len()).map(|it| (it + *first) % partitions.len()) {
@@ -109,7 +121,7 @@ fn choose(
                 left_out.get_or_insert(position);
                 continue;
             }
-            (None, Some(cursor)) if confirms => Work::Confirm(cursor),
+            (None, Some(cursor)) if confirms.contains(&position) => Work::Confirm(cursor),
             (None, Some(_)) => continue,
             (None, None) if partition.retry_at <= now => Work::Locate,
             (None, None) => {
