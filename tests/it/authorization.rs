@@ -10,8 +10,8 @@ use wire::api::ApiKey;
 use wire::messages as m;
 
 use crate::authorization_rules::{
-    ALTER, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE, GROUP, ID, OPEN, Permission, READ, Rule,
-    TOPIC, WRITE, creation, metadata, msg, rules,
+    ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE, GROUP, ID, OPEN, Permission,
+    READ, Rule, TOPIC, WRITE, creation, metadata, msg, rules,
 };
 use crate::support::nodes::Nodes;
 use crate::support::requests::{
@@ -174,16 +174,30 @@ fn each_api_needs_exactly_the_permissions_of_its_rule() {
 }
 
 #[test]
-fn creating_a_mirror_also_needs_cluster_action() {
+fn creating_or_promoting_a_mirror_also_needs_cluster_action() {
     let scratch = Scratch::new("acl-mirror");
-    let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (CLUSTER, CREATE)]);
+    let permissions = [(CLUSTER, ALTER), (CLUSTER, CREATE), (TOPIC, ALTER_CONFIGS)];
+    let (_broker, mut caller) = restricted(scratch.path(), &permissions);
     let request = crate::mirror_topics::requests::mirror_creation("copy", &[]);
+    let promotion = msg!(incremental_alter_configs::Request {
+        resources: vec![m::incremental_alter_configs::Resource {
+            resource_type: 2,
+            resource_name: TOPIC.2.to_owned(),
+            configs: vec![msg!(incremental_alter_configs::Change {
+                name: types::mirror::SOURCE_KEY.to_owned(),
+                value: Some(" ".to_owned())
+            })],
+        }]
+    });
+    let refused = caller.call(&promotion, 1).responses[0].error_code;
+    assert_eq!(refused, CLUSTER.1.code());
     assert_eq!(
         caller.call(&request, 7).topics[0].error_code,
         CLUSTER.1.code()
     );
     grant(&mut caller, (CLUSTER, CLUSTER_ACTION));
     assert_eq!(caller.call(&request, 7).topics[0].error_code, 0);
+    assert_eq!(caller.call(&promotion, 1).responses[0].error_code, 0);
 }
 
 #[test]

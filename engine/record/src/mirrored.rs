@@ -1,19 +1,27 @@
 //! Turns the batches of another cluster into those of a mirror topic.
 //!
-//! Offsets, timestamps and records stay as they are. The records are not parsed, because the source
-//! has validated them and the CRC has covered them since.
+//! Offsets, timestamps and records stay as they are. The records must parse, because storage takes
+//! any that do not for disk damage, but the topic's rules for producers do not apply.
+
+use std::ops::ControlFlow;
 
 use thiserror::Error;
-use types::{LeaderEpoch, Offset, ProducerId};
+use types::{ByteCount, LeaderEpoch, Offset, ProducerId};
 
 use crate::checked::check_stored;
 use crate::codec::{Compression, UnknownCodec};
+use crate::compression::{DecompressError, with_one_block};
 use crate::error::{Damaged, Malformed};
+use crate::iter::Records;
 use crate::stamp::mirrored_header;
+use crate::times::{TimesError, visit_times};
 use crate::view::Batch;
 
-/// No real log reaches this offset. It leaves room for the appends after a promotion.
-const END_MAX: i64 = 1 << 62;
+/// No real log reaches this offset. It limits the empty batches with which a repair fills a gap.
+const END_MAX: i64 = 1 << 50;
+
+/// A marker has about 100 bytes.
+const CONTROL_SIZE_MAX: usize = 4_096;
 
 /// The reason why a batch cannot be stored in a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -29,8 +37,12 @@ pub enum Unmirrorable {
     #[error("batch at offset {first} belongs to a transaction, but has no producer ID")]
     NoProducer { first: Offset },
     /// The log would not recognize the marker, although consumers would.
-    #[error("control batch at offset {first} is compressed")]
-    CompressedControl { first: Offset },
+    #[error("control batch at offset {first} is compressed or too large")]
+    UnreadableControl { first: Offset },
+    #[error("the records of the batch at offset {first} are malformed")]
+    Records { first: Offset },
+    #[error("batch at offset {first} decompresses to more than {max}")]
+    DecompressedTooLarge { first: Offset, max: ByteCount },
 }
 
 impl From<Malformed> for Unmirrorable {
@@ -42,28 +54,54 @@ impl From<Malformed> for Unmirrorable {
 /// Checks a batch that is to follow offset `end`, and adds it to `target` with the given leader
 /// epoch and producer ID. Returns the offset after the batch.
 ///
-/// The cost is one checksum and one copy.
+/// The cost is one checksum, one copy, and a decompression of at most `decompressed_max` bytes.
 pub fn put_mirrored(
     target: &mut Vec<u8>,
     batch: Batch<'_>,
     end: Offset,
     (leader_epoch, producer): (LeaderEpoch, Option<ProducerId>),
+    decompressed_max: ByteCount,
 ) -> Result<Offset, Unmirrorable> {
     let checked = check_stored(batch)?;
     let (first, attributes) = (checked.base_offset(), batch.header().attributes());
-    let is_compressed = attributes.compression()? != Compression::None;
+    let compression = attributes.compression()?;
+    let is_plain = compression == Compression::None && batch.bytes().len() <= CONTROL_SIZE_MAX;
     if first < end {
         return Err(Unmirrorable::Overlap { first, end });
     } else if checked.end_offset().get() > END_MAX {
         return Err(Unmirrorable::TooFar { first });
     } else if attributes.is_transactional() && producer.is_none() {
         return Err(Unmirrorable::NoProducer { first });
-    } else if attributes.is_control() && is_compressed {
-        return Err(Unmirrorable::CompressedControl { first });
+    } else if attributes.is_control() && !is_plain {
+        return Err(Unmirrorable::UnreadableControl { first });
     }
+    check_records(&batch, compression, decompressed_max)?;
     target.extend_from_slice(&mirrored_header(&batch, leader_epoch, producer));
     target.extend_from_slice(batch.body());
     Ok(checked.end_offset())
+}
+
+fn check_records(
+    batch: &Batch<'_>,
+    compression: Compression,
+    max: ByteCount,
+) -> Result<(), Unmirrorable> {
+    let (header, first) = (batch.header(), batch.header().base_offset());
+    let parse = |body: &[u8]| {
+        Records::new(header, body)
+            .try_for_each(|it| it.map(drop))
+            .ok()
+    };
+    if header.record_count() == 0 || with_one_block(compression, batch.body(), max, parse).is_some()
+    {
+        return Ok(());
+    }
+    visit_times(batch, max, |_, _| ControlFlow::Continue(())).map_err(|error| match error {
+        TimesError::Decompress(DecompressError::TooLarge { .. }) => {
+            Unmirrorable::DecompressedTooLarge { first, max }
+        }
+        TimesError::Decompress(_) | TimesError::Record(_) => Unmirrorable::Records { first },
+    })
 }
 
 #[cfg(test)]
@@ -97,7 +135,8 @@ mod tests {
 
     fn mirrored(bytes: &[u8], end: i64, producer: Option<i64>) -> Result<Vec<u8>, Unmirrorable> {
         let (mut target, fields) = (Vec::new(), (EPOCH, producer.map(ProducerId)));
-        put_mirrored(&mut target, Batch::parse(bytes)?, offset(end), fields)?;
+        let (batch, max) = (Batch::parse(bytes)?, ByteCount::mib(1));
+        put_mirrored(&mut target, batch, offset(end), fields, max)?;
         Ok(target)
     }
 
@@ -150,7 +189,7 @@ mod tests {
         let first = Offset::ZERO;
         assert!(matches!(with_attributes(0x07), Unmirrorable::Codec(_)));
         assert_eq!(with_attributes(0x10), Unmirrorable::NoProducer { first });
-        let compressed = Unmirrorable::CompressedControl { first };
+        let compressed = Unmirrorable::UnreadableControl { first };
         assert_eq!(with_attributes(0x21), compressed);
         let (first, end) = (offset(4), offset(5));
         let overlap = Err(Unmirrorable::Overlap { first, end });

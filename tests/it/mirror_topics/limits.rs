@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression};
+use types::ErrorCode;
 use wire::messages as m;
 use wire::primitive::Float64;
 
-use super::requests::{Mirror, build, eventually, part, plain};
+use super::requests::{Mirror, build, eventually, part, plain, transactional};
 use crate::admin::{get, sample};
 use crate::authorization_rules::msg;
 use crate::support::{Broker, Scratch};
@@ -74,4 +75,14 @@ fn requests_larger_than_the_memory_budget_are_served_and_release_it() {
         )
     };
     eventually(|| held() < 65_536.0);
+}
+
+#[test]
+fn the_open_transactions_of_a_mirror_are_limited() {
+    let scratch = Scratch::new("mirror-open");
+    let broker = Broker::start(scratch.path());
+    let mut mirror = Mirror::create(broker.address(), &[]);
+    let batches: Vec<Bytes> = (0..20_500).map(|id| transactional(id, id)).collect();
+    assert_eq!(mirror.append(0, &batches), Err(ErrorCode::InvalidRecord));
+    assert!((20_000..20_500).contains(&mirror.offsets().unwrap()[2]));
 }

@@ -80,7 +80,12 @@ fn the_rules_for_produced_batches_do_not_change_or_refuse_a_copied_one() {
         build(large, 1, &["b"], &vec![7; 3 << 20]),
         appended.into(),
         // This one comes from a mirror.
-        build(of_producer(ProducerId(4).copied().0), 3, &["c"], b"small"),
+        build(
+            of_producer(ProducerId(4).copied().0),
+            3,
+            &["c"],
+            &vec![7; 3 << 20],
+        ),
     ];
     assert_eq!(mirror.append(0, &batches), Ok(4));
     let producers = [Some(3), None, None, Some(4)];
@@ -163,11 +168,16 @@ fn bad_batches_are_refused_with_a_reason() {
     let with = |position: usize, byte| {
         let mut bytes = good.to_vec();
         bytes[position] = byte;
-        vec![bytes.into()]
+        vec![bytes::Bytes::from(bytes)]
     };
+    let mut garbled = with(70, !good[70])[0].to_vec();
+    garbled[61] ^= 0xff;
+    // This gives the batch a valid checksum.
+    record::stamp_max_timestamp(&mut garbled, TIME);
     let invalid = ErrorCode::InvalidRecord;
     for (batches, code, reason) in [
         (with(70, !good[70]), ErrorCode::CorruptMessage, "checksum"),
+        (vec![garbled.into()], invalid, "malformed"),
         (with(16, 1), invalid, "format version 1"),
         (with(0, 0xff), invalid, "negative"),
         (vec![good.slice(..70)], invalid, "truncated"),

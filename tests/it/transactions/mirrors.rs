@@ -60,3 +60,17 @@ fn a_transaction_first_aborts_a_copied_one_whose_producer_had_the_same_id() {
     assert_eq!(producer.settled(0), ["new"]);
     assert_eq!(mirror.visible(), [2]);
 }
+
+#[test]
+fn a_marker_without_batches_also_aborts_the_copied_transaction_first() {
+    let (_scratch, broker) = start("txn-mirror-empty");
+    let mut mirror = Mirror::create(broker.address(), &[]);
+    let mut producer = Producer::start(&[broker.address()], "payments", Protocol::V1);
+    assert_eq!(mirror.append(0, &[transactional(0, producer.id)]), Ok(1));
+    mirror.promote();
+    call(&broker, 3, &producer.add_request(0));
+    producer.commit().unwrap();
+    producer.await_state("CompleteCommit");
+    assert_eq!(producer.ends(0), [3, 3]);
+    assert!(mirror.visible().is_empty());
+}

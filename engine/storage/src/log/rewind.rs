@@ -21,10 +21,14 @@ use crate::producers::{ProducerBatch, ProducerState, Written};
 use crate::segment::FirstBatch;
 
 /// The log is read backwards in windows of offsets, which double in length between these bounds.
+/// They grow further through gaps, which a mirror can have of any length.
 const WINDOW_MIN: i64 = 16;
 const WINDOW_MAX: i64 = 64 * 1024;
 
 const READ_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// A window above [`WINDOW_MAX`] is given up after this many bytes, and tried again at half its length.
+const LONG_WINDOW_SIZE_MAX: ByteCount = ByteCount::mib(4);
 
 /// The search stops after this many bytes, because the replica does not fetch from its leader
 /// meanwhile. Kafka reads up to one segment, which has this size by default.
@@ -146,6 +150,8 @@ struct Window {
     found: Vec<Written>,
     size: ByteCount,
     newest: Option<TimestampMs>,
+    /// False if the window was given up before its end.
+    is_whole: bool,
 }
 
 impl Log {
@@ -189,6 +195,11 @@ impl Log {
                 Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => break,
                 Err(error) => return Err(error),
             };
+            size += window.size.max(WINDOW_COST_MIN).0;
+            if !window.is_whole {
+                length = (until.get() - from.get()) / 2;
+                continue;
+            }
             for written in window.found.into_iter().rev() {
                 rewind.record(written);
             }
@@ -199,8 +210,12 @@ impl Log {
             if rewind.open_ends().all(has_expired) {
                 break;
             }
-            size += window.size.max(WINDOW_COST_MIN).0;
-            (searched_from, length) = (from, (length * 2).min(WINDOW_MAX));
+            searched_from = from;
+            length = if window.size < WINDOW_COST_MIN {
+                length.saturating_mul(2)
+            } else {
+                length.saturating_mul(2).min(WINDOW_MAX).max(length)
+            };
         }
         Ok(())
     }
@@ -220,8 +235,14 @@ impl Log {
             found: Vec::new(),
             size: ByteCount::ZERO,
             newest: None,
+            is_whole: true,
         };
+        let is_long = until.get() - from.get() > WINDOW_MAX;
         while from < until {
+            if is_long && window.size > LONG_WINDOW_SIZE_MAX {
+                window.is_whole = false;
+                break;
+            }
             let read = self.read(from, limits).await?;
             for chunk in read.chunks {
                 let bytes = chunk.read().await?;

@@ -108,6 +108,11 @@ impl Log {
         self.core.state.borrow().transactions.open().collect()
     }
 
+    /// Returns the number of open transactions, which is 0 until they are loaded.
+    pub fn open_transaction_count(&self) -> usize {
+        self.core.state.borrow().transactions.open_count()
+    }
+
     /// Returns a producer's transaction state at the log end offset.
     ///
     /// Fails like an append of that producer while the log is offline, loading or being repaired.

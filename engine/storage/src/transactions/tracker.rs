@@ -240,6 +240,10 @@ impl Transactions {
         producers.filter_map(|&(_, producer)| self.open_of(producer))
     }
 
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
     pub(crate) fn may_open_another(&self) -> bool {
         self.open.len() < OPEN_MAX
     }

@@ -8,6 +8,7 @@ use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, Conf
 use controller::{DecideError, Reply as Controlled, Request as Control};
 use serde_json::{Value, json};
 use server::Request;
+use types::mirror::SOURCE_KEY;
 use types::{ErrorCode, NodeId};
 use wire::messages::describe_configs::{
     ConfigResult, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
@@ -438,6 +439,12 @@ async fn execute(
     validate_only: bool,
 ) -> Vec<Result<(), Failure>> {
     for plan in &mut planned {
+        if plan.as_ref().is_ok_and(is_promotion)
+            && let Err(code) = context.authorize(op::ClusterAction, on::Cluster)
+        {
+            let text = "promoting a mirror needs ClusterAction on the cluster".to_owned();
+            *plan = Err((code, text));
+        }
         if !validate_only
             && matches!(plan, Ok(it) if matches!(it.resource, ConfigResource::Group(_)))
             && let Err(error) = require_level(context.shard, controller, LEVEL_TRANSACTIONS).await
@@ -464,6 +471,17 @@ async fn execute(
         Ok(())
     });
     results.collect()
+}
+
+/// A promotion ends the copy for good, so it is not left to those who may alter the topic's configs.
+fn is_promotion(alteration: &ConfigAlteration) -> bool {
+    let promotes = |name: &str, value: &str| name == SOURCE_KEY && value.trim().is_empty();
+    match &alteration.change {
+        ConfigChanges::Replace(all) => all.iter().any(|(name, value)| promotes(name, value)),
+        ConfigChanges::Edit(all) => all.iter().any(|(name, operation)| {
+            matches!(operation, ConfigOperation::Set(value) if promotes(name, value))
+        }),
+    }
 }
 
 fn audit(access: &Access, resource: &ConfigResource, change: &ConfigChanges) {

@@ -6,7 +6,7 @@ use controller::image::LEVEL_MIRRORS;
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
-use types::mirror::SOURCE_KEY;
+use types::mirror::{SOURCE_KEY, Source};
 use types::{CollectMap, ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
@@ -157,9 +157,10 @@ fn new_topic(
     })
 }
 
+/// The controller refuses an invalid source, which must not raise the metadata level.
 fn is_mirror(topic: &NewTopic) -> bool {
     let mut configs = topic.configs.iter();
-    configs.any(|(name, value)| name == SOURCE_KEY && !value.trim().is_empty())
+    configs.any(|(name, value)| name == SOURCE_KEY && value.trim().parse::<Source>().is_ok())
 }
 
 /// Only a client that could fill a mirror may create one, and never in place of an internal topic.

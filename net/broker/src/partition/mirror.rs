@@ -4,7 +4,7 @@
 //! write. The expected end is the only fence between copiers, so they need no coordination.
 
 use bytes::Bytes;
-use record::{Batch, BatchHeader, Unmirrorable, empty_batch, put_mirrored};
+use record::{Batch, BatchHeader, DECOMPRESSED_SIZE_MAX, Unmirrorable, empty_batch, put_mirrored};
 use storage::{AppendError, CopyError};
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, ProducerId};
@@ -17,6 +17,12 @@ use crate::mutants::{self, Mutant};
 /// without a yield, and the amount by which the tail exceeds its memory.
 const STEP_SIZE_MAX: usize = 256 << 10;
 
+/// The most batches in one step. Each may need its own decoder.
+const STEP_BATCHES_MAX: usize = 256;
+
+/// Twice the number of open transactions that producers can have in a partition.
+const OPEN_TRANSACTIONS_MAX: usize = 20_000;
+
 /// The reason why a copier's request failed for a partition. Earlier steps may have been written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MirrorRejection {
@@ -24,6 +30,8 @@ pub(crate) enum MirrorRejection {
     NotMirror,
     #[error("the log ends at offset {end}, not at {expected}")]
     OtherEnd { expected: Offset, end: Offset },
+    #[error("the partition has more than {OPEN_TRANSACTIONS_MAX} open transactions")]
+    TooManyTransactions,
     #[error(transparent)]
     Invalid(#[from] Unmirrorable),
     /// The log has refused batches that passed the checks here.
@@ -61,6 +69,9 @@ impl Partition {
         self.check_fence(epoch, expected)?;
         while !records.is_empty() {
             self.check_min_isr()?;
+            if self.log().open_transaction_count() > OPEN_TRANSACTIONS_MAX {
+                return Err(MirrorRejection::TooManyTransactions);
+            }
             let step = self.next_step(epoch, expected, &records).await?;
             self.check_fence(epoch, expected)?;
             let taken = step.taken;
@@ -99,10 +110,17 @@ impl Partition {
         let begins_epoch = log.latest_epoch() < epoch || log.latest_epoch_start() == end;
         let (first, _) = Batch::split_first(records)?;
         if ByteCount::of(first.bytes()) <= DECOMPRESSED_IN_PLACE_MAX {
-            return prepare(records, epoch, end, begins_epoch);
+            match prepare(records, epoch, end, begins_epoch, inline_share(records)) {
+                Err(Unmirrorable::DecompressedTooLarge { .. }) => {}
+                prepared => return prepared,
+            }
         }
         let records = records.clone();
-        let work = move || prepare(&records, epoch, end, begins_epoch);
+        let work = move || {
+            prepare(&records, epoch, end, begins_epoch, |_| {
+                DECOMPRESSED_SIZE_MAX
+            })
+        };
         self.blocking_work.run(work).await
     }
 
@@ -137,12 +155,19 @@ impl Partition {
     }
 }
 
-/// Checks and converts the batches of one step.
+/// Divides what a shard may decompress without a yield among the batches of a step, by their size.
+fn inline_share(records: &[u8]) -> impl Fn(ByteCount) -> ByteCount + use<> {
+    let step = ByteCount::from(records.len().min(STEP_SIZE_MAX)).0;
+    move |batch| ByteCount(DECOMPRESSED_IN_PLACE_MAX.0 * batch.0 / step.max(batch.0))
+}
+
+/// Checks and converts the batches of one step. `decompressed_max` takes the size of a batch.
 fn prepare(
     records: &[u8],
     epoch: LeaderEpoch,
     mut end: Offset,
     begins_epoch: bool,
+    decompressed_max: impl Fn(ByteCount) -> ByteCount,
 ) -> Result<Step, Unmirrorable> {
     let mut bytes = Vec::with_capacity(records.len().min(STEP_SIZE_MAX));
     let gap = BatchHeader::read(records)?.base_offset().get() - end.get();
@@ -153,13 +178,23 @@ fn prepare(
         bytes.extend_from_slice(&empty_batch(end, count, epoch));
     }
     let mut rest = records;
-    while !rest.is_empty() {
+    for _ in 0..STEP_BATCHES_MAX {
         let (batch, after) = Batch::split_first(rest)?;
         if rest.len() < records.len() && records.len() - after.len() > STEP_SIZE_MAX {
             break;
         }
-        end = put_mirrored(&mut bytes, batch, end, own_fields(batch.header(), epoch))?;
+        let max = decompressed_max(ByteCount::of(batch.bytes()));
+        end = put_mirrored(
+            &mut bytes,
+            batch,
+            end,
+            own_fields(batch.header(), epoch),
+            max,
+        )?;
         rest = after;
+        if rest.is_empty() {
+            break;
+        }
     }
     Ok(Step {
         bytes: bytes.into(),

@@ -142,6 +142,7 @@ impl Partition {
             let view = self.producer_view(marker.producer)?;
             let is_admitted = self.confirmations_in(epoch).admits_marker(marker, view);
             if is_admitted {
+                self.abort_namesake(epoch, marker.producer)?;
                 return self.append_marker(epoch, marker);
             }
             let positions = self.log().positions();

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use record::{Damaged, Malformed, Unmirrorable};
 use runtime::Queue;
 use server::{Reply, Request};
+use storage::AppendError;
 use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, Offset, TopicId, TopicPartition};
 use wire::messages::mirror_append::{self as message, ANY_END, PartitionResult};
 
@@ -24,8 +25,8 @@ use crate::api::{
     find_partition, on, op, outcome, partition_error_code, respond_later, throttle_ms,
 };
 use crate::partition::{
-    Acks, AppendedBatch, GaveUp, Isolation, MirrorRejection, PartitionError, PartitionOp,
-    PartitionOpResult,
+    Acks, AppendRejection, AppendedBatch, GaveUp, Isolation, MirrorRejection, PartitionError,
+    PartitionOp, PartitionOpResult,
 };
 use crate::shard::{Shard, execute_each};
 
@@ -231,7 +232,13 @@ async fn append(shard: &Shard, part: Part, deadline: Monotonic) -> Result<Stored
         Some(end) => {
             let append = pin!(partition.append_mirrored(part.leader_epoch, end, part.records));
             let appended = partition.within(limit, append).await;
-            appended.map_err(|why| partition.write_error(why))??
+            let appended = appended.map_err(|why| partition.write_error(why))?;
+            if let Some(start) = part.log_start.filter(|_| lacks_space(&appended)) {
+                // Nothing else frees the disks of a mirror. The copier gets the append's error.
+                let start = start.min(partition.high_watermark());
+                let _failed = raise_log_start(shard, id, start).await;
+            }
+            appended?
         }
         None => partition.whole_log(part.leader_epoch)?,
     };
@@ -241,6 +248,17 @@ async fn append(shard: &Shard, part: Part, deadline: Monotonic) -> Result<Stored
         log_start: part.log_start,
         is_mirror: partition.is_mirror(),
     })
+}
+
+/// Returns whether an append has passed the fence, but this disk or those of the followers may be
+/// full.
+fn lacks_space(appended: &Result<AppendedBatch, MirrorRejection>) -> bool {
+    matches!(
+        appended,
+        Err(MirrorRejection::Append(
+            AppendRejection::Storage(AppendError::Full) | AppendRejection::NotEnoughReplicas
+        ))
+    )
 }
 
 /// The log start offset, the log end offset and the last stable offset.
@@ -293,7 +311,8 @@ async fn raise_log_starts(shard: &Rc<Shard>, all: &mut [Result<Stored, Failure>]
         .peekable();
     while behind.peek().is_some() {
         let start = |((id, start), result)| {
-            let raised = raise_log_start(Rc::clone(shard), id, start);
+            let shard = Rc::clone(shard);
+            let raised = async move { raise_log_start(&shard, id, start).await };
             (runtime::spawn(Queue::Latency, raised), result)
         };
         let started: Vec<_> = behind.by_ref().take(DELETIONS_MAX).map(start).collect();
@@ -306,13 +325,13 @@ async fn raise_log_starts(shard: &Rc<Shard>, all: &mut [Result<Stored, Failure>]
 }
 
 async fn raise_log_start(
-    shard: Rc<Shard>,
+    shard: &Shard,
     id: TopicPartition,
     start: Offset,
 ) -> Result<(), PartitionError> {
     // The topic may have been promoted during the wait for the commit.
     if shard.partition(id).is_some_and(|it| it.is_mirror()) {
-        execute(&shard, id, PartitionOp::DeleteBelow(Some(start))).await?;
+        execute(shard, id, PartitionOp::DeleteBelow(Some(start))).await?;
     }
     Ok(())
 }
@@ -370,7 +389,12 @@ fn code_of(failure: &Failure) -> ErrorCode {
             MirrorRejection::Invalid(Unmirrorable::Damaged(
                 Damaged::Checksum(_) | Damaged::Malformed(Malformed::LengthTooSmall { .. }),
             )) => ErrorCode::CorruptMessage,
-            MirrorRejection::Invalid(_) | MirrorRejection::Refused(_) => ErrorCode::InvalidRecord,
+            MirrorRejection::Invalid(Unmirrorable::DecompressedTooLarge { .. }) => {
+                ErrorCode::MessageTooLarge
+            }
+            MirrorRejection::Invalid(_)
+            | MirrorRejection::Refused(_)
+            | MirrorRejection::TooManyTransactions => ErrorCode::InvalidRecord,
             MirrorRejection::Append(rejection) => append_code(rejection),
         },
     }
