@@ -121,6 +121,8 @@ fn check(message: &Served, version: i16, oracle: &Oracle, body: &Bytes) {
     }
     let (debug, bytes) = (oracle.round_trip)(body, version);
     assert_eq!(bytes, body, "{name}: their bytes");
+    // They keep our extension as an unknown tag, and have just written it back.
+    let debug = debug.replace(r#"{20000: b"\x01"}"#, "{}");
     let (ours, theirs) = (Tree::parse(&ours.debug), Tree::parse(&debug));
     compare(message.fields, version, &ours, &theirs, &name);
 }
