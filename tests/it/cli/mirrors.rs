@@ -1,0 +1,170 @@
+//! Tests of `riverrun mirror` between two nodes.
+
+use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, ChildStdout};
+
+use serde_json::{Value, json};
+
+use super::fixture::{Fixture, signal, stderr, wait_for_exit};
+use crate::support::Port;
+
+/// The most events that a test reads while it waits for one. A copier prints one per second.
+const EVENTS_MAX: usize = 90;
+
+struct Clusters {
+    source: Fixture,
+    target: Fixture,
+}
+
+impl Clusters {
+    /// Starts two nodes. The source has the topic `t` with four records, of which one is deleted.
+    fn new(name: &str) -> Self {
+        let [source, target] = ["source", "target"].map(|it| Fixture::new(&format!("{name}-{it}")));
+        source.run_ok("topic create t --partitions 2 --config retention.ms=123456789");
+        source.produce("t --partition 0", b"a\nb\nc\nd\n");
+        source.run_ok("topic trim t --partitions 0 --before 1 --execute");
+        Self { source, target }
+    }
+
+    fn line(&self, args: &str) -> String {
+        format!("mirror {args} --source {}", self.source.broker.bootstrap())
+    }
+
+    fn copier(&self, args: &str) -> Copier {
+        let line = self.line(&format!("run --interval 100ms -o json {args}"));
+        let mut child = self.target.command(&line).spawn().unwrap();
+        let events = BufReader::new(child.stdout.take().unwrap()).lines();
+        let child = Some(child);
+        Copier { child, events }
+    }
+
+    fn status(&self) -> Value {
+        let output = self.target.run(&self.line("status -o json --topics t"));
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let is_healthy = status["state"] == "mirroring" || status["state"] == "promoted";
+        assert_eq!(output.status.success(), is_healthy, "{status}");
+        status
+    }
+
+    /// Returns the obstacle that a promotion names.
+    fn refusal(&self) -> String {
+        let output = self.target.run(&self.line("promote --wait 0s"));
+        assert_eq!(output.status.code(), Some(1));
+        stderr(&output)
+    }
+}
+
+struct Copier {
+    child: Option<Child>,
+    events: Lines<BufReader<ChildStdout>>,
+}
+
+impl Copier {
+    fn await_event(&mut self, is_wanted: impl Fn(&Value) -> bool) {
+        let mut seen = Vec::new();
+        for line in self.events.by_ref().take(EVENTS_MAX) {
+            seen.push(serde_json::from_str(&line.unwrap()).unwrap());
+            if seen.last().is_some_and(&is_wanted) {
+                return;
+            }
+        }
+        panic!("{seen:#?}");
+    }
+
+    fn await_copy(&mut self) {
+        self.await_event(|it| it["topics"] == 1 && it["lag"] == 0);
+    }
+
+    fn stop(mut self) {
+        let child = self.child.take().unwrap();
+        signal(&child, "-TERM");
+        assert!(wait_for_exit(child).success());
+    }
+}
+
+impl Drop for Copier {
+    fn drop(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _already_gone = (child.kill(), child.wait());
+        }
+    }
+}
+
+#[test]
+fn a_topic_and_its_group_move_with_their_offsets() {
+    let clusters = Clusters::new("mirror-move");
+    let Clusters { source, target } = &clusters;
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    assert_eq!(clusters.status()["state"], "missing");
+    let mut copier = clusters.copier("");
+    copier.await_copy();
+    copier.stop();
+
+    source.produce("t --partition 0", b"e\n");
+    assert_eq!(clusters.status()["lag"], 1);
+    let refusal = clusters.refusal();
+    assert!(
+        refusal.contains("t partition 0 ends at offset 4"),
+        "{refusal}"
+    );
+    assert!(!target.run_with_input("produce t", b"x\n").status.success());
+
+    let _copier = clusters.copier("");
+    let promoted = target.json(&clusters.line("promote --quiet-for 200ms -o json"));
+    assert_eq!(promoted["promoted"], json!(["t"]));
+    let status = clusters.status();
+    assert_eq!(status["state"], "promoted");
+    assert_eq!(
+        status["groups"],
+        json!([{ "group": "g", "behind": 0, "ahead": 0 }])
+    );
+    assert!(
+        target
+            .run_ok("topic describe t -o json")
+            .contains("123456789")
+    );
+    for cluster in [source, target] {
+        assert_eq!(cluster.records("t")[0]["offset"], 1);
+    }
+    assert_eq!(target.records("t"), source.records("t"));
+    target.produce("t --partition 0", b"f\n");
+    assert_eq!(target.records("t")[4]["offset"], 5);
+}
+
+#[test]
+fn a_mirror_outlives_its_source_and_is_promoted_only_by_force() {
+    let clusters = Clusters::new("mirror-force");
+    let Clusters { source, target } = &clusters;
+    let port = Port::reserve();
+    let address = port.address();
+    let mut copier = clusters.copier(&format!("--metrics {address} --max-rate 1MiB"));
+    copier.await_copy();
+    source.run_ok("topic delete t");
+    source.run_ok("topic create t --partitions 2");
+    source.produce("t --partition 0", b"1\n2\n3\n4\n5\n6\n");
+    copier.await_event(|it| it["stopped"] == 1);
+    // The metrics of a reading are published after its event.
+    copier.await_event(|it| it["stopped"] == 1);
+    let (mut stream, mut metrics) = (TcpStream::connect(address).unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    stream.read_to_string(&mut metrics).unwrap();
+    let state = r#"riverrun_mirror_topic_state{topic="t",state="source_gone"} 1"#;
+    assert!(metrics.contains(state), "{metrics}");
+
+    assert!(clusters.refusal().contains("source_gone"));
+    let promoted = target.json("mirror promote --force -o json");
+    assert_eq!(
+        promoted["ends"][0],
+        json!({ "topic": "t", "partition": 0, "end": 4 })
+    );
+    assert_eq!(target.consumed("t"), b"b\nc\nd\n");
+    assert_eq!(clusters.status()["state"], "conflict");
+}
+
+#[test]
+fn a_cluster_is_not_mirrored_to_itself() {
+    let fixture = Fixture::new("mirror-itself");
+    let line = format!("mirror status --source {}", fixture.broker.bootstrap());
+    assert!(fixture.run_failing(&line).contains("the same cluster"));
+}
