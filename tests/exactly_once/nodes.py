@@ -19,8 +19,11 @@ def until(condition, what, seconds=SECONDS):
 
 
 class Nodes:
-    def __init__(self, riverrun, scratch, count, binary=None):
-        """Starts the nodes from `binary`, if that is given. Commands always use `riverrun`."""
+    def __init__(self, riverrun, scratch, count, binary=None, secured=None):
+        """Starts the nodes from `binary`, if that is given. Commands always use `riverrun`.
+
+        `secured` has the settings of a SASL_SSL listener, and the file of client properties for the commands.
+        """
         self.riverrun, self.scratch, self.count = riverrun, scratch, count
         ports = set()
         while len(ports) < 2 * count:
@@ -28,6 +31,10 @@ class Nodes:
         self.addresses = {node: f"127.0.0.1:{ports.pop()}" for node in range(1, count + 1)}
         self.bootstrap = ",".join(self.addresses.values())
         self.settings = ["cores=1", "shards.pinned=false", "offsets.topic.num.partitions=4"]
+        self.protocol, self.options = "", []
+        if secured:
+            self.settings += secured[0]
+            self.protocol, self.options = "SASL_SSL://", ["--command-config", secured[1]]
         if count > 1:
             (scratch / "secret").write_text("a secret that the nodes of this test share")
             self.settings += [
@@ -40,7 +47,7 @@ class Nodes:
             self.start(node, binary)
 
     def start(self, node, binary=None):
-        own = [f"node.id={node}", f"listen={self.addresses[node]}", f"data.dir={self.scratch}/{node}"]
+        own = [f"node.id={node}", f"listen={self.protocol}{self.addresses[node]}", f"data.dir={self.scratch}/{node}"]
         (self.scratch / "node.toml").touch()
         command = [binary or self.riverrun, "serve", "--config", self.scratch / "node.toml"]
         command += [word for setting in own + self.settings for word in ("--set", setting)]
@@ -82,7 +89,7 @@ class Nodes:
             process.wait()
 
     def run(self, *arguments, given=""):
-        command = [self.riverrun, *map(str, arguments), "-b", self.bootstrap]
+        command = [self.riverrun, *map(str, arguments), "-b", self.bootstrap, *self.options]
         return subprocess.run(command, input=given, capture_output=True, text=True, timeout=SECONDS)
 
     def run_ok(self, *arguments, given=""):
