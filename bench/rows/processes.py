@@ -36,7 +36,7 @@ def wait_for(what, condition):
     deadline = time.monotonic() + START_SECONDS_MAX
     while not (value := condition()):
         if time.monotonic() > deadline:
-            sys.exit(f"hardware: timed out waiting for {what}")
+            sys.exit(f"bench: timed out waiting for {what}")
         time.sleep(0.05)
     return value
 
@@ -68,7 +68,7 @@ def node(binary, parent, *flags, **options):
                     break
             else:
                 log.seek(0)
-                sys.exit(f"hardware: {binary} did not start:\n{log.read()}")
+                sys.exit(f"bench: {binary} did not start:\n{log.read()}")
             yield Cluster(line.split("listening on ")[1].strip().split("://")[-1], [child.pid], admin, data=data)
 
 
