@@ -190,8 +190,16 @@ impl Log {
                 break;
             }
             let from = Offset::new(until.get() - length).map_or(start, |from| from.max(start));
+            let is_long = until.get() - from.get() > WINDOW_MAX;
             let window = match self.read_window(rewind, from, until).await {
                 Ok(window) => window,
+                // The wanted batches may lie between the damage and the end of the window.
+                Err(ReadError::Corrupt { .. }) if is_long => Window {
+                    found: Vec::new(),
+                    size: LONG_WINDOW_SIZE_MAX,
+                    newest: None,
+                    is_whole: false,
+                },
                 Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => break,
                 Err(error) => return Err(error),
             };

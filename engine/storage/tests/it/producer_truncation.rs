@@ -4,11 +4,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use record::Producer;
+use record::{Producer, stamp};
 use runtime::random_u64;
-use storage::{Log, Watermark};
+use storage::{CopyError, Duplicate, Log, Watermark};
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
+use crate::damage::only_segment;
 use crate::support::*;
 
 const PRODUCERS: usize = 4;
@@ -114,5 +115,66 @@ fn producer_state_of_a_replica_is_restored_across_restarts() {
 fn producer_state_of_a_replica_is_restored_although_its_batches_were_deleted() {
     runtime::testing::on_sim("deleted", |dir| async move {
         truncate_and_compare(&dir, Watermark::Replicated, true).await;
+    });
+}
+
+/// Returns a batch of one record from producer 1.
+fn numbered(sequence: i32) -> Bytes {
+    let producer = Producer {
+        id: ProducerId(1),
+        epoch: ProducerEpoch(0),
+        base_sequence: Sequence::new(sequence).unwrap(),
+    };
+    batch_of(&[NOW.0], 100, 0, Some(producer))
+}
+
+async fn copy_at(log: &Log, first: i64, batch: &[u8]) {
+    let mut bytes = batch.to_vec();
+    stamp(&mut bytes, offset(first), epoch(0));
+    let bytes = Bytes::from(bytes);
+    let end = loop {
+        match log.copy(&bytes, NOW) {
+            Err(CopyError::Busy) => log.until_writable().await.unwrap(),
+            other => break other.unwrap(),
+        }
+    };
+    log.durable_to(end).await.unwrap();
+}
+
+/// Checks that a truncation finds a producer's only remaining batch across a gap up to `far`.
+async fn truncate_after_gap(dir: &Path, far: i64, is_damaged: bool) {
+    let (node, near) = (Node::open(dir, 1).await, 200_000);
+    for seed in 0..60 {
+        append_durably(&node.log(0), &batch(1, 4_000, seed)).await;
+    }
+    copy_at(&node.log(0), near, &numbered(0)).await;
+    copy_at(&node.log(0), far, &batch(1, 100, 0)).await;
+    for sequence in 1..10 {
+        copy_at(&node.log(0), far + i64::from(sequence), &numbered(sequence)).await;
+    }
+    node.close().await;
+    if is_damaged {
+        flip(&only_segment(dir, 0), 100_000).await;
+    }
+    let node = Node::open(dir, 1).await;
+    let log = node.log(0);
+    log.truncate(offset(far + 1)).await.unwrap();
+    let retried = append(&log, &numbered(0)).await.unwrap();
+    assert_eq!(retried.duplicate, Duplicate::Yes);
+    assert_eq!(retried.first, offset(near));
+    node.close().await;
+}
+
+#[test]
+fn producer_state_is_rebuilt_across_a_gap_of_any_length() {
+    runtime::testing::on_sim("gap", |dir| async move {
+        truncate_after_gap(&dir, 1 << 40, false).await;
+    });
+}
+
+#[test]
+fn damage_long_before_a_producers_batch_does_not_hide_it() {
+    runtime::testing::on_sim("damaged-gap", |dir| async move {
+        truncate_after_gap(&dir, 3 << 20, true).await;
     });
 }
