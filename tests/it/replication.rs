@@ -121,6 +121,9 @@ fn a_record_is_committed_when_the_whole_isr_has_it() {
     let unconfirmed = producer.call(&record(-1, 200), 9);
     assert_eq!(code(&unconfirmed), Some(ErrorCode::RequestTimedOut));
     assert_eq!(read(&nodes, 1, "").high_watermark, 1);
+    let end = |replica_id| list_offset_as(replica_id, &nodes, 1, list_offsets::LATEST, 7);
+    assert_eq!(end(-1), (0, 1));
+    assert_eq!(end(list_offsets::DEBUGGING_REPLICA_ID), (0, 3));
     nodes.signal(2, "-CONT");
     assert_eq!(code(&producer.call(&record(-1, 30_000), 9)), None);
     assert_eq!(read(&nodes, 1, "").high_watermark, 4);
@@ -330,8 +333,18 @@ fn a_follower_defers_out_of_range_offsets_to_the_leader() {
 
 /// Returns the error code and the offset from ListOffsets for a timestamp.
 pub(crate) fn list_offset(nodes: &Nodes, id: usize, timestamp: i64, version: i16) -> (i16, i64) {
+    list_offset_as(-1, nodes, id, timestamp, version)
+}
+
+fn list_offset_as(
+    replica_id: i32,
+    nodes: &Nodes,
+    id: usize,
+    timestamp: i64,
+    version: i16,
+) -> (i16, i64) {
     let request = list_offsets::Request {
-        replica_id: -1,
+        replica_id,
         topics: vec![list_offsets::Topic {
             name: "t".to_owned(),
             partitions: vec![list_offsets::Partition {

@@ -3,12 +3,13 @@
 use record::Batches;
 use types::TransactionResult::Abort;
 use types::{ErrorCode, TopicId};
-use wire::messages::mirror_append::Partition;
+use wire::messages::mirror_append::{ANY_END, Partition};
 
 use super::requests::{
     Mirror, TOPIC, check, eventually, marker, mirror_creation, part, plain, transactional,
 };
 use crate::support::nodes::Nodes;
+use crate::support::requests::fetch_request;
 
 /// Waits for a leader other than `former`, and connects to it.
 fn leader(nodes: &Nodes, id: TopicId, former: usize) -> (usize, Mirror) {
@@ -101,4 +102,43 @@ fn an_append_is_not_acknowledged_before_it_is_committed() {
     assert_eq!(mirror.offsets(), Ok([0, 6, 6]));
     let retried = mirror.append(2, &[plain(5, 1)]);
     assert_eq!(retried, Err(ErrorCode::OffsetOutOfRange));
+}
+
+/// Followers with full disks look like these two cases to their leader.
+#[test]
+fn the_log_start_rises_while_nothing_can_be_committed() {
+    let mut nodes = Nodes::start("mirror-stalled", 3);
+    nodes.await_health();
+    let mut creation = mirror_creation(TOPIC, &[("min.insync.replicas", "3")]);
+    creation.topics[0].replication_factor = 3;
+    let id = Mirror::create_with(nodes.client_port(1).address(), &creation).id;
+    let (node, mut mirror) = leader(&nodes, id, 0);
+    assert_eq!(mirror.append(0, &[plain(0, 4)]), Ok(4));
+    let attempt = |mirror: &mut Mirror, log_start_offset: i64, partition: Partition| {
+        let mut request = mirror.request(vec![Partition {
+            log_start_offset,
+            ..partition
+        }]);
+        request.timeout_ms = 0;
+        check(mirror.caller.call(&request, 0).topics[0].partitions[0].error_code)
+    };
+    let start = |mirror: &mut Mirror| {
+        let mut request = fetch_request(TOPIC, 1);
+        request.topics[0].partitions[0].fetch_offset = 4;
+        mirror.caller.call(&request, 12).responses[0].partitions[0].log_start_offset
+    };
+    let follower = node % 3 + 1;
+    nodes.signal(follower, "-STOP");
+    assert!(attempt(&mut mirror, -1, part(4, &[plain(4, 2)])).is_err());
+    nodes.kill(follower);
+    // Without a commit, a probe fails, but its log start counts.
+    assert!(attempt(&mut mirror, 1, part(ANY_END, &[])).is_err());
+    assert_eq!(start(&mut mirror), 1);
+
+    // This batch overlaps the log, so no attempt stores it.
+    let refused = Err(ErrorCode::NotEnoughReplicas);
+    eventually(|| attempt(&mut mirror, 2, part(6, &[plain(0, 1)])) == refused);
+    assert_eq!(start(&mut mirror), 2);
+    assert!(attempt(&mut mirror, 6, part(ANY_END, &[])).is_err());
+    assert_eq!(start(&mut mirror), 4);
 }

@@ -18,8 +18,8 @@ use crate::api::{
 };
 use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::{
-    ControlError, ControllerClient, control_code, deadline, decide_code, fresh_topic_id, mode,
-    require_level,
+    ControlError, ControllerClient, LevelError, check_level_in_reach, control_code, deadline,
+    decide_code, fresh_topic_id, mode, require_level,
 };
 use crate::shard::Shard;
 
@@ -86,17 +86,8 @@ pub(super) async fn create(
         check_mirror(access, &new).map(|()| new)
     };
     let mut parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
-    if !body.validate_only
-        && parsed.iter().flatten().any(is_mirror)
-        && let Err(error) = require_level(shard, controller, LEVEL_MIRRORS).await
-    {
-        let (code, text) = error.into();
-        for new in parsed
-            .iter_mut()
-            .filter(|it| it.as_ref().is_ok_and(is_mirror))
-        {
-            *new = Err((code, Some(text.clone())));
-        }
+    if parsed.iter().flatten().any(is_mirror) {
+        admit_mirrors(shard, controller, body.validate_only, &mut parsed).await;
     }
     let control = Control::CreateTopics {
         topics: parsed.iter().flatten().cloned().collect(),
@@ -123,6 +114,40 @@ pub(super) async fn create(
     create_topics::Response {
         topics: distinct(topics, |topic| topic.name.clone()),
         ..Default::default()
+    }
+}
+
+/// Raises the metadata level for the mirrors among `parsed`, or fails them. A validation must not
+/// raise it, so the controller then checks them as ordinary topics.
+async fn admit_mirrors(
+    shard: &Shard,
+    controller: &ControllerClient,
+    validate_only: bool,
+    parsed: &mut [Result<NewTopic, Failure>],
+) {
+    let admitted = if validate_only {
+        check_level_in_reach(shard, LEVEL_MIRRORS)
+    } else {
+        require_level(shard, controller, LEVEL_MIRRORS).await
+    };
+    let is_trial = validate_only && shard.image().level() < LEVEL_MIRRORS;
+    for new in parsed {
+        admit(new, admitted.clone(), is_trial);
+    }
+}
+
+/// Applies the check of the level to one topic. In a trial, the level is not raised yet.
+fn admit(new: &mut Result<NewTopic, Failure>, admitted: Result<(), LevelError>, is_trial: bool) {
+    let Some(topic) = new.as_mut().ok().filter(|it| is_mirror(it)) else {
+        return;
+    };
+    match admitted {
+        Ok(()) if is_trial => topic.configs.retain(|(name, _)| name != SOURCE_KEY),
+        Ok(()) => {}
+        Err(error) => {
+            let (code, text): (ErrorCode, String) = error.into();
+            *new = Err((code, Some(text)));
+        }
     }
 }
 
@@ -451,4 +476,33 @@ fn new_partitions(
             .as_ref()
             .map(|assignments| assignments.iter().map(nodes).collect()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mirror_is_validated_without_its_source_if_the_level_could_be_raised() {
+        let configs_after = |source: &str, admitted, is_trial| {
+            let mut new = Ok(NewTopic {
+                id: TopicId::ZERO,
+                name: "t".parse().unwrap(),
+                partition_count: 1,
+                replication_factor: 1,
+                assignments: Vec::new(),
+                configs: vec![(SOURCE_KEY.to_owned(), source.to_owned())],
+            });
+            admit(&mut new, admitted, is_trial);
+            new.ok().map(|it| it.configs.len())
+        };
+        let source = format!("cluster/{}", TopicId::ZERO);
+        assert_eq!(configs_after(&source, Ok(()), true), Some(0));
+        assert_eq!(configs_after(&source, Ok(()), false), Some(1));
+        assert_eq!(configs_after("typo", Ok(()), true), Some(1));
+        let manual = LevelError::Manual {
+            level: LEVEL_MIRRORS,
+        };
+        assert_eq!(configs_after(&source, Err(manual), true), None);
+    }
 }

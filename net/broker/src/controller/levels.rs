@@ -46,15 +46,21 @@ pub(crate) async fn require_level(
     raised.inspect_err(|error| warnings.warn(&shard.node(), error.to_string()))
 }
 
-async fn raise(shard: &Shard, controller: &ControllerClient, level: u16) -> Result<(), LevelError> {
+/// Fails as [`require_level`] would before it asks the controller, and changes nothing.
+pub(crate) fn check_level_in_reach(shard: &Shard, level: u16) -> Result<(), LevelError> {
+    if shard.image().level() >= level {
+        return Ok(());
+    }
     if !shard.config.auto_finalizes {
         return Err(LevelError::Manual { level });
     }
     // The controller checks this too, but it may run the older release.
     let behind = shard.image().brokers_below(level).map(|it| it.0).next();
-    if let Some(node) = behind {
-        return Err(LevelError::NodeBehind { level, node });
-    }
+    behind.map_or(Ok(()), |node| Err(LevelError::NodeBehind { level, node }))
+}
+
+async fn raise(shard: &Shard, controller: &ControllerClient, level: u16) -> Result<(), LevelError> {
+    check_level_in_reach(shard, level)?;
     let body = update::Request {
         feature_updates: vec![update::Update {
             feature: LEVEL_FEATURE.to_owned(),

@@ -41,7 +41,7 @@ pub(crate) use forwarding::{deadline, default_deadline, forward};
 pub(crate) use health::BrokerHealth;
 pub(crate) use ineffective::warn_about_settings;
 pub(crate) use join::{StartMode, discover_cluster, introduce};
-pub(crate) use levels::{LevelError, require_level};
+pub(crate) use levels::{LevelError, check_level_in_reach, require_level};
 pub(crate) use lifecycle::{BrokerLifecycle, offset_from_wire, offset_to_wire};
 pub(crate) use listener::{NodeListener, ReplicationSink};
 pub(crate) use members::{add_raft_voter, remove_raft_voter, unregister_broker};

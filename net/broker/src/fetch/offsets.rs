@@ -72,6 +72,7 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
                 &topic.name,
                 requested,
                 (request.version, Isolation::from_wire(body.isolation_level)),
+                body.replica_id == list_offsets::DEBUGGING_REPLICA_ID,
             ));
         }
     }
@@ -123,6 +124,7 @@ fn plan_list_offset(
     topic: &str,
     requested: &list_offsets::Partition,
     (version, isolation): (i16, Isolation),
+    wants_log_end: bool,
 ) -> PlannedOp {
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
         context.authorize(op::Describe, on::Topic(topic))?;
@@ -137,6 +139,7 @@ fn plan_list_offset(
     )?;
     let op = match requested.timestamp {
         list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp(isolation),
+        list_offsets::LATEST if wants_log_end => PartitionOp::LogEnd,
         list_offsets::LATEST => PartitionOp::End(isolation),
         // Without tiered storage, the local log start offset equals the log start offset.
         timestamp if timestamp < 0 => PartitionOp::Start,

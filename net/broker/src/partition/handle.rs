@@ -153,6 +153,8 @@ pub(crate) enum PartitionOp {
     Start,
     /// Gets the high watermark or the last stable offset.
     End(Isolation),
+    /// Gets the leader's log end offset, which may not be committed.
+    LogEnd,
     /// Finds the first record at or after a timestamp.
     AtTimestamp(TimestampMs, Isolation),
     /// Finds the record with the largest timestamp.
@@ -184,7 +186,7 @@ pub(crate) enum PartitionOp {
 /// The result of a [`PartitionOp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionOpResult {
-    /// The result of [`PartitionOp::Start`] and [`PartitionOp::End`].
+    /// The result of [`PartitionOp::Start`], [`PartitionOp::End`] and [`PartitionOp::LogEnd`].
     Offset {
         offset: Offset,
         /// The latest leader epoch of the log.
@@ -683,6 +685,15 @@ impl Partition {
         Ok(isolation.end(positions.high_watermark, positions.last_stable))
     }
 
+    async fn log_end(&self) -> Result<PartitionOpResult, PartitionError> {
+        // A replica that does not lead, or no longer does, may lack acknowledged records.
+        self.visible_end(Isolation::ReadUncommitted).await?;
+        Ok(PartitionOpResult::Offset {
+            offset: self.log.positions().end,
+            epoch: self.log.latest_epoch(),
+        })
+    }
+
     pub(crate) async fn execute(
         &self,
         op: PartitionOp,
@@ -703,6 +714,7 @@ impl Partition {
                 offset: self.visible_end(isolation).await?,
                 epoch: self.log.latest_epoch(),
             },
+            PartitionOp::LogEnd => self.log_end().await?,
             PartitionOp::AtTimestamp(timestamp, isolation) => {
                 let until = self.visible_end(isolation).await?;
                 PartitionOpResult::At(self.log.offset_for_timestamp(timestamp, until).await?)

@@ -41,7 +41,7 @@ const DELETIONS_MAX: usize = 64;
 struct Part {
     id: TopicPartition,
     leader_epoch: LeaderEpoch,
-    /// `None` asks only for the offsets.
+    /// `None` appends nothing, and asks for the offsets.
     expected_end: Option<Offset>,
     log_start: Option<Offset>,
     records: Bytes,
@@ -171,7 +171,7 @@ fn part_of(
     check_leader(entry, shard.node(), requested.current_leader_epoch)?;
     let log_start = Offset::new(requested.log_start_offset);
     let expected_end = match requested.expected_end_offset {
-        ANY_END if requested.records.is_empty() && log_start.is_none() => None,
+        ANY_END if requested.records.is_empty() => None,
         end => Some(Offset::new(end).ok_or(ErrorCode::InvalidRequest)?),
     };
     Ok(Part {
@@ -214,12 +214,40 @@ async fn append_each(
     deadline: Monotonic,
 ) -> Vec<Result<Stored, Failure>> {
     shard.ready().await;
-    let mut results = Vec::with_capacity(parts.len());
+    let (mut results, mut starts) = (Vec::with_capacity(parts.len()), Vec::new());
     for part in parts {
-        results.push(append(&shard, part, deadline).await.map_err(Failure::from));
+        let (id, start, is_probe) = (part.id, part.log_start, part.expected_end.is_none());
+        let appended = append(&shard, part, deadline).await;
+        if lacks_space(&appended) || (is_probe && appended.is_ok()) {
+            starts.extend(start.map(|start| (id, start)));
+        }
+        results.push(appended.map_err(Failure::from));
         runtime::yield_if_due().await;
     }
+    free_space(&shard, &starts).await;
     results
+}
+
+/// Raises log starts up to the high watermarks, without waiting for a commit. Nothing else frees
+/// the disks of a mirror. A failure is not reported, since the copier repeats its request anyway.
+async fn free_space(shard: &Rc<Shard>, starts: &[(TopicPartition, Offset)]) {
+    for starts in starts.chunks(DELETIONS_MAX) {
+        let mut started = Vec::new();
+        for &(id, start) in starts {
+            let Some(partition) = shard.partition(id) else {
+                continue;
+            };
+            let start = start.min(partition.high_watermark());
+            if partition.log().positions().start < start {
+                let shard = Rc::clone(shard);
+                let raised = async move { raise_log_start(&shard, id, start).await };
+                started.push(runtime::spawn(Queue::Latency, raised));
+            }
+        }
+        for raised in started {
+            let _failed = raised.await;
+        }
+    }
 }
 
 async fn append(shard: &Shard, part: Part, deadline: Monotonic) -> Result<Stored, MirrorRejection> {
@@ -232,27 +260,22 @@ async fn append(shard: &Shard, part: Part, deadline: Monotonic) -> Result<Stored
         Some(end) => {
             let append = pin!(partition.append_mirrored(part.leader_epoch, end, part.records));
             let appended = partition.within(limit, append).await;
-            let appended = appended.map_err(|why| partition.write_error(why))?;
-            if let Some(start) = part.log_start.filter(|_| lacks_space(&appended)) {
-                // Nothing else frees the disks of a mirror. The copier gets the append's error.
-                let start = start.min(partition.high_watermark());
-                let _failed = raise_log_start(shard, id, start).await;
-            }
-            appended?
+            appended.map_err(|why| partition.write_error(why))??
         }
         None => partition.whole_log(part.leader_epoch)?,
     };
     Ok(Stored {
         id,
         batch,
-        log_start: part.log_start,
+        // Only a request that has passed the fence may raise the start above the high watermark.
+        log_start: part.expected_end.and(part.log_start),
         is_mirror: partition.is_mirror(),
     })
 }
 
 /// Returns whether an append has passed the fence, but this disk or those of the followers may be
 /// full.
-fn lacks_space(appended: &Result<AppendedBatch, MirrorRejection>) -> bool {
+fn lacks_space(appended: &Result<Stored, MirrorRejection>) -> bool {
     matches!(
         appended,
         Err(MirrorRejection::Append(

@@ -55,6 +55,7 @@ async fn execute(
         // These need the disk only if the log is not loaded yet.
         PartitionOp::Start
         | PartitionOp::End(_)
+        | PartitionOp::LogEnd
         | PartitionOp::EpochEnd(_)
         | PartitionOp::Producers
         | PartitionOp::Size

@@ -17,9 +17,12 @@ pub const LATEST_TIERED: i64 = -5;
 /// Requests the first offset that is not in tiered storage yet (KIP-1023, version 11).
 pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// As the replica ID, makes [`LATEST`] return the log end offset, which may not be committed.
+pub const DEBUGGING_REPLICA_ID: i32 = -2;
+
 message! {
     pub struct Request {
-        /// The follower's node ID, or -1 for a consumer.
+        /// The follower's node ID, -1 for a consumer, or [`DEBUGGING_REPLICA_ID`].
         pub replica_id: i32 [0+],
         /// 0 for `read_uncommitted`, or 1 for `read_committed`.
         pub isolation_level: i8 [2+],

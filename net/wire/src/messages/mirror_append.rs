@@ -10,8 +10,8 @@ use crate::schema::{call, message};
 
 call!(MirrorAppend);
 
-/// As the expected end, asks only for the partition's offsets. The partition must have no records
-/// and no log start.
+/// As the expected end, asks for the partition's offsets. The partition must have no records. A log
+/// start takes effect at once, up to the high watermark, which frees a disk that blocks the commit.
 pub const ANY_END: i64 = -1;
 
 message! {
