@@ -13,5 +13,7 @@ types::mutants! {
         OffsetsBeforeRecords,
         /// A mirror is promoted although it lacks records of the source.
         PromotedWhileBehind,
+        /// A promotion ignores the source's records above its high watermark.
+        UnreplicatedIgnored,
     }
 }

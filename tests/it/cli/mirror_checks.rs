@@ -92,7 +92,8 @@ fn access_adds_only_with_execute_and_removes_only_with_prune() {
         assert!(preview.contains(want), "{preview}");
     }
     assert_eq!(rules(&target), before);
-    target.run_ok(&format!("{access} --execute"));
+    let added = target.run_ok(&format!("{access} --execute"));
+    assert!(added.contains("has more than the source's"), "{added}");
     assert_eq!(
         rules(&target).map(|it| it.as_array().unwrap().len()),
         [3, 2]

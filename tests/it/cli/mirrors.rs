@@ -7,7 +7,9 @@ use std::process::{Child, ChildStdout};
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, signal, stderr, wait_for_exit};
-use crate::support::Port;
+use crate::authorization::AUTHORIZER;
+use crate::mirror_topics::requests::{Mirror, TOPIC};
+use crate::support::{Broker, Port, Scratch};
 
 /// The most events that a test reads while it waits for one. A copier prints one per second.
 const EVENTS_MAX: usize = 90;
@@ -52,6 +54,12 @@ impl Clusters {
         let output = self.target.run(&self.line("promote --wait 0s"));
         assert_eq!(output.status.code(), Some(1));
         stderr(&output)
+    }
+
+    /// Repeats a promotion until it names an obstacle. A loading coordinator is one too.
+    fn await_refusal(&self, text: &str) {
+        let mut refusals = std::iter::repeat_with(|| self.refusal()).take(EVENTS_MAX);
+        assert!(refusals.any(|it| it.contains(text)), "{}", self.refusal());
     }
 }
 
@@ -167,4 +175,67 @@ fn a_cluster_is_not_mirrored_to_itself() {
     let fixture = Fixture::new("mirror-itself");
     let line = format!("mirror status --source {}", fixture.broker.bootstrap());
     assert!(fixture.run_failing(&line).contains("the same cluster"));
+}
+
+#[test]
+fn a_group_that_would_skip_records_stops_a_promotion() {
+    let clusters = Clusters::new("mirror-ahead");
+    let Clusters { source, target } = &clusters;
+    let mut copier = clusters.copier("");
+    copier.await_copy();
+    copier.stop();
+    target.run_ok("group reset g --topic t --to-latest --execute");
+    clusters.await_refusal("group g has offsets on the target");
+    source.run_ok("group reset g --topic t --to-earliest --execute");
+    clusters.await_refusal("group g has offsets on the target");
+    let line = clusters.line("promote --keep-groups-ahead --quiet-for 200ms -o json");
+    assert_eq!(target.json(&line)["groups_ahead"], json!(["g"]));
+}
+
+#[test]
+fn swapped_addresses_are_refused() {
+    let clusters = Clusters::new("mirror-swapped");
+    let Clusters { source, target } = &clusters;
+    clusters.copier("").await_copy();
+    let swapped = |args: &str| format!("mirror {args} --source {}", target.broker.bootstrap());
+    for args in [
+        "promote --wait 0s",
+        "access --execute",
+        "access --execute --prune --force",
+    ] {
+        let output = source.run(&swapped(args));
+        assert_eq!(output.status.code(), Some(1), "{args}");
+        assert!(stderr(&output).contains("swapped"), "{}", stderr(&output));
+    }
+    source.run_ok(&swapped("access --execute --force"));
+}
+
+#[test]
+fn a_topic_without_an_offset_in_common_is_not_taken_for_a_promoted_one() {
+    let clusters = Clusters::new("mirror-unrelated");
+    let target = &clusters.target;
+    target.run_ok("topic create t --partitions 2");
+    target.produce("t --partition 0", b"1\n2\n3\n4\n5\n6\n");
+    target.run_ok("topic trim t --partitions 0 --before 5 --execute");
+    assert_eq!(clusters.status()["state"], "conflict");
+    clusters.await_refusal("cannot be compared");
+}
+
+#[test]
+fn a_forced_promotion_fails_if_it_leaves_out_a_topic() {
+    let scratch = Scratch::new("mirror-undescribed");
+    let everyone = "allow.everyone.if.no.acl.found=true";
+    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", everyone]);
+    Mirror::create(broker.address(), &[]);
+    let target = Fixture { scratch, broker };
+    target.run_ok(&format!(
+        "acl add --principal ANONYMOUS --operation read --topic {TOPIC}"
+    ));
+    let output = target.run("mirror promote --force --wait 0s");
+    assert_eq!(output.status.code(), Some(1));
+    let (message, want) = (
+        stderr(&output),
+        "not complete: the target refused to describe",
+    );
+    assert!(message.contains(want), "{message}");
 }

@@ -391,6 +391,10 @@ const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
         "promoted-while-behind",
         Mutant::Client(Client::PromotedWhileBehind),
     ),
+    (
+        "unreplicated-ignored",
+        Mutant::Client(Client::UnreplicatedIgnored),
+    ),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

@@ -30,7 +30,8 @@ pub(super) struct Access {
     /// Also remove the ACLs and quotas that the source does not have
     #[arg(long)]
     prune: bool,
-    /// Make the changes even if one of the source's Deny rules would have no effect
+    /// Make the changes even if one of the source's Deny rules would have no effect, or, without
+    /// --prune, if the source has mirrors of the target
     #[arg(long, requires = "execute")]
     force: bool,
 }
@@ -85,7 +86,7 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
         if plan.loses_a_deny() && !command.force {
             return Err("nothing was changed, because the target would allow what the source denies; see --force".into());
         }
-        check_direction(&mut pair, command.prune)?;
+        check_direction(&mut pair, command)?;
         pair.on(Side::Target, |target| plan.execute(target, command.prune))?;
     }
     let report = Report {
@@ -96,7 +97,7 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
 }
 
 /// Fails if the two addresses seem to be swapped, which would change the cluster that is in use.
-fn check_direction(pair: &mut Pair, prune: bool) -> Result<(), Failure> {
+fn check_direction(pair: &mut Pair, command: &Access) -> Result<(), Failure> {
     let version = pair.on(Side::Target, |target| {
         let node = target.metadata().brokers.keys().next().copied();
         let node = node.ok_or("the cluster has no running broker")?;
@@ -105,8 +106,8 @@ fn check_direction(pair: &mut Pair, prune: bool) -> Result<(), Failure> {
     if version.is_none() {
         return Err("the target is not a riverrun cluster; are -b and --source swapped?".into());
     }
-    // Two clusters may be each other's standby, in which case only removals do harm.
-    if !prune {
+    // Two clusters may be each other's standby. Even then, removals would hit the wrong one.
+    if command.force && !command.prune {
         return Ok(());
     }
     let origins = pair.on(Side::Source, |source| {
@@ -252,10 +253,11 @@ impl Plan {
         if extra > 0 && !prune {
             text.push_str("--prune removes what is only on the target\n");
         }
-        text.push_str(if execute || (missing == 0 && (extra == 0 || !prune)) {
-            "the target has all ACLs and quotas of the source\n"
-        } else {
-            "nothing was changed; add --execute to make these changes\n"
+        let is_done = execute || (missing == 0 && (extra == 0 || !prune));
+        text.push_str(match (is_done, extra > 0 && !prune) {
+            (true, false) => "the target has all ACLs and quotas of the source\n",
+            (true, true) => "the target has more than the source's ACLs and quotas\n",
+            (false, _) => "nothing was changed; add --execute to make these changes\n",
         });
         Ok(text)
     }

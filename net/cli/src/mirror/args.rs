@@ -129,11 +129,14 @@ fn pattern(text: &str) -> Result<Regex, regex::Error> {
 }
 
 fn filter(patterns: &[Regex]) -> Filter {
-    if patterns.is_empty() {
-        return Filter::all();
-    }
-    let patterns = patterns.to_vec();
-    Filter::new(move |name| patterns.iter().any(|it| it.is_match(name)))
+    Filter::any_of(patterns.iter().map(|pattern| {
+        let (anchored, regex) = (pattern.as_str(), pattern.clone());
+        let text = anchored.strip_prefix("^(?:");
+        let text = text
+            .and_then(|it| it.strip_suffix(")$"))
+            .unwrap_or(anchored);
+        (text.to_owned(), move |name: &str| regex.is_match(name))
+    }))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use client::blocking::Cluster;
 use client::mirror::Side;
+use types::name::host_and_port;
 
 use super::args::Clusters;
 use crate::failure::Failure;
@@ -22,15 +23,28 @@ struct SideError {
 }
 
 impl Pair {
-    /// Fails if both addresses lead to one cluster, which would always equal itself.
+    /// Fails if both addresses lead to one cluster, which would always equal itself, or if one
+    /// cluster could get the other's credentials.
     pub(super) fn connect(clusters: &Clusters) -> Result<Self, Failure> {
         let (source, target) = (clusters.connect_source()?, clusters.connect_target()?);
-        match &source.metadata().cluster_id {
-            Some(id) if target.metadata().cluster_id.as_ref() == Some(id) => {
-                Err(format!("the source and the target have the same cluster ID, {id}").into())
-            }
-            _ => Ok(Self { source, target }),
+        let (theirs, ours) = (source.metadata(), target.metadata());
+        if let Some(id) = &theirs.cluster_id
+            && ours.cluster_id.as_ref() == Some(id)
+        {
+            return Err(format!("the source and the target have the same cluster ID, {id}").into());
         }
+        let listed = |cluster: &Cluster| -> Vec<String> {
+            let brokers = cluster.metadata().brokers.values();
+            brokers.map(|it| host_and_port(&it.host, it.port)).collect()
+        };
+        let (mut sources, mut targets) = (listed(&source), listed(&target));
+        sources.extend_from_slice(&clusters.source);
+        targets.extend(clusters.common.bootstrap.target()?.addresses);
+        if let Some(address) = sources.iter().find(|it| targets.contains(it)) {
+            let reason = format!("both the source and the target have the address {address}");
+            return Err(format!("{reason}; check what their brokers advertise").into());
+        }
+        Ok(Self { source, target })
     }
 
     /// Uses one cluster, and names it in any error.

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use client::mirror::{self, Options, Patience, Problem, Promotion, PromotionError, TopicStatus};
+use client::mirror::{
+    self, Options, Patience, Problem, Promotion, PromotionError, State, TopicStatus,
+};
 use serde_json::{Value, json};
 
 use super::args::{Clusters, Selection};
@@ -27,6 +29,10 @@ pub(super) struct Promote {
     /// The time for which nothing may change on the source
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     quiet_for: Duration,
+    /// Accept groups whose offsets are higher on the target, or only there, although they have no
+    /// members there
+    #[arg(long, conflicts_with = "force")]
+    keep_groups_ahead: bool,
     /// Promote the mirrors as they are and abort their open transactions, for when the source is
     /// lost. Records that were not copied are lost too
     #[arg(long, conflicts_with = "quiet_for")]
@@ -34,7 +40,10 @@ pub(super) struct Promote {
 }
 
 pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure> {
-    let options = clusters.options(&command.selection)?;
+    let options = Options {
+        keeps_groups_ahead: command.keep_groups_ahead,
+        ..clusters.options(&command.selection)?
+    };
     let (promotion, before) = if command.force {
         let before = last_status(clusters, &options)?;
         let promotion = clusters.finish(mirror::force(options, command.wait))??;
@@ -50,10 +59,7 @@ pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure>
     };
     report(&promotion, before.as_deref())?.print(clusters.common.output)?;
     match promotion.unfinished {
-        Some(problem) => Err(format!(
-            "the topics are promoted, but this report is not complete: {problem}"
-        )
-        .into()),
+        Some(problem) => Err(format!("the promotion is not complete: {problem}").into()),
         None => Ok(()),
     }
 }
@@ -87,6 +93,7 @@ fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Repor
     };
     let lost = forced.into_iter().flatten();
     let lost: Vec<_> = lost
+        .filter(|it| it.state != State::Promoted)
         .filter(|it| it.lag != Some(0) || it.reason.is_some())
         .collect();
     if forced.is_none() && !promotion.topics.is_empty() {

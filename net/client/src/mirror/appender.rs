@@ -33,8 +33,8 @@ struct Job {
 }
 
 enum Work {
-    /// Asks for the bounds, to start from them.
-    Locate,
+    /// Asks for the bounds, to start from them. It may carry the source's log start.
+    Locate(Option<i64>),
     /// Asks for the bounds of an idle copy, which another copier or a restore may have changed.
     Confirm(Cursor),
     Append(Chunk),
@@ -48,7 +48,29 @@ impl Job {
     fn chunk(&self) -> Option<&Chunk> {
         match &self.work {
             Work::Append(chunk) => Some(chunk),
-            Work::Locate | Work::Confirm(_) => None,
+            Work::Locate(_) | Work::Confirm(_) => None,
+        }
+    }
+
+    fn log_start(&self) -> Option<i64> {
+        match &self.work {
+            Work::Locate(start) => *start,
+            Work::Confirm(_) => None,
+            Work::Append(chunk) => Some(chunk.start),
+        }
+    }
+
+    /// Fails the job unless its chunk may continue the copy after this comparison.
+    fn weigh(&self, copier: &Copier, compared: Result<bool, Stop>) {
+        if !self.is_current() {
+            return;
+        }
+        // No history can be joined with records that the source has deleted.
+        let is_trimmed = self.chunk().is_some_and(|it| it.start >= it.expected_end);
+        let compared = compared.map(|is_equal| is_equal || is_trimmed);
+        let weighed = self.partition.borrow_mut().weigh(compared);
+        if let Err(stop) = weighed {
+            self.fail(copier, stop);
         }
     }
 
@@ -92,6 +114,7 @@ pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
         copier.announce_change();
         compare(&copier, &jobs).await;
         bridge(&copier, &mut jobs).await;
+        add_starts(&copier, &mut jobs).await;
         jobs.retain(Job::is_current);
         if !jobs.is_empty() {
             append(&copier, node, jobs).await;
@@ -123,7 +146,7 @@ fn choose(
             }
             (None, Some(cursor)) if confirms.contains(&position) => Work::Confirm(cursor),
             (None, Some(_)) => continue,
-            (None, None) if partition.retry_at <= now => Work::Locate,
+            (None, None) if partition.retry_at <= now => Work::Locate(None),
             (None, None) => {
                 retry_at = retry_at.into_iter().chain([partition.retry_at]).min();
                 continue;
@@ -144,11 +167,12 @@ fn choose(
 async fn compare(copier: &Copier, jobs: &[Job]) {
     let (mut lasts, mut wants) = (Vec::new(), Vec::new());
     for job in jobs {
-        if let Some(chunk) = job.chunk()
-            && let Some(last) = &chunk.last
-        {
+        let Some(chunk) = job.chunk() else { continue };
+        if let Some(last) = &chunk.last {
             lasts.push((job, last));
             wants.push((&job.place, chunk.expected_end - 1));
+        } else {
+            job.weigh(copier, Ok(false));
         }
     }
     let mut sampler = Sampler::new(&copier.clusters.target, &wants);
@@ -156,9 +180,7 @@ async fn compare(copier: &Copier, jobs: &[Job]) {
         for (position, bytes) in samples {
             let (job, last) = lasts[position];
             let bytes = bytes.map_err(Stop::from);
-            if let Err(stop) = bytes.and_then(|bytes| batches::compare(last, &bytes)) {
-                job.fail(copier, stop);
-            }
+            job.weigh(copier, bytes.and_then(|it| batches::compare(last, &it)));
         }
     }
 }
@@ -191,6 +213,26 @@ async fn bridge(copier: &Copier, jobs: &mut [Job]) {
     }
 }
 
+/// Gives the source's log start to the probes of copies that may wait for disk space. A probe fails
+/// until the whole copy is committed, so no chunk would bring it.
+async fn add_starts(copier: &Copier, jobs: &mut [Job]) {
+    let (mut starts, mut places) = (Vec::new(), Vec::new());
+    for job in jobs {
+        let partition = job.partition.borrow();
+        if let Work::Locate(start) = &mut job.work
+            && partition.is_stalled
+            && !partition.is_diverged()
+        {
+            starts.push(start);
+            places.push(partition.source.clone());
+        }
+    }
+    let found = reads::starts(&copier.clusters.source, &places).await;
+    for (start, found) in starts.into_iter().zip(found) {
+        *start = found.ok();
+    }
+}
+
 async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>) {
     let target = &copier.clusters.target;
     let partitions = jobs.iter().map(|job| {
@@ -199,7 +241,7 @@ async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>) {
             partition_index: job.place.key.1,
             current_leader_epoch: job.place.epoch(),
             expected_end_offset: chunk.map_or(ANY_END, |it| it.expected_end),
-            log_start_offset: chunk.map_or(-1, |it| it.start),
+            log_start_offset: job.log_start().unwrap_or(-1),
             records: chunk.map_or_else(Bytes::new, |it| it.records.clone()),
         };
         (&job.place, partition)
@@ -261,9 +303,9 @@ fn count(copier: &Copier, place: &Place, chunk: &Chunk, end: i64) {
 }
 
 fn accept(copier: &Copier, partition: &mut Partition, work: &Work, bounds: Bounds) {
-    partition.copy_bounds = Some(bounds);
+    (partition.copy_bounds, partition.is_stalled) = (Some(bounds), false);
     match work {
-        Work::Locate => {
+        Work::Locate(_) => {
             partition.cursor = Some(Cursor {
                 start: bounds.start,
                 end: bounds.end,
@@ -274,12 +316,23 @@ fn accept(copier: &Copier, partition: &mut Partition, work: &Work, bounds: Bound
             partition.restart(copier.now());
         }
         Work::Confirm(_) => {}
+        Work::Append(chunk) if chunk.records.is_empty() => {
+            partition.confirm_without_records(bounds.end);
+        }
         Work::Append(_) => partition.confirm(),
     }
 }
 
 fn refuse(copier: &Copier, partition: &mut Partition, error: &BrokerError) {
     let options = &copier.clusters.options;
+    partition.is_stalled = matches!(
+        error.known(),
+        Some(
+            ErrorCode::KafkaStorageError
+                | ErrorCode::NotEnoughReplicasAfterAppend
+                | ErrorCode::RequestTimedOut
+        )
+    );
     match error.known() {
         // Another copier was faster, or an append that seemed to fail was not lost. The comparison
         // has passed, and a copier that always loses must still copy groups.

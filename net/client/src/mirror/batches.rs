@@ -13,7 +13,7 @@ use types::{
 };
 use wire::messages::describe_producers::Producer;
 
-use super::report::{State, Stop};
+use super::report::{Problem, State, Stop};
 
 /// The bytes of a fetch, divided at the end of the copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,11 +24,18 @@ pub(super) struct Cut {
     pub(super) records: Bytes,
     /// The offsets of `records`.
     pub(super) offsets: Range<i64>,
+    /// The end of the first new batch, if it was left out for being above the high watermark.
+    pub(super) beyond: Option<i64>,
 }
 
 /// Divides fetched bytes at `end`, and drops a partial batch at their end.
-pub(super) fn cut(fetched: &Bytes, end: i64) -> Result<Cut, Stop> {
+///
+/// No checksum covers a base offset, and the copy could not take back a wrong one. So the batches
+/// must ascend, and those above `watermark` are dropped too. That need not be damage, because Kafka
+/// takes the high watermark of a response before it reads the records.
+pub(super) fn cut(fetched: &Bytes, end: i64, watermark: i64) -> Result<Cut, Stop> {
     let (mut last, mut span, mut offsets) = (None, 0..0, end..end);
+    let (mut previous_end, mut beyond) = (0, None);
     for batch in Batches::new(fetched) {
         let batch = match batch {
             Ok(batch) => batch,
@@ -37,6 +44,15 @@ pub(super) fn cut(fetched: &Bytes, end: i64) -> Result<Cut, Stop> {
             Err(fault) => return Err(unreadable(fault, end)),
         };
         let (own, size) = (offsets_of(&batch), batch.bytes().len());
+        if own.start < std::mem::replace(&mut previous_end, own.end) {
+            // Either of the two batches may be the damaged one.
+            let text = format!("the source's batches after offset {end} are out of order");
+            return Err(Problem(text).into());
+        }
+        if own.end > watermark {
+            beyond = span.is_empty().then_some(own.end);
+            break;
+        }
         if !span.is_empty() {
             (span.end, offsets.end) = (span.end + size, own.end);
         } else if own.start >= end {
@@ -51,6 +67,7 @@ pub(super) fn cut(fetched: &Bytes, end: i64) -> Result<Cut, Stop> {
                 last,
                 records,
                 offsets,
+                beyond,
             });
         } else {
             let (first, last) = (own.start, own.end - 1);
@@ -63,6 +80,7 @@ pub(super) fn cut(fetched: &Bytes, end: i64) -> Result<Cut, Stop> {
         last,
         records: fetched.slice(span),
         offsets,
+        beyond,
     })
 }
 
@@ -109,18 +127,19 @@ pub(super) fn shorter(source_end: i64, copy_end: i64) -> Stop {
 }
 
 /// Checks that the source's batch agrees with the first batch of `copied`, which was fetched at the
-/// same offset. Compaction may have removed records from either, or the whole batch.
-pub(super) fn compare(source: &[u8], copied: &[u8]) -> Result<(), Stop> {
+/// same offset. Compaction may have removed records from either, or the whole batch. Returns
+/// whether both had records to compare.
+pub(super) fn compare(source: &[u8], copied: &[u8]) -> Result<bool, Stop> {
     let first = |bytes| Batches::new(bytes).next().and_then(Result::ok);
     let (Some(source), Some(copy)) = (first(source), first(copied)) else {
-        return Ok(());
+        return Ok(false);
     };
     let (theirs, ours) = (offsets_of(&source), offsets_of(&copy));
     if ours.start >= theirs.end || is_filler(&source) || is_filler(&copy) {
-        return Ok(());
+        return Ok(false);
     }
     if theirs == ours && have_same_records(&source, &copy) {
-        return Ok(());
+        return Ok(source.header().record_count() > 0 && copy.header().record_count() > 0);
     }
     let offset = theirs.end - 1;
     Err(Stop::diverged(format!(
@@ -233,17 +252,49 @@ mod tests {
         let parts = [(3, &["a", "b"][..]), (7, &["c"]), (8, &["d"]), (9, &["e"])];
         let parts = parts.map(|(first, values)| batch(first, values));
         let fetched = Bytes::from(parts.concat());
-        let got = cut(&fetched.slice(..fetched.len() - 1), 5).unwrap();
+        let got = cut(&fetched.slice(..fetched.len() - 1), 5, 10).unwrap();
         assert_eq!(got.last.as_ref(), Some(&parts[0]));
         assert_eq!(got.records, parts[1..3].concat());
         assert_eq!(got.offsets, 7..9);
-        assert_eq!(cut(&parts[0], 5).unwrap().offsets, 5..5);
-        assert_eq!(cut(&fetched, 4).unwrap_err().state, State::Diverged);
+        assert_eq!(cut(&parts[0], 5, 10).unwrap().offsets, 5..5);
+        assert_eq!(cut(&fetched, 4, 10).unwrap_err().state, State::Diverged);
+    }
+
+    #[test]
+    fn batches_above_the_high_watermark_are_left_for_the_next_fetch() {
+        let parts = [0, 1, 2].map(|first| batch(first, &["a"]));
+        let fetched = Bytes::from(parts.concat());
+        let got = cut(&fetched, 1, 2).unwrap();
+        assert_eq!((got.offsets, got.beyond), (1..2, None));
+        assert_eq!(got.records, parts[1]);
+        let got = cut(&fetched, 1, 1).unwrap();
+        assert_eq!((got.offsets, got.beyond), (1..1, Some(2)));
+    }
+
+    #[test]
+    fn a_damaged_base_offset_before_a_sound_batch_is_not_copied() {
+        let with = |damaged| {
+            let parts = [4, damaged, 6].map(|first| batch(first, &["a"]));
+            cut(&Bytes::from(parts.concat()), 4, 100)
+        };
+        assert_eq!(with(5).unwrap().offsets, 4..7);
+        assert_eq!(with((1 << 40) + 5).unwrap().offsets, 4..5);
+        for damaged in [1, 69] {
+            assert_eq!(with(damaged).unwrap_err().state, State::Unknown);
+        }
+    }
+
+    #[test]
+    fn a_batch_that_compaction_has_removed_agrees_without_a_comparison() {
+        let source = batch(4, &["a"]);
+        assert_eq!(compare(&source, &source), Ok(true));
+        assert_eq!(compare(&source, &batch(7, &["later"])), Ok(false));
+        assert_eq!(compare(&filler(4..5), &source), Ok(false));
     }
 
     #[test]
     fn only_the_rest_of_a_filler_across_the_end_is_copied() {
-        let got = cut(&filler(2..9), 5).unwrap();
+        let got = cut(&filler(2..9), 5, 10).unwrap();
         assert_eq!((got.records, got.offsets), (filler(5..9), 5..9));
     }
 
@@ -252,8 +303,8 @@ mod tests {
         let mut old = vec![0; 34];
         old[16] = 1;
         let fetched = Bytes::from([&batch(0, &["a"])[..], &old].concat());
-        assert_eq!(cut(&fetched, 0).unwrap().offsets, 0..1);
-        assert_eq!(cut(&fetched, 1).unwrap_err().state, State::OldFormat);
+        assert_eq!(cut(&fetched, 0, 10).unwrap().offsets, 0..1);
+        assert_eq!(cut(&fetched, 1, 10).unwrap_err().state, State::OldFormat);
     }
 
     #[test]

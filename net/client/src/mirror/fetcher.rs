@@ -16,7 +16,6 @@ use super::machine::{Lane, Side};
 use super::partitions::{Chunk, Copier, Cursor, FETCHING_SIZE_MAX, Partition, Shared};
 use super::reads::{self, Bounds, FetchLimits};
 use super::remote::Place;
-use super::report::Problem;
 use crate::error::BrokerError;
 use crate::mutants::{Mutant, is_on};
 
@@ -220,16 +219,20 @@ impl Fetcher {
             end: response.high_watermark,
         };
         partition.source_bounds = Some(bounds);
-        let cut = match batches::cut(&response.records.unwrap_or_default(), cursor.end) {
-            // No checksum covers a base offset, and the copy could not take back a wrong one.
-            Ok(cut) if cut.offsets.end > bounds.end => {
-                let (last, end) = (cut.offsets.end - 1, bounds.end);
-                let text = format!("the source sent offset {last}, although it ends at {end}");
-                return self.copier.stop(partition, Problem(text).into());
-            }
+        let fetched = response.records.unwrap_or_default();
+        let cut = match batches::cut(&fetched, cursor.end, bounds.end) {
             Ok(cut) => cut,
-            Err(stop) => return self.copier.stop(partition, stop),
+            Err(stop) => {
+                partition.remember(&stop);
+                return self.copier.stop(partition, stop);
+            }
         };
+        if let Some(end) = cut.beyond {
+            if let Some(stop) = partition.suspect(end, bounds.end) {
+                self.copier.stop(partition, stop);
+            }
+            return;
+        }
         let (Some(next), Some(leader)) = (
             advance(cursor, offset, bounds, &cut),
             partition.target.leader,
@@ -241,18 +244,11 @@ impl Fetcher {
             // An empty copy has nothing to compare.
             let is_empty = (partition.copy_bounds).is_some_and(|it| it.start == cursor.end);
             if is_empty || is_on(Mutant::ResumeNotCompared) {
-                partition.confirm();
+                partition.confirm_without_records(cursor.end);
             }
             return;
         }
-        // A slice keeps the whole response in memory for as long as its own target node takes.
-        let own = |bytes: Bytes| {
-            if bytes.len() >= response_size / 4 * 3 {
-                bytes
-            } else {
-                Bytes::copy_from_slice(&bytes)
-            }
-        };
+        let own = |bytes| detach(bytes, response_size);
         let resumed = if cut.records.is_empty() {
             next.end
         } else {
@@ -300,6 +296,16 @@ impl Fetcher {
                 _ => copier.retry(Side::Source, partition),
             }
         }
+    }
+}
+
+/// Copies a small slice, which would keep the whole response in memory for as long as its own
+/// target node takes.
+fn detach(bytes: Bytes, response_size: usize) -> Bytes {
+    if bytes.len() >= response_size / 4 * 3 {
+        bytes
+    } else {
+        Bytes::copy_from_slice(&bytes)
     }
 }
 
@@ -359,6 +365,7 @@ mod tests {
             last: None,
             records: offsets.clone().map(|_| 0).collect(),
             offsets,
+            beyond: None,
         };
         advance(cursor, offset, bounds, &cut).map(|it| it.start..it.end)
     }

@@ -77,7 +77,7 @@ async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
     for (place, end) in ends {
         // The offsets may be of an earlier topic with this name.
         let is_same = (before.topics.get(&place.key.0)).is_some_and(|it| it.id == place.id);
-        if let Some((mirror, _)) = mirror_of(copier, &place).filter(|_| is_same) {
+        if let Some(mirror) = mirror_up_to(copier, &place, end).filter(|_| is_same) {
             reached.insert(place.key, (mirror, end));
         }
     }
@@ -105,8 +105,9 @@ fn is_expected(copier: &Copier, place: &Place) -> bool {
     entry.is_none_or(|it| it.expects(place.id))
 }
 
-/// Returns the mirror of a source partition that is being copied, and its last stable offset.
-fn mirror_of(copier: &Copier, place: &Place) -> Option<(Place, i64)> {
+/// Returns the mirror of a source partition if it is being copied and is stable up to `end`. One
+/// that a round has stopped waiting for may be copied again by now, and be far behind.
+fn mirror_up_to(copier: &Copier, place: &Place, end: i64) -> Option<Place> {
     let topics = copier.topics.borrow();
     let entry = topics.as_ref()?.get(&place.key.0)?;
     let partition = entry
@@ -117,7 +118,8 @@ fn mirror_of(copier: &Copier, place: &Place) -> Option<(Place, i64)> {
     let bounds = partition
         .copy_bounds
         .filter(|_| is_copied && partition.is_compared)?;
-    Some((partition.target.clone(), bounds.stable))
+    let has_reached = bounds.stable >= end || is_on(Mutant::OffsetsBeforeRecords);
+    has_reached.then(|| partition.target.clone())
 }
 
 /// Waits until every copy is stable up to its end, or is no longer expected.
@@ -127,7 +129,7 @@ async fn await_records(copier: &Copier, ends: &[(Place, i64)]) -> Result<(), Pro
     let mut warn_at = copier.now().after(patience);
     for (place, end) in ends {
         let (topic, index) = &place.key;
-        while is_expected(copier, place) && mirror_of(copier, place).is_none_or(|it| it.1 < *end) {
+        while is_expected(copier, place) && mirror_up_to(copier, place, *end).is_none() {
             if copier.now() >= warn_at {
                 warn_at = copier.now().after(patience);
                 clusters.io.warn(format!(
@@ -249,9 +251,11 @@ fn choose<'a>(
 
 #[cfg(test)]
 mod tests {
-    use types::TopicId;
-
     use super::*;
+    use crate::mirror::options::Options;
+    use crate::mirror::partitions::tests::{entry, place};
+    use crate::mirror::reads::Bounds;
+    use crate::mirror::remote::Clusters;
 
     /// Returns the offset to commit in a partition that ends at 100.
     fn chosen(source: i64, copied: Option<i64>, seen: Option<i64>) -> Option<i64> {
@@ -261,12 +265,7 @@ mod tests {
             offsets.extend(offset.map(|offset| (key.clone(), Committed { offset, metadata })));
             offsets
         };
-        let place = Place {
-            key: key.clone(),
-            id: TopicId::ZERO,
-            leader: None,
-        };
-        let reached = Reached::from([(key.clone(), (place, 100))]);
+        let reached = Reached::from([(key.clone(), (place(), 100))]);
         let (source, copied) = (offsets(Some(source)), offsets(copied));
         let chosen = choose(&source, &copied, &reached, &mut offsets(seen));
         chosen.first().map(|(_, committed)| committed.offset)
@@ -285,5 +284,21 @@ mod tests {
         assert_eq!(chosen(10, Some(70), None), None);
         assert_eq!(chosen(10, Some(70), Some(10)), None);
         assert_eq!(chosen(20, Some(40), Some(40)), Some(20));
+    }
+
+    #[test]
+    fn a_mirror_that_is_copied_but_behind_gets_no_offsets() {
+        let copier = Copier::new(Clusters::new(Options::new(Vec::new(), Vec::new())));
+        let entry = entry();
+        entry.partitions[0].borrow_mut().confirm();
+        entry.partitions[0].borrow_mut().copy_bounds = Some(Bounds {
+            start: 0,
+            stable: 4,
+            end: 6,
+        });
+        let topics = BTreeMap::from([(Name::from("t"), entry)]);
+        copier.topics.replace(Some(topics));
+        assert_eq!(mirror_up_to(&copier, &place(), 4), Some(place()));
+        assert_eq!(mirror_up_to(&copier, &place(), 5), None);
     }
 }

@@ -28,6 +28,7 @@ mod configs;
 mod copier;
 mod fetcher;
 mod groups;
+mod identities;
 mod machine;
 mod offsets;
 mod options;

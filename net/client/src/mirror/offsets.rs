@@ -8,6 +8,7 @@ use wire::messages::metadata::{self, AUTHORIZED_OPERATIONS_OMITTED};
 use wire::messages::{list_groups, offset_commit, offset_fetch};
 
 use super::machine::{Lane, join_all};
+use super::options::Filter;
 use super::remote::{Clusters, Key, Name, Place, Remote, View, by_topic};
 use super::report::Problem;
 use crate::admin::NAMES_VERSION_MAX;
@@ -39,11 +40,11 @@ pub(super) type Offsets = BTreeMap<Key, Committed>;
 pub(super) struct Groups {
     pub(super) offsets: BTreeMap<Name, Offsets>,
     pub(super) coordinators: BTreeMap<Name, NodeId>,
-    /// The groups that have members, by coordinator. Only the source lists them.
+    /// The groups that have members, by coordinator. Only [`list`] finds them.
     pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
     /// The first reason that a group is missing.
     pub(super) problem: Option<Problem>,
-    /// Set if all groups are chosen, but the source lists only some of them to this user.
+    /// Set if the source lists only some of them to this user.
     pub(super) limit: Option<Problem>,
 }
 
@@ -113,36 +114,41 @@ impl Groups {
 /// Reads the source's chosen groups that have offsets in the chosen topics. With `require_stable`,
 /// a commit in an open transaction is a problem.
 pub(super) async fn of_source(clusters: &Clusters, require_stable: bool) -> Groups {
-    let (source, mut groups) = (&clusters.source, Groups::default());
-    let view = source.view();
-    if view.hides_groups {
-        groups.fail(Problem(
-            "some groups have no coordinator on the source".into(),
-        ));
-    }
-    if clusters.options.groups.is_all() {
-        match may_list_all(source).await {
-            Ok(true) => {}
-            Ok(false) => {
-                let text = "the source may hide groups, because the user lacks Describe on the \
-                            cluster; grant it, or name the groups with --groups";
-                groups.limit = Some(Problem(text.into()));
-            }
-            Err(problem) => groups.fail(problem),
+    let source = &clusters.source;
+    let mut groups = list(source, &clusters.options.groups).await;
+    match may_list_all(source).await {
+        Ok(true) => {}
+        Ok(false) => {
+            let text = "the user lacks Describe on the source's cluster, so only the groups that \
+                        it may describe are copied";
+            groups.limit = Some(Problem(text.into()));
         }
+        Err(problem) => groups.fail(problem),
+    }
+    groups.read(source, require_stable).await;
+    groups.offsets.retain(|_, offsets| !offsets.is_empty());
+    groups
+}
+
+/// Finds the chosen groups of a cluster and their coordinators, but not their offsets.
+pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
+    let (view, mut groups) = (remote.view(), Groups::default());
+    if view.hides_groups {
+        let text = format!("some groups have no coordinator on {}", remote.side);
+        groups.fail(Problem(text));
     }
     let nodes = view.brokers.keys();
-    let lists = nodes.map(|&node| source.call(node, list_groups::Request::default()));
+    let lists = nodes.map(|&node| remote.call(node, list_groups::Request::default()));
     for (&node, listed) in view.brokers.keys().zip(join_all(lists).await) {
         let listed = listed.unwrap_or_else(|problem| {
             groups.fail(problem);
             list_groups::Response::default()
         });
         if let Some(error) = BrokerError::of(listed.error_code, None) {
-            groups.fail(source.refusal("list its groups", &error));
+            groups.fail(remote.refusal("list its groups", &error));
         }
         for group in listed.groups {
-            if group.group_type == "share" || !clusters.options.groups.matches(&group.group_id) {
+            if group.group_type == "share" || !chosen.matches(&group.group_id) {
                 continue;
             }
             groups.coordinators.insert((*group.group_id).into(), node);
@@ -151,8 +157,6 @@ pub(super) async fn of_source(clusters: &Clusters, require_stable: bool) -> Grou
             }
         }
     }
-    groups.read(source, require_stable).await;
-    groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups
 }
 

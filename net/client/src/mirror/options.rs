@@ -21,6 +21,8 @@ pub struct Options {
     pub fetch_size_max: usize,
     /// The most bytes of records to fetch per second, from all nodes together.
     pub rate_max: Option<u64>,
+    /// Whether a promotion accepts groups that are further on the target without members there.
+    pub keeps_groups_ahead: bool,
 }
 
 impl Options {
@@ -35,31 +37,52 @@ impl Options {
             backoff: Duration::from_millis(250),
             fetch_size_max: 4 << 20,
             rate_max: None,
+            keeps_groups_ahead: false,
         }
     }
 }
 
-/// Chooses topics or groups by name.
+/// Chooses topics or groups by name. It has patterns with their texts, or none to choose all.
 #[derive(Clone)]
-pub struct Filter(Option<Arc<Matches>>);
+pub struct Filter(Vec<(String, Arc<Matches>)>);
 
 type Matches = dyn Fn(&str) -> bool + Send + Sync;
 
 impl Filter {
     pub fn new(matches: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(matches)))
+        Self::any_of([(String::new(), matches)])
+    }
+
+    /// Chooses what one of the patterns matches, or everything if there is none.
+    pub fn any_of<F>(patterns: impl IntoIterator<Item = (String, F)>) -> Self
+    where
+        F: Fn(&str) -> bool + Send + Sync + 'static,
+    {
+        let mut filter = Self::all();
+        for (text, matches) in patterns {
+            let matches: Arc<Matches> = Arc::new(matches);
+            filter.0.push((text, matches));
+        }
+        filter
     }
 
     pub fn all() -> Self {
-        Self(None)
+        Self(Vec::new())
     }
 
     pub(super) fn is_all(&self) -> bool {
-        self.0.is_none()
+        self.0.is_empty()
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|matches| matches(name))
+        self.is_all() || self.0.iter().any(|(_, matches)| matches(name))
+    }
+
+    /// Returns the text of a pattern that matches none of the names.
+    pub(super) fn unmatched(&self, names: &[&str]) -> Option<&str> {
+        let mut patterns = self.0.iter();
+        let found = patterns.find(|(_, matches)| !names.iter().any(|&name| matches(name)));
+        found.map(|(text, _)| text.as_str())
     }
 }
 

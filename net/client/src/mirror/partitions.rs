@@ -12,7 +12,7 @@ use types::{ErrorCode, Monotonic, NodeId, TopicId};
 use super::machine::Side;
 use super::reads::Bounds;
 use super::remote::{Clusters, Name, Place};
-use super::report::{Problem, Stop, TopicStatus};
+use super::report::{Problem, State, Stop, TopicStatus};
 use crate::error::BrokerError;
 
 /// The most bytes that fetches in flight ask for, shared equally by the source's nodes.
@@ -90,6 +90,12 @@ pub(super) struct Partition {
     pub(super) served: u64,
     /// Whether this attempt has found that the source continues the copy.
     pub(super) is_compared: bool,
+    /// Whether the target's last error may have come from a full disk.
+    pub(super) is_stalled: bool,
+    /// The end of the last new batch that was above the source's high watermark.
+    suspected: Option<i64>,
+    /// The last difference between the source's batches and the copy's, until it is refuted.
+    difference: Option<Stop>,
     /// The reason that the partition is stopped, and the number of checks in a row that found one.
     stop: Option<(Stop, u32)>,
     /// The number of the topic's partitions that are stopped.
@@ -108,6 +114,47 @@ impl Partition {
     pub(super) fn confirm(&mut self) {
         self.is_compared = true;
         self.set_stop(None);
+    }
+
+    /// Like [`Self::confirm`], when nothing was added to a copy that ends at `end`. If the next
+    /// records have stopped the partition, that says nothing about them.
+    pub(super) fn confirm_without_records(&mut self, end: i64) {
+        self.is_compared = true;
+        if self.is_diverged() || self.source_bounds.is_some_and(|it| it.end <= end) {
+            self.set_stop(None);
+        }
+    }
+
+    pub(super) fn is_diverged(&self) -> bool {
+        let state = self.stop.as_ref().map(|it| it.0.state);
+        state == Some(State::Diverged)
+    }
+
+    /// Notes that the next batch ends above the high watermark of its response. That is damage if
+    /// it happens twice, since a later response has at least the watermark of the earlier read.
+    pub(super) fn suspect(&mut self, end: i64, watermark: i64) -> Option<Stop> {
+        let is_repeated = self.suspected.replace(end) == Some(end);
+        is_repeated.then(|| {
+            let last = end - 1;
+            let text = format!("the source sent offset {last}, although it ends at {watermark}");
+            Problem(text).into()
+        })
+    }
+
+    /// Keeps a divergence that batches have shown, because compaction may remove them.
+    pub(super) fn remember(&mut self, stop: &Stop) {
+        if stop.state == State::Diverged {
+            self.difference = Some(stop.clone());
+        }
+    }
+
+    /// Takes the result of a comparison, which is `Ok(false)` if there was nothing to compare. An
+    /// earlier difference then still holds.
+    pub(super) fn weigh(&mut self, compared: Result<bool, Stop>) -> Result<(), Stop> {
+        if compared.inspect_err(|stop| self.remember(stop))? {
+            self.difference = None;
+        }
+        self.difference.clone().map_or(Ok(()), Err)
     }
 
     fn set_stop(&mut self, stop: Option<Stop>) {
@@ -149,6 +196,9 @@ impl Entry {
             copy_bounds: None,
             served: 0,
             is_compared: false,
+            is_stalled: false,
+            suspected: None,
+            difference: None,
             stop: None,
             stopped: stopped.unwrap_or_default(),
         })));
@@ -339,5 +389,80 @@ impl Copier {
         let accounts = self.accounts.borrow();
         let full = accounts.iter().filter(|(_, it)| it.get() >= share);
         full.map(|(&node, _)| node).collect()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(in crate::mirror) fn place() -> Place {
+        Place {
+            key: ("t".into(), 0),
+            id: TopicId::ZERO,
+            leader: None,
+        }
+    }
+
+    /// Returns a mirror of one partition, whose source ends at offset 10.
+    pub(in crate::mirror) fn entry() -> Entry {
+        let status = TopicStatus {
+            topic: "t".to_owned(),
+            state: State::Mirroring,
+            reason: None,
+            partitions: 1,
+            lag: None,
+            is_compacted: false,
+            groups: Vec::new(),
+        };
+        let mut entry = Entry {
+            status,
+            excluded: None,
+            partitions: Vec::new(),
+        };
+        entry.add(&place(), &place());
+        entry.partitions[0].borrow_mut().source_bounds = Some(Bounds {
+            start: 0,
+            stable: 10,
+            end: 10,
+        });
+        entry
+    }
+
+    #[test]
+    fn a_refusal_of_the_next_records_becomes_lasting_although_each_comparison_passes() {
+        let entry = entry();
+        for _ in 0..LASTING_STOP_CHECKS {
+            assert!(entry.expects(TopicId::ZERO));
+            let mut partition = entry.partitions[0].borrow_mut();
+            partition.confirm_without_records(5);
+            partition.set_stop(Some(Problem("refused".into()).into()));
+        }
+        assert!(!entry.expects(TopicId::ZERO));
+        entry.partitions[0].borrow_mut().confirm_without_records(10);
+        assert!(!entry.is_stopped());
+    }
+
+    #[test]
+    fn a_batch_above_the_high_watermark_is_damage_only_the_second_time() {
+        let entry = entry();
+        let mut partition = entry.partitions[0].borrow_mut();
+        assert_eq!(partition.suspect(11, 10), None);
+        assert_eq!(partition.suspect(12, 11), None);
+        assert!(partition.suspect(12, 11).is_some());
+    }
+
+    #[test]
+    fn a_difference_holds_until_records_are_found_equal() {
+        let entry = entry();
+        let mut partition = entry.partitions[0].borrow_mut();
+        let unread = Stop::from(Problem("no leader".into()));
+        assert_eq!(partition.weigh(Err(unread.clone())), Err(unread));
+        assert_eq!(partition.weigh(Ok(false)), Ok(()));
+        let differs = Err(Stop::diverged("different records".into()));
+        assert_eq!(partition.weigh(differs.clone().map(|()| true)), differs);
+        assert_eq!(partition.weigh(Ok(false)), differs);
+        assert_eq!(partition.weigh(Ok(true)), Ok(()));
+        assert_eq!(partition.weigh(Ok(false)), Ok(()));
     }
 }

@@ -115,6 +115,7 @@ impl Watch<'_> {
         if pairs.is_empty() {
             return Err(Obstacle::Lasting(Problem("no topic matches".into())));
         }
+        check_direction(&pairs).map_err(Obstacle::Lasting)?;
         // Reading the last batches is expensive, so it happens at the start and at the end.
         if is_due || !self.has_inspected {
             inspect(clusters, &pairs).await?;
@@ -141,7 +142,7 @@ impl Watch<'_> {
         let ahead = match &since {
             Ok(_) => {
                 snapshot
-                    .check_copied(&clusters.target, &chosen, &mut self.refused)
+                    .check_copied(clusters, &chosen, &mut self.refused)
                     .await
             }
             Err(problem) => Err(problem.clone()),
@@ -153,6 +154,17 @@ impl Watch<'_> {
                 Ok(other.map(|_| None)?)
             }
         }
+    }
+}
+
+/// Fails if the only mirrors are on the source, where they would stay mirrors.
+fn check_direction(pairs: &[Pair]) -> Result<(), Problem> {
+    match pairs.iter().find(|it| it.is_reversed) {
+        Some(pair) if pairs.iter().all(|it| it.mirror().is_none()) => Err(Problem(format!(
+            "{} on the source is a mirror of the target; are -b and --source swapped?",
+            pair.name
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -214,9 +226,11 @@ async fn release(
         let nodes = view.brokers.keys();
         let calls = nodes.map(|&node| target.call(node, configs::request(last.iter())));
         for response in join_all(calls).await {
-            if let Some(name) = mirrors(target, Described::of(response?), last)?.pop() {
+            let (mirrors, unknown) = mirrors(target, Described::of(response?), last)?;
+            if let Some(name) = mirrors.first() {
                 return Err(Problem(format!("{name} is still a mirror")));
             }
+            unknown.map_or(Ok(()), Err)?;
         }
         Ok(())
     });
@@ -228,26 +242,29 @@ async fn release(
     Ok(())
 }
 
+/// Returns the mirrors among the topics, and the first lasting refusal to describe one.
 fn mirrors(
     target: &Remote,
     mut described: Described,
     names: &[Name],
-) -> Result<Vec<Name>, Problem> {
-    let mut mirrors = Vec::new();
+) -> Result<(Vec<Name>, Option<Problem>), Problem> {
+    let (mut mirrors, mut unknown) = (Vec::new(), None);
     for name in names {
         match described.take(name) {
             Ok(configs) if configs.get(SOURCE_KEY).is_empty() => {}
             Ok(_) => mirrors.push(Name::clone(name)),
             Err(error) => {
-                let problem = target.refusal(&format!("describe {name}"), &error);
+                let action = format!("describe {name}, which may still be a mirror");
+                let problem = target.refusal(&action, &error);
                 if error.is_retriable() {
                     return Err(problem);
                 }
-                target.io.warn(problem);
+                target.io.warn(&problem);
+                unknown.get_or_insert(problem);
             }
         }
     }
-    Ok(mirrors)
+    Ok((mirrors, unknown))
 }
 
 /// Promotes the chosen mirrors as they are, and aborts their open transactions. It sends nothing to
@@ -258,14 +275,16 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
         let target = &clusters.target;
         let found = clusters.retry(wait, async || {
             let all: Vec<Name> = target.refresh().await?.topics.keys().cloned().collect();
-            let mut names = Vec::new();
+            let (mut names, mut unknown) = (Vec::new(), None::<Problem>);
             for some in all.chunks(configs::TOPICS_MAX) {
                 let described = configs::describe(target, some.iter()).await?;
-                names.extend(mirrors(target, described, some)?);
+                let (found, refusal) = mirrors(target, described, some)?;
+                names.extend(found);
+                unknown = unknown.or(refusal);
             }
-            Ok((all, names))
+            Ok((all, names, unknown))
         });
-        let (all, names) = found.await.map_err(PromotionError::Refused)?;
+        let (all, names, unknown) = found.await.map_err(PromotionError::Refused)?;
         if all.is_empty() {
             return Err(PromotionError::Refused(Problem("no topic matches".into())));
         }
@@ -284,7 +303,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
             let chosen = if names.is_empty() { &all } else { &names };
             result.and(abort_copied(target, chosen, &mut aborted).await)
         });
-        let unfinished = finished.await.err();
+        let failure = finished.await.err();
         let ends = ends.iter();
         Ok(Promotion {
             topics: names.iter().map(ToString::to_string).collect(),
@@ -292,7 +311,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 .map(|(key, &end)| ((key.0.to_string(), key.1), end))
                 .collect(),
             aborted,
-            unfinished,
+            unfinished: unknown.or(failure),
             ..Promotion::default()
         })
     })

@@ -8,6 +8,7 @@ use wire::messages::{consumer_group_describe, describe_groups, list_groups};
 
 use super::configs::Refused;
 use super::offsets::{self, GROUPS_MAX, Groups};
+use super::options::Filter;
 use super::reads::{self, Bounds};
 use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
@@ -36,7 +37,10 @@ impl Snapshot {
             }
         }
         let mut groups = offsets::of_source(clusters, true).await.complete()?;
-        groups.limit.take().map_or(Ok(()), Err)?;
+        if let Some(limit) = &groups.limit {
+            check_named(&clusters.options.groups, &groups, limit)?;
+            clusters.io.warn(limit);
+        }
         for offsets in groups.offsets.values_mut() {
             offsets.retain(|key, _| ids.contains_key(&key.0));
         }
@@ -50,7 +54,7 @@ impl Snapshot {
         let bounds = known(survey::bounds_of(&clusters.source, topics.into_iter()).await)?;
         // With `acks=1`, producers get acknowledgements while the high watermark stands still.
         for (Place { key, .. }, written) in places.iter().zip(written) {
-            if written? > bounds[key].end {
+            if written? > bounds[key].end && !is_on(Mutant::UnreplicatedIgnored) {
                 let (topic, index) = key;
                 return Err(Problem(format!(
                     "{topic} partition {index} has records that the source has not replicated yet"
@@ -126,11 +130,11 @@ impl Snapshot {
     /// ahead.
     pub(super) async fn check_copied(
         &self,
-        target: &Remote,
+        clusters: &Clusters,
         pairs: &[&Pair],
         refused: &mut Refused,
     ) -> Result<Vec<String>, Problem> {
-        let mut copies = Vec::new();
+        let (target, mut copies) = (&clusters.target, Vec::new());
         for pair in pairs {
             let (source, copy) = pair
                 .mirror()
@@ -152,22 +156,72 @@ impl Snapshot {
             check_partition(key, *source, copied.get(key).copied().unwrap_or_default())?;
             ends.insert(key.clone(), source.end);
         }
-        let ours = offsets::of_target(target, self.groups.offsets.keys()).await;
-        let mut ahead = BTreeSet::new();
-        for (topic, groups) in survey::compare_groups(&self.groups, &ours.complete()?, &ends) {
-            for it in groups {
-                if it.behind > 0 {
-                    let text = format!(
-                        "the offsets of group {} in {topic} are not copied yet",
-                        it.group
-                    );
-                    return Err(Problem(text));
-                }
-                ahead.extend((it.ahead > 0).then_some(it.group));
+        self.check_groups(clusters, &ends).await
+    }
+
+    /// Fails if a group would not continue on the target where it stopped on the source, unless it
+    /// has moved already. Returns the groups that are ahead.
+    async fn check_groups(
+        &self,
+        clusters: &Clusters,
+        ends: &BTreeMap<Key, i64>,
+    ) -> Result<Vec<String>, Problem> {
+        let (target, options) = (&clusters.target, &clusters.options);
+        let listed = offsets::list(target, &options.groups).await.complete()?;
+        let mut names: BTreeSet<&Name> = BTreeSet::new();
+        names.extend(self.groups.offsets.keys().chain(listed.coordinators.keys()));
+        let ours = offsets::of_target(target, names.into_iter()).await;
+        let ours = ours.complete()?;
+        for (topic, groups) in survey::compare_groups(&self.groups, &ours, ends) {
+            if let Some(it) = groups.iter().find(|it| it.behind > 0) {
+                let group = &it.group;
+                let text = format!("the offsets of group {group} in {topic} are not copied yet");
+                return Err(Problem(text));
             }
         }
-        Ok(ahead.into_iter().collect())
+        let ahead = groups_ahead(&self.groups, &ours, ends);
+        for group in &ahead {
+            let mut active = listed.active.values().flatten();
+            if !options.keeps_groups_ahead && !active.any(|it| it.group_id == *group) {
+                return Err(Problem(format!(
+                    "group {group} has offsets on the target that are above the source's or only \
+                     there, so it would skip records; reset or delete it on the target, or add \
+                     --keep-groups-ahead"
+                )));
+            }
+        }
+        Ok(ahead)
     }
+}
+
+/// Fails unless the user has named the groups, and the source has listed one for each pattern.
+fn check_named(chosen: &Filter, groups: &Groups, limit: &Problem) -> Result<(), Problem> {
+    if chosen.is_all() {
+        let text = format!("{limit}; grant it, or name each group with --groups");
+        return Err(Problem(text));
+    }
+    let names: Vec<&str> = groups.coordinators.keys().map(|it| &**it).collect();
+    match chosen.unmatched(&names) {
+        Some(pattern) => Err(Problem(format!("{limit}, and none matches {pattern}"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the groups with an offset in one of the partitions that is higher on the target, or that
+/// the source does not have.
+fn groups_ahead(source: &Groups, target: &Groups, ends: &BTreeMap<Key, i64>) -> Vec<String> {
+    let mut ahead = Vec::new();
+    for (group, offsets) in &target.offsets {
+        let is_ahead = offsets.iter().any(|(key, ours)| {
+            let theirs = source.offsets.get(group).and_then(|it| it.get(key));
+            let end = ends.get(key);
+            end.is_some_and(|&end| theirs.is_none_or(|it| ours.offset > it.offset.min(end)))
+        });
+        if is_ahead {
+            ahead.push(group.to_string());
+        }
+    }
+    ahead
 }
 
 fn check_partition((topic, index): &Key, source: Bounds, copy: Bounds) -> Result<(), Problem> {
@@ -274,5 +328,21 @@ mod tests {
         ] {
             assert!(check(copy).is_err(), "{copy:?}");
         }
+    }
+
+    #[test]
+    fn a_user_who_cannot_list_all_groups_must_see_one_for_each_pattern() {
+        let mut groups = Groups::default();
+        groups.coordinators.insert("seen".into(), NodeId(1));
+        let check = |names: &[&'static str]| {
+            let patterns = names
+                .iter()
+                .map(|&name| (name.to_owned(), move |it: &str| it == name));
+            check_named(&Filter::any_of(patterns), &groups, &Problem("few".into()))
+        };
+        assert_eq!(check(&["seen"]), Ok(()));
+        assert!(check(&[]).is_err());
+        let refusal = Problem("few, and none matches hidden".into());
+        assert_eq!(check(&["seen", "hidden"]), Err(refusal));
     }
 }

@@ -27,9 +27,6 @@ const SAMPLE_SIZE_FIRST: usize = 20 << 10;
 /// The most fetches in a row that a [`Sampler`] repeats because the broker throttled them.
 const THROTTLED_FETCHES_MAX: u32 = 10;
 
-/// Makes Kafka's ListOffsets include records that are not committed yet.
-const DEBUGGING_REPLICA_ID: i32 = -2;
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub(super) start: i64,
@@ -86,6 +83,34 @@ pub(super) async fn log_ends(remote: &Remote, places: &[Place]) -> Vec<Result<i6
     .await
 }
 
+/// Returns the log start offsets. They come from a fetch at the end, which names the topic's ID,
+/// whereas ListOffsets could return those of a later topic with the same name.
+pub(super) async fn starts(remote: &Remote, places: &[Place]) -> Vec<Result<i64, Problem>> {
+    ask_leaders(remote, places, async |node, places| {
+        let mut ends = list(remote, node, places, Query::End).await?;
+        let mut wants: Vec<(&Place, i64)> = Vec::new();
+        for &place in places {
+            wants.extend(take(&mut ends, place).ok().map(|end| (place, end)));
+        }
+        let limits = FetchLimits {
+            size_max: 1,
+            partition_size_max: 1,
+            wait: Duration::ZERO,
+        };
+        let responses = fetch(remote, (node, Lane::Admin), &wants, limits).await?;
+        let mut answers = Answers::new();
+        for ((place, _), response) in wants.into_iter().zip(responses) {
+            if let Some(it) = response {
+                let start = BrokerError::check(it.error_code, None).map(|()| it.log_start_offset);
+                let topic = answers.entry(place.key.0.to_string()).or_default();
+                topic.insert(place.key.1, start);
+            }
+        }
+        Ok(answers)
+    })
+    .await
+}
+
 #[derive(Clone, Copy)]
 enum Query {
     Start,
@@ -104,7 +129,7 @@ async fn list(
         Query::Start => (list_offsets::EARLIEST, 0, -1),
         Query::Stable => (list_offsets::LATEST, 1, -1),
         Query::End => (list_offsets::LATEST, 0, -1),
-        Query::LogEnd => (list_offsets::LATEST, 0, DEBUGGING_REPLICA_ID),
+        Query::LogEnd => (list_offsets::LATEST, 0, list_offsets::DEBUGGING_REPLICA_ID),
     };
     let partitions = places.iter().map(|&place| {
         let partition = list_offsets::Partition {
@@ -187,10 +212,7 @@ pub(super) async fn check_promoted(remote: &Remote, places: &[Place]) -> Result<
         let topics = remote.call(node, request).await?.topics.into_iter();
         let mut answers = Answers::new();
         for (place, result) in places.iter().zip(topics.flat_map(|it| it.partitions)) {
-            let answer = match BrokerError::of(result.error_code, result.error_message) {
-                Some(error) if error.is_retriable() => Err(error),
-                refusal => Ok(refusal.is_none()),
-            };
+            let answer = accepts_probe(BrokerError::of(result.error_code, result.error_message));
             let topic = answers.entry(place.key.0.to_string()).or_default();
             topic.insert(place.key.1, answer);
         }
@@ -205,6 +227,15 @@ pub(super) async fn check_promoted(remote: &Remote, places: &[Place]) -> Result<
         }
     }
     Ok(())
+}
+
+/// Returns whether a partition is a mirror. Only one error says that it is not.
+fn accepts_probe(error: Option<BrokerError>) -> Result<bool, BrokerError> {
+    match error {
+        None => Ok(true),
+        Some(error) if error.known() == Some(ErrorCode::PolicyViolation) => Ok(false),
+        Some(error) => Err(error),
+    }
 }
 
 async fn ask_leaders<T>(
@@ -393,5 +424,18 @@ fn sample(response: fetch::PartitionResponse, offset: i64) -> Option<Result<Byte
             let has_batch = Batches::new(&bytes).next().is_some();
             (has_batch || response.high_watermark <= offset).then_some(Ok(bytes))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_probe_shows_a_promotion_only_by_its_policy_violation() {
+        let after = |code: ErrorCode| accepts_probe(Some(code.into()));
+        assert_eq!(accepts_probe(None), Ok(true));
+        assert_eq!(after(ErrorCode::PolicyViolation), Ok(false));
+        assert!(after(ErrorCode::ClusterAuthorizationFailed).is_err());
     }
 }

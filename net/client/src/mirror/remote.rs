@@ -10,6 +10,7 @@ use types::{NodeId, TopicId};
 use wire::Call;
 use wire::messages::metadata;
 
+use super::identities::Identities;
 use super::machine::{Io, Lane, Route, Side};
 use super::options::{Filter, Options};
 use super::report::Problem;
@@ -115,6 +116,8 @@ pub(super) struct Remote {
     pub(super) side: Side,
     pub(super) timeout: Duration,
     bootstrap: Vec<String>,
+    /// Shared with the other cluster.
+    identities: Rc<RefCell<Identities>>,
     topics: Filter,
     view: RefCell<Rc<View>>,
     /// Selects the broker for requests that any broker can serve.
@@ -126,7 +129,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    fn new(io: &Io, side: Side, options: &Options) -> Self {
+    fn new(io: &Io, side: Side, options: &Options, identities: Rc<RefCell<Identities>>) -> Self {
         Self {
             io: io.clone(),
             side,
@@ -135,6 +138,7 @@ impl Remote {
                 Side::Source => options.source.clone(),
                 Side::Target => options.target.clone(),
             },
+            identities,
             topics: options.topics.clone(),
             view: RefCell::default(),
             turn: Cell::new(0),
@@ -148,10 +152,15 @@ impl Remote {
     }
 
     pub(super) async fn refresh(&self) -> Result<Rc<View>, Problem> {
-        // A request for all topics creates none, in any version.
-        let request = crate::metadata::request(None, false);
-        let timeout = self.timeout / 3;
-        let response = self.try_each(Lane::Metadata, request, timeout).await?;
+        let mut response = Err(self.no_address());
+        for address in self.addresses() {
+            let found = self.metadata(address).await;
+            response = found.map_err(|error| Problem::of(self.side.to_string(), &error));
+            if response.is_ok() {
+                break;
+            }
+        }
+        let response = response?;
         let checked = BrokerError::check(response.error_code, None);
         checked.map_err(|error| self.refusal("list its topics", &error))?;
         let view = Rc::new(View::of(response, &self.topics));
@@ -159,8 +168,27 @@ impl Remote {
             self.bootstrap.contains(address) || view.brokers.values().any(|it| it == address)
         };
         self.failing.borrow_mut().retain(is_known);
+        let listed = view.brokers.values().cloned().collect();
+        self.identities.borrow_mut().list(self.side, listed);
         self.view.replace(Rc::clone(&view));
         Ok(view)
+    }
+
+    /// Fails if the address leads to another cluster than before.
+    async fn metadata(&self, address: String) -> Result<metadata::Response, Error> {
+        // A request for all topics creates none, in any version.
+        let request = (crate::metadata::request(None, false), i16::MAX);
+        let sent = self.send(address.clone(), Lane::Metadata, request, self.timeout / 3);
+        let response = sent.await?;
+        if let Some(id) = response.cluster_id.as_deref().filter(|it| !it.is_empty()) {
+            let mut identities = self.identities.borrow_mut();
+            identities.check_cluster(self.side, &address, id)?;
+        }
+        Ok(response)
+    }
+
+    fn no_address(&self) -> Problem {
+        Problem(format!("{} has no address", self.side))
     }
 
     /// Returns every partition that one of a few brokers knows, with its latest leader. A single
@@ -173,9 +201,8 @@ impl Remote {
         let mut places: BTreeMap<Key, Place> = BTreeMap::new();
         let mut result = Err(Problem(format!("no broker of {} responds", self.side)));
         for address in addresses.into_iter().take(CENSUS_BROKERS_MAX) {
-            let request = (crate::metadata::request(None, false), i16::MAX);
-            let response = self.send(address, Lane::Metadata, request, self.timeout / 3);
-            let Some(response) = response.await.ok().filter(|it| it.error_code == 0) else {
+            let response = self.metadata(address).await;
+            let Some(response) = response.ok().filter(|it| it.error_code == 0) else {
                 continue;
             };
             let view = View::of(response, &self.topics);
@@ -205,19 +232,10 @@ impl Remote {
         &self,
         message: C,
     ) -> Result<C::Response, Problem> {
-        self.try_each(Lane::Admin, message, self.timeout).await
-    }
-
-    async fn try_each<C: Call + Clone + Send + 'static>(
-        &self,
-        lane: Lane,
-        message: C,
-        timeout: Duration,
-    ) -> Result<C::Response, Problem> {
-        let mut problem = Problem(format!("{} has no address", self.side));
+        let mut problem = self.no_address();
         for address in self.addresses() {
             let request = (message.clone(), i16::MAX);
-            match self.send(address, lane, request, timeout).await {
+            match self.send(address, Lane::Admin, request, self.timeout).await {
                 Ok(response) => return Ok(response),
                 Err(error) => problem = Problem::of(self.side.to_string(), &error),
             }
@@ -280,7 +298,11 @@ impl Remote {
             address: address.clone(),
             lane,
         };
-        let response = self.io.call(route, request, timeout).await;
+        let checked = (self.identities.borrow_mut()).check_address(self.side, &address);
+        let response = match checked {
+            Ok(()) => self.io.call(route, request, timeout).await,
+            Err(error) => Err(error),
+        };
         match response {
             Ok(_) => self.failing.borrow_mut().remove(&address),
             Err(_) => self.failing.borrow_mut().insert(address),
@@ -308,9 +330,10 @@ pub(super) struct Clusters {
 impl Clusters {
     pub(super) fn new(options: Options) -> Self {
         let io = Io::default();
+        let identities = Rc::new(RefCell::new(Identities::new(&options)));
         Self {
-            source: Remote::new(&io, Side::Source, &options),
-            target: Remote::new(&io, Side::Target, &options),
+            source: Remote::new(&io, Side::Source, &options, Rc::clone(&identities)),
+            target: Remote::new(&io, Side::Target, &options, identities),
             io,
             options,
         }

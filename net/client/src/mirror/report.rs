@@ -154,11 +154,11 @@ pub struct Promotion {
     pub ends: Vec<(PartitionKey, i64)>,
     /// The number of groups whose offsets were checked.
     pub groups: usize,
-    /// The groups that have a higher offset on the target than on the source.
+    /// The groups that have a higher offset on the target than on the source, or one only there.
     pub groups_ahead: Vec<String>,
     pub aborted: Vec<Aborted>,
-    /// Why a forced promotion could not reach some partitions. They are promoted too, and their
-    /// leaders abort the open transactions by themselves within minutes.
+    /// Why a forced promotion has left out a topic, or could not reach some partitions. Those are
+    /// promoted too, and their leaders abort the open transactions by themselves within minutes.
     pub unfinished: Option<Problem>,
 }
 

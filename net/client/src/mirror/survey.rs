@@ -169,6 +169,7 @@ fn measure<'a>(
     let mut checks = Vec::new();
     let is_mirror = pair.relation != Relation::Ordinary;
     let mut copies = pair.copy.iter().flat_map(|it| &it.partitions);
+    let (mut has_records, mut has_shared) = (false, false);
     status.lag = Some(0);
     for source in pair.source.iter().flat_map(|it| &it.partitions) {
         let (copy, index) = (copies.next(), source.key.1);
@@ -192,6 +193,8 @@ fn measure<'a>(
         } else if let Some(copy) = copy {
             let (end, start) = (our.end.min(their.end), their.start);
             let is_shared = end > start.max(our.start);
+            has_records |= start < their.end;
+            has_shared |= is_shared;
             let offset = if is_shared { end - 1 } else { end.max(start) };
             if offset < their.end || start > end {
                 checks.push(Check {
@@ -203,6 +206,15 @@ fn measure<'a>(
                     start,
                 });
             }
+        }
+    }
+    if status.state == State::Promoted && !has_shared {
+        // A promotion leaves no trace, so only records tell its topic from any other.
+        if has_records {
+            let reason = "it has none of the source's offsets, so it cannot be compared";
+            status.stop(Stop::diverged(reason.to_owned()));
+        } else {
+            status.reason = Some("the source has no records, so nothing was compared".to_owned());
         }
     }
     checks
@@ -246,7 +258,7 @@ async fn check_continuation(
     check: &Check<'_>,
     fetched: Result<Bytes, Problem>,
 ) -> Result<Option<Bytes>, Stop> {
-    let cut = batches::cut(&fetched?, check.end)?;
+    let cut = batches::cut(&fetched?, check.end, i64::MAX)?;
     let is_empty = cut.records.is_empty();
     let skipped = check.end..if is_empty {
         check.start

@@ -38,6 +38,8 @@ pub(super) struct Pair {
     pub(super) source: Option<Rc<Topic>>,
     pub(super) copy: Option<Rc<Topic>>,
     pub(super) relation: Relation,
+    /// Whether the source's topic is a mirror of one in the target's cluster.
+    pub(super) is_reversed: bool,
     /// The value of `mirror.source` for a mirror of this source topic.
     origin: String,
     policy: String,
@@ -131,12 +133,17 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 source: topic.cloned(),
                 copy: target.topics.get(name).cloned(),
                 relation: Relation::Missing,
+                is_reversed: false,
                 origin: origin.map(|it| it.to_string()).unwrap_or_default(),
                 policy: String::new(),
                 changes: Vec::new(),
                 unknown_configs: Vec::new(),
             };
             let theirs = topic.map(|_| take(&clusters.source, theirs, name));
+            if let Some(Ok(configs)) = &theirs {
+                let upstream = configs.get(SOURCE_KEY).parse::<Source>();
+                pair.is_reversed = upstream.is_ok_and(|it| it.cluster_id == target.cluster_id);
+            }
             let ours = pair
                 .copy
                 .as_ref()

@@ -78,14 +78,14 @@ impl Run<'_> {
             if checked.is_ok() {
                 let machine = client::mirror::status(copier::options(&self.state, false));
                 let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
-                checked =
-                    match self.finish("status", copier::drive(state, machine, "status", rng))? {
-                        Ok(statuses) => match self.check_states(&statuses) {
-                            Ok(()) => return Ok(statuses),
-                            failure => failure,
-                        },
-                        Err(problem) => fail("progress", format!("status fails: {problem}")),
-                    };
+                let found = self.finish("status", copier::drive(state, machine, "status", rng))?;
+                checked = match found.map(|it| with_remembered(it, &monitors)) {
+                    Ok(statuses) => match self.check_states(&statuses) {
+                        Ok(()) => return Ok(statuses),
+                        failure => failure,
+                    },
+                    Err(problem) => fail("progress", format!("status fails: {problem}")),
+                };
             }
             if self.simulation.now() > deadline {
                 checked?;
@@ -260,6 +260,21 @@ impl Run<'_> {
         }
         Ok(None)
     }
+}
+
+/// Adds a divergence that every copier remembers, and that compaction has hidden from `status`.
+fn with_remembered(
+    mut statuses: Vec<TopicStatus>,
+    monitors: &[Vec<TopicStatus>],
+) -> Vec<TopicStatus> {
+    let is_diverged = |it: &TopicStatus| it.topic == COMPACTED && it.state == State::Diverged;
+    let is_remembered = monitors.iter().all(|it| it.iter().any(is_diverged));
+    for status in &mut statuses {
+        if is_remembered && status.topic == COMPACTED && status.state == State::Mirroring {
+            status.state = State::Diverged;
+        }
+    }
+    statuses
 }
 
 /// Returns whether compaction may hide from the copiers that a topic's copy is wrong.

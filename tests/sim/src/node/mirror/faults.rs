@@ -177,6 +177,44 @@ impl Run<'_> {
         }
     }
 
+    /// Keeps the follower of a source partition from replicating while something else happens. It
+    /// still serves clients, and may stay in the ISR, so that the high watermark stands still.
+    pub(super) fn stall_follower(
+        &mut self,
+        key: &PartitionKey,
+        meanwhile: impl FnOnce(&mut Self) -> Checked,
+    ) -> Checked {
+        let mut nodes: Vec<NodeId> = {
+            let image = self.state.source.image.borrow();
+            let topic = image.topic_named(&key.0).expect("the topic exists");
+            let index = usize::try_from(key.1).expect("partitions are numbered from 0");
+            let replicas = topic.partitions[index].replicas.iter();
+            replicas.map(|it| it.node).collect()
+        };
+        let leader = self.state.source.leadership(key).map(|it| NodeId(it.0));
+        nodes.sort_by_key(|&it| Some(it) != leader);
+        self.trace(&format!("node {} stalls as a follower", nodes[1].0));
+        let [leader, follower] = [nodes[0], nodes[1]].map(|it| {
+            let index = usize::try_from(it.0 - 1).expect("node IDs start at 1");
+            self.cluster(Side::Source).nodes[index].node.clone()
+        });
+        let mut links = Vec::new();
+        if self.rng.percent(70) {
+            self.simulation.cut_link(&leader, &follower);
+            links.push((leader, follower.clone()));
+        } else {
+            let sync_time = Duration::from_secs(2);
+            follower.set_disk(DiskPlan {
+                sync_latency: (sync_time, sync_time),
+                ..DiskPlan::default()
+            });
+        }
+        meanwhile(self)?;
+        self.restore(&links);
+        follower.set_disk(DiskPlan::default());
+        Ok(())
+    }
+
     pub(super) fn crash(&self, side: Side, index: usize, crash: Crash) {
         let (state, plan) = (&self.state, &self.state.plan);
         state.context.record_event(Event::Failed(match crash {

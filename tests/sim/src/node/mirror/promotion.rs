@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::PartitionKey;
-use client::mirror::{Machine, Patience, Promotion, PromotionError, Side};
+use client::mirror::{Machine, Options, Patience, Promotion, PromotionError, Side};
 use runtime::sim::{Crash, NodeHandle};
 use types::TopicId;
 use wire::api::ApiKey;
@@ -16,7 +16,7 @@ use super::audit::{Difference, check_copy, only_verify_can_tell};
 use super::copier::{self, CHANGES};
 use super::ledger::{Checked, PROMOTION, TRANSACTIONS, fail};
 use super::logs::Content;
-use super::plan::{COMPACTED, TAKEN};
+use super::plan::{COMPACTED, PLAIN, TAKEN};
 use super::run::Run;
 use super::writer::{Kind, Writer};
 
@@ -37,9 +37,16 @@ impl Run<'_> {
             return Ok(true);
         }
         self.settle()?;
+        if self.state.plan.source_nodes > 1 && self.is_stable(Side::Source) && self.rng.percent(60)
+        {
+            if self.promote_unreplicated()? {
+                return Ok(true);
+            }
+            self.settle()?;
+        }
         let is_stable = self.is_stable(Side::Source);
         let ends = self.source_ends();
-        let command = self.start_promote(10_000);
+        let command = self.start_promote(10_000, true);
         match self.await_command(&command)? {
             Ok(_) => self.check_nothing_lost(&ends, true).map(|()| true),
             Err(PromotionError::Refused(_)) if !is_stable => Ok(false),
@@ -56,16 +63,49 @@ impl Run<'_> {
                 run.close(Side::Source)?;
             }
             ends = run.source_ends();
-            let command = run.start_promote(3_000);
+            let keeps_groups_ahead = run.rng.percent(80);
+            let command = run.start_promote(3_000, keeps_groups_ahead);
             if run.rng.percent(30) {
                 run.disturb_node()?;
             }
             result = Some(run.await_command(&command)?);
             Ok(())
         })?;
-        match result.expect("the command has finished") {
-            Ok(_) => self.check_nothing_lost(&ends, stops_clients)?,
-            Err(PromotionError::SourceMoved(_)) => self.check_nothing_lost(&ends, false)?,
+        let result = result.expect("the command has finished");
+        self.check_attempt(&result, &ends, stops_clients)
+    }
+
+    /// Tries to promote a complete copy after the source has acknowledged a record with `acks=1`
+    /// that its follower lacks. If the source keeps that record, a promoted target must have it.
+    fn promote_unreplicated(&mut self) -> Checked<bool> {
+        let (key, mut result) = ((PLAIN.to_owned(), 0), None);
+        self.stall_follower(&key, |run| {
+            let mut writer = Writer::new(run.caller(Side::Source), Kind::Plain, None);
+            writer.acks = 1;
+            run.finish("a write with acks=1", writer.write(&key, None))?;
+            let command = run.start_promote(1_500, true);
+            result = Some(run.await_command(&command)?);
+            Ok(())
+        })?;
+        self.heal(Side::Source)?;
+        self.expect("the source does not commit its log", |it| {
+            it.is_stable(Side::Source)
+        })?;
+        let result = result.expect("the command has finished");
+        let ends = self.source_ends();
+        self.check_attempt(&result, &ends, true)
+    }
+
+    /// Checks a promotion that may have come too early, and returns whether it took effect.
+    fn check_attempt(
+        &mut self,
+        result: &Promoted,
+        ends: &BTreeMap<PartitionKey, (TopicId, i64)>,
+        is_idle: bool,
+    ) -> Checked<bool> {
+        match result {
+            Ok(_) => self.check_nothing_lost(ends, is_idle)?,
+            Err(PromotionError::SourceMoved(_)) => self.check_nothing_lost(ends, false)?,
             Err(PromotionError::Unfinished(_)) => self.force_until_done()?,
             Err(PromotionError::Refused(_)) => {
                 let ledger = self.state.ledger.borrow();
@@ -137,12 +177,16 @@ impl Run<'_> {
         mirrors.any(|it| !it.is_promoted)
     }
 
-    fn start_promote(&mut self, wait_ms: u64) -> Command {
+    /// A group that was rewound while no copier ran stays ahead on the target.
+    fn start_promote(&mut self, wait_ms: u64, keeps_groups_ahead: bool) -> Command {
         let patience = Patience {
             wait: Duration::from_millis(wait_ms),
             quiet_for: Duration::from_millis(self.rng.pick(&[200, 1_000])),
         };
-        let options = copier::options(&self.state, true);
+        let options = Options {
+            keeps_groups_ahead,
+            ..copier::options(&self.state, true)
+        };
         self.start_command("promote", client::mirror::promote(options, patience))
     }
 

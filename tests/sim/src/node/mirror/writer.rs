@@ -39,6 +39,7 @@ pub(super) enum Kind {
 pub(super) struct Writer {
     caller: Caller,
     kind: Kind,
+    pub(super) acks: i16,
     group: Option<&'static str>,
     identity: Option<(i64, i16)>,
     /// Whether this instance uses version 1 of the transaction protocol, which keeps its epoch.
@@ -53,6 +54,7 @@ impl Writer {
         Self {
             caller,
             kind,
+            acks: -1,
             group,
             identity: None,
             is_v1: true,
@@ -141,7 +143,7 @@ impl Writer {
         let (numbers, batch) = self.build(key, transaction);
         let request = produce::Request {
             transactional_id: self.transactional_id().map(str::to_owned),
-            acks: -1,
+            acks: self.acks,
             timeout_ms: 1_000,
             topic_data: vec![produce::TopicData {
                 name: key.0.clone(),
