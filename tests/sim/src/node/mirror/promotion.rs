@@ -56,6 +56,11 @@ impl Run<'_> {
 
     fn promote_early(&mut self) -> Checked<bool> {
         let stops_clients = self.rng.percent(80);
+        // Offsets that are behind would refuse the promotion even if the records were not checked.
+        if self.rng.percent(60) {
+            self.state.are_groups_stopped.set(true);
+            self.wait(4_000)?;
+        }
         let (mut ends, mut result) = (BTreeMap::new(), None);
         self.disturb_copiers(|run| {
             run.wait(1_000)?;
@@ -71,6 +76,7 @@ impl Run<'_> {
             result = Some(run.await_command(&command)?);
             Ok(())
         })?;
+        self.state.are_groups_stopped.set(false);
         let result = result.expect("the command has finished");
         self.check_attempt(&result, &ends, stops_clients)
     }

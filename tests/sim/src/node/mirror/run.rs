@@ -65,6 +65,7 @@ impl<'a> Run<'a> {
             observations: Vec::new().into(),
             stuck: Cell::new(None),
             is_quiet: Cell::new(false),
+            are_groups_stopped: Cell::new(false),
             is_deleting_mirror: Cell::new(false),
             may_delete_mirrors: Cell::new(true),
         };

@@ -92,6 +92,8 @@ pub(super) struct State {
     pub(super) stuck: Cell<Option<ApiKey>>,
     /// Whether the readers of the target pause.
     pub(super) is_quiet: Cell<bool>,
+    /// Whether the groups commit nothing, while their producers go on.
+    pub(super) are_groups_stopped: Cell<bool>,
     pub(super) may_delete_mirrors: Cell<bool>,
     pub(super) is_deleting_mirror: Cell<bool>,
 }

@@ -91,7 +91,7 @@ impl Writer {
                 pause(&mut self.caller.rng, 0, 500).await;
             }
         }
-        if let Some(group) = self.group {
+        if let Some(group) = self.group.filter(|_| !state.are_groups_stopped.get()) {
             Box::pin(self.commit_offset(group)).await?;
         }
         let Some(transaction) = transaction else {
